@@ -23,11 +23,22 @@ pub struct Host {
 /// unknown); disk less 5 GiB, or half below 10 GiB (10 GiB if unknown).
 #[must_use]
 pub fn detect(work_dir: &Path) -> Host {
-    let cpus =
-        std::thread::available_parallelism().map_or(1, |count| u32::try_from(count.get()).unwrap_or(1));
+    let cpus = u32::try_from(processors()).unwrap_or(1);
     let mem = total_memory_mib().map_or(1_024, |total| keep(total, 1_024));
     let disk = total_disk_mib(work_dir).map_or(10_240, |total| keep(total, 5_120));
     Host { cpus, mem_mib: mem, disk_mib: disk }
+}
+
+/// The hardware threads that this process may use; 1 if unknown.
+#[must_use]
+pub fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
+}
+
+/// The processors for work that takes long, at least one. Another one stays free for the master and for short requests.
+#[must_use]
+pub fn spare_processors() -> usize {
+    processors().saturating_sub(1).max(1)
 }
 
 /// The name of this host, or `localhost` if it has none.

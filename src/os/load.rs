@@ -30,7 +30,7 @@ pub struct Memory {
 pub fn measure() -> HostLoad {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     HostLoad {
-        cpus: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        cpus: super::host::processors(),
         averages: averages(&read("/proc/loadavg")),
         memory: memory(&read("/proc/meminfo")),
     }

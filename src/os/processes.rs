@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStringExt as _;
+use std::str::FromStr;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -57,20 +58,36 @@ pub struct Process {
     pub ended: bool,
 }
 
+/// The content of `/proc/PID/stat`.
+pub(super) struct Stat(String);
+
+impl Stat {
+    /// `None` if there is no such process.
+    pub(super) fn read(pid: i32) -> Option<Self> {
+        fs::read_to_string(format!("/proc/{pid}/stat")).ok().map(Self)
+    }
+
+    /// The name of the program. It stands in parentheses, and may contain anything.
+    fn name(&self) -> Option<&str> {
+        Some(self.0.rsplit_once(") ")?.0.split_once('(')?.1)
+    }
+
+    /// A field after the name, by its number in proc(5). The first one is the state, with number 3.
+    pub(super) fn field<T: FromStr>(&self, number: usize) -> Option<T> {
+        self.0.rsplit_once(") ")?.1.split_whitespace().nth(number.checked_sub(3)?)?.parse().ok()
+    }
+}
+
 /// Reads the state of a process; `None` if there is no such process.
 #[must_use]
 pub fn look(pid: i32) -> Option<Process> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // The name in parentheses may contain anything; the fields follow the last one.
-    let (_, fields) = stat.rsplit_once(") ")?;
-    let fields: Vec<&str> = fields.split(' ').collect();
-    let number = |at: usize| fields.get(at)?.parse().ok();
+    let stat = Stat::read(pid)?;
     Some(Process {
         pid,
-        parent: number(1)?,
-        group: number(2)?,
-        start: fields.get(19)?.trim().parse().ok()?,
-        ended: matches!(*fields.first()?, "Z" | "X"),
+        parent: stat.field(4)?,
+        group: stat.field(5)?,
+        start: stat.field(22)?,
+        ended: matches!(stat.field(3)?, 'Z' | 'X'),
     })
 }
 
@@ -119,9 +136,8 @@ fn read_environment(pid: i32) -> io::Result<Vec<u8>> {
 
 /// Whether a process is in the middle of `execve`: it has memory, but no code yet (proc(5): `vsize`, `startcode`).
 fn is_loading(pid: i32) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    let field = |at: usize| stat.rsplit_once(") ")?.1.split(' ').nth(at);
-    field(20).is_some_and(|size| size != "0") && field(23) == Some("0")
+    let Some(stat) = Stat::read(pid) else { return false };
+    stat.field::<u64>(23).is_some_and(|size| size != 0) && stat.field::<u64>(26) == Some(0)
 }
 
 /// Returns the value of the first of these variables that is in the environment with which a process was started.
@@ -165,21 +181,18 @@ pub struct Details {
 /// Reads the details of a process; `None` if there is no such process.
 #[must_use]
 pub fn details(pid: i32) -> Option<Details> {
-    let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
-    let (status, stat) = (read("status")?, read("stat")?);
+    let (status, stat) = (fs::read_to_string(format!("/proc/{pid}/status")).ok()?, Stat::read(pid)?);
     // The real, the effective and two more ids.
     let effective = |name: &str| -> Option<u32> {
         status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().nth(1)?.parse().ok()
     };
-    let (before, fields) = stat.rsplit_once(") ")?;
-    let ticks = |at: usize| -> Option<u32> { fields.split(' ').nth(at)?.parse().ok() };
     let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     let command = String::from_utf8_lossy(&arguments).trim_end_matches('\0').replace('\0', " ");
     // A process that has ended has only its name left.
-    let name = before.split_once('(').map_or("", |(_, name)| name);
+    let name = stat.name()?;
     Some(Details {
         account: Account { uid: effective("Uid:")?, gid: effective("Gid:")? },
-        cpu_time: CLOCK_TICK * ticks(11)?.saturating_add(ticks(12)?),
+        cpu_time: CLOCK_TICK * stat.field::<u32>(14)?.saturating_add(stat.field(15)?),
         command: if command.is_empty() { format!("[{name}]") } else { command },
     })
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::unistd::{SysconfVar, sysconf};
 
 use super::cgroup;
-use super::processes::{self, CLOCK_TICK};
+use super::processes::{self, CLOCK_TICK, Stat};
 
 /// Size of a page of memory in bytes, if the system does not report it.
 const USUAL_PAGE_BYTES: u64 = 4_096;
@@ -87,17 +87,13 @@ fn of_processes(pids: &BTreeSet<i32>) -> Option<Usage> {
     let mut usage = Usage::default();
     for pid in pids {
         // Skip processes that have ended in the meantime.
-        let Ok(stat) = fs::read_to_string(format!("/proc/{pid}/stat")) else { continue };
-        // The name in parentheses may contain anything; the fields follow the last one.
-        let Some((_, fields)) = stat.rsplit_once(") ") else { continue };
-        let fields: Vec<&str> = fields.split(' ').collect();
-        let number =
-            |at: usize| fields.get(at).and_then(|field| field.trim().parse::<u64>().ok()).unwrap_or(0);
-        usage.user_time += ticks(number(11).saturating_add(number(13)));
-        usage.system_time += ticks(number(12).saturating_add(number(14)));
-        usage.rss_bytes += number(21).saturating_mul(page_bytes);
+        let Some(stat) = Stat::read(*pid) else { continue };
+        let field = |number: usize| stat.field::<u64>(number).unwrap_or(0);
+        usage.user_time += ticks(field(14).saturating_add(field(16)));
+        usage.system_time += ticks(field(15).saturating_add(field(17)));
+        usage.rss_bytes += field(24).saturating_mul(page_bytes);
         usage.processes += 1;
-        usage.threads += u32::try_from(number(17)).unwrap_or(0);
+        usage.threads += stat.field::<u32>(20).unwrap_or(0);
     }
     (usage.processes > 0).then_some(usage)
 }

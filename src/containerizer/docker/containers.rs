@@ -124,7 +124,7 @@ impl DockerContainerizer {
     /// has, and files that containers mount.
     #[must_use]
     pub fn new(config: DockerConfig, events: Events, archives: Option<Arc<dyn ArchiveSource>>) -> Self {
-        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let cores = crate::os::host::processors();
         let permits = u32::try_from(cores * STARTS_PER_CORE).unwrap_or(u32::MAX);
         let networks = Networks::new(config.owner.clone(), config.run_id.clone());
         let shared = Shared {

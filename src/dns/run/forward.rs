@@ -39,7 +39,8 @@ impl Resolvers {
     }
 }
 
-/// The DNS servers of this machine that containers can reach, as the Docker engine chooses them.
+/// The DNS servers of this machine that containers can reach. The Docker engine chooses the same ones, unless its
+/// `daemon.json` has a list `dns`, which this ignores.
 pub(super) async fn servers_for_containers() -> Vec<IpAddr> {
     for file in [RESOLV_CONF, SYSTEMD_RESOLV_CONF] {
         let servers = read_servers(file, |server| server.ip().is_loopback() || server.is_ipv6()).await;
