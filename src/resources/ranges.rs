@@ -90,7 +90,8 @@ impl Ranges {
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         let mut all = [self.0.as_slice(), other.0.as_slice()].concat();
-        all.sort_unstable();
+        // This sort merges two sorted runs in linear time.
+        all.sort();
         Self(coalesced(all))
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use super::identity::Identity;
 use super::{NotContained, Ranges, Value, roles};
@@ -18,8 +19,11 @@ pub(super) struct Amount {
 /// for one identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resources {
-    pub(super) entries: BTreeMap<Identity, Vec<Amount>>,
+    /// Copies share the entries until one of them changes, and the identities even then.
+    pub(super) entries: Arc<Entries>,
 }
+
+type Entries = BTreeMap<Arc<Identity>, Vec<Amount>>;
 
 impl Resources {
     /// No resources.
@@ -57,16 +61,26 @@ impl Resources {
         self.entries.values().map(Vec::len).sum()
     }
 
+    /// The entries, for a change. This copies them if other resources share them.
+    pub(super) fn entries_mut(&mut self) -> &mut Entries {
+        Arc::make_mut(&mut self.entries)
+    }
+
     /// Adds one amount.
     pub(super) fn add_amount(&mut self, identity: &Identity, amount: &Amount) {
+        self.add_with_key(identity, amount, || Arc::new(identity.clone()));
+    }
+
+    /// Adds an amount. `key` provides the identity if it is new.
+    fn add_with_key(&mut self, identity: &Identity, amount: &Amount, key: impl FnOnce() -> Arc<Identity>) {
         if amount.value.is_empty() || amount.copies == 0 {
             return;
         }
         let merges = !identity.never_merges();
-        // Copy the identity only if it is new.
-        let own = match self.entries.get_mut(identity) {
+        let entries = self.entries_mut();
+        let own = match entries.get_mut(identity) {
             Some(own) => own,
-            None => self.entries.entry(identity.clone()).or_default(),
+            None => entries.entry(key()).or_insert_with(|| Vec::with_capacity(1)),
         };
         let twin = own.iter_mut().find(|own| {
             if identity.shared || !merges {
@@ -116,7 +130,7 @@ impl Resources {
 
     /// Subtracts one amount. Returns false and changes nothing if the resources do not contain it.
     fn subtract_amount(&mut self, identity: &Identity, amount: &Amount) -> bool {
-        let Some(own) = self.entries.get_mut(identity) else { return false };
+        let Some(own) = self.entries_mut().get_mut(identity) else { return false };
         let whole = identity.shared || identity.never_merges();
         let found = own.iter().position(|own| {
             if whole {
@@ -135,7 +149,7 @@ impl Resources {
         }
         own.retain(|amount| amount.copies > 0 && !amount.value.is_empty());
         if own.is_empty() {
-            self.entries.remove(identity);
+            self.entries_mut().remove(identity);
         }
         true
     }
@@ -143,13 +157,18 @@ impl Resources {
     pub(super) fn amounts(&self) -> impl Iterator<Item = (&Identity, &Amount)> {
         self.entries
             .iter()
-            .flat_map(|(identity, amounts)| amounts.iter().map(move |amount| (identity, amount)))
+            .flat_map(|(identity, amounts)| amounts.iter().map(move |amount| (&**identity, amount)))
     }
 
     /// Adds other resources.
     pub fn add(&mut self, other: &Self) {
-        for (identity, amount) in other.amounts() {
-            self.add_amount(identity, amount);
+        if self.is_empty() {
+            return self.clone_from(other);
+        }
+        for (identity, amounts) in other.entries.iter() {
+            for amount in amounts {
+                self.add_with_key(identity, amount, || Arc::clone(identity));
+            }
         }
     }
 
@@ -158,6 +177,10 @@ impl Resources {
     /// # Errors
     /// These resources do not contain `other`.
     pub fn subtract(&mut self, other: &Self) -> Result<(), NotContained> {
+        if self == other {
+            *self = Self::default();
+            return Ok(());
+        }
         let mut left = self.clone();
         for (identity, amount) in other.amounts() {
             if !left.subtract_amount(identity, amount) {
@@ -176,7 +199,7 @@ impl Resources {
             if left.subtract_amount(identity, amount) {
                 continue;
             }
-            let Some(own) = left.entries.get_mut(identity) else { continue };
+            let Some(own) = left.entries_mut().get_mut(identity) else { continue };
             if identity.shared {
                 // There are fewer copies than in `other`, so none is left.
                 own.retain(|own| own.value != amount.value);
@@ -185,7 +208,7 @@ impl Resources {
             }
             own.retain(|amount| amount.copies > 0 && !amount.value.is_empty());
             if own.is_empty() {
-                left.entries.remove(identity);
+                left.entries_mut().remove(identity);
             }
         }
         left
@@ -194,9 +217,7 @@ impl Resources {
     /// Whether these resources contain `other`.
     #[must_use]
     pub fn contains(&self, other: &Self) -> bool {
-        if other.entries.len() == 1
-            && !other.entries.keys().any(|identity| identity.shared || identity.never_merges())
-        {
+        if !other.entries.keys().any(|identity| identity.shared || identity.never_merges()) {
             return other.amounts().all(|(identity, wanted)| {
                 self.entries
                     .get(identity)
@@ -212,16 +233,22 @@ impl Resources {
         for (identity, amount) in self.amounts() {
             let mut changed = identity.clone();
             change(&mut changed);
-            mapped.add_amount(&changed, amount);
+            let changed = Arc::new(changed);
+            mapped.add_with_key(&changed, amount, || Arc::clone(&changed));
         }
         mapped
     }
 
     /// A copy of the entries for which `keep` returns true.
     pub(super) fn filtered(&self, keep: impl Fn(&Identity, &Value) -> bool) -> Self {
+        if self.amounts().all(|(identity, amount)| keep(identity, &amount.value)) {
+            return self.clone();
+        }
         let mut kept = Self::default();
-        for (identity, amount) in self.amounts().filter(|(identity, amount)| keep(identity, &amount.value)) {
-            kept.add_amount(identity, amount);
+        for (identity, amounts) in self.entries.iter() {
+            for amount in amounts.iter().filter(|amount| keep(identity, &amount.value)) {
+                kept.add_with_key(identity, amount, || Arc::clone(identity));
+            }
         }
         kept
     }
@@ -235,6 +262,9 @@ impl Resources {
     /// The same resources without an allocation.
     #[must_use]
     pub fn unallocated(&self) -> Self {
+        if self.entries.keys().all(|identity| identity.allocation.is_none()) {
+            return self.clone();
+        }
         self.mapped(|identity| identity.allocation = None)
     }
 

@@ -28,7 +28,8 @@ impl Resources {
                 return Err(ResourceError::Value { name: identity.name, problem });
             }
             let amount = Amount { value, copies: 1 };
-            let single = Self { entries: [(identity.clone(), vec![amount.clone()])].into() };
+            let mut single = Self::new();
+            single.add_amount(&identity, &amount);
             if resources.overlaps(&single) {
                 let problem = "the same number or item is given twice".to_owned();
                 return Err(ResourceError::Value { name: identity.name, problem });

@@ -30,7 +30,10 @@ impl ScalarTotals {
         for (identity, amount) in resources.amounts() {
             let Value::Scalar(scalar) = &amount.value else { continue };
             let milli = scalar.milli().saturating_mul(i64::from(amount.copies)).saturating_mul(sign);
-            let sum = self.sums.entry(identity.name.clone()).or_default();
+            let sum = match self.sums.get_mut(&identity.name) {
+                Some(sum) => sum,
+                None => self.sums.entry(identity.name.clone()).or_default(),
+            };
             let part = if identity.revocable { &mut sum.1 } else { &mut sum.0 };
             *part = part.saturating_add(milli);
             if *sum == (0, 0) {

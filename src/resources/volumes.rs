@@ -115,7 +115,7 @@ impl Resources {
             return self.contains(used);
         }
         let mut single = used.clone();
-        for (_, amounts) in single.entries.iter_mut().filter(|(identity, _)| identity.shared) {
+        for (_, amounts) in single.entries_mut().iter_mut().filter(|(identity, _)| identity.shared) {
             amounts.iter_mut().for_each(|amount| amount.copies = 1);
         }
         self.contains(&single)

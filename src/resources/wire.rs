@@ -50,7 +50,7 @@ impl Resources {
     #[must_use]
     pub fn to_wire(&self, format: Format) -> Vec<v1::Resource> {
         let mut messages = Vec::new();
-        for (identity, amounts) in &self.entries {
+        for (identity, amounts) in self.entries.iter() {
             for amount in amounts {
                 let message = write(identity, &amount.value, format);
                 messages.extend((0..amount.copies).map(|_| message.clone()));

@@ -57,7 +57,7 @@ impl Resources {
         // A destroyed volume has no copies left. Each of them would otherwise stand for disk space that is free now.
         let is_destroyed =
             |identity: &Identity| identity.shared && conversion.consumed.entries.contains_key(identity);
-        self.entries.retain(|identity, _| !is_destroyed(identity));
+        self.entries_mut().retain(|identity, _| !is_destroyed(identity));
         self.add(&conversion.yielded);
         Ok(())
     }

@@ -25,7 +25,7 @@ pub(super) fn grow(grow: &GrowVolume) -> Result<Conversion, ConversionError> {
     const ADDITION: &str = "grow_volume.addition";
 
     let (volume, size) = resizable(&grow.volume, "grow_volume.volume")?;
-    let (addition, more) = single(read(slice::from_ref(&grow.addition), ADDITION)?, ADDITION)?;
+    let (addition, more) = single(&read(slice::from_ref(&grow.addition), ADDITION)?, ADDITION)?;
     // The scheduler may have left out the allocation of one of the two.
     let allocation = match (&volume.allocation, &addition.allocation) {
         (Some(one), Some(other)) if one != other => return Err(ConversionError::SeveralRoles),
@@ -72,7 +72,7 @@ fn volumes(messages: &[v1::Resource], member: &'static str) -> Result<Resources,
 
 /// Reads a volume whose size can change.
 fn resizable(message: &v1::Resource, member: &'static str) -> Result<(Identity, Scalar), ConversionError> {
-    let (volume, size) = single(volumes(slice::from_ref(message), member)?, member)?;
+    let (volume, size) = single(&volumes(slice::from_ref(message), member)?, member)?;
     if volume.provider.is_some() {
         return Err(ConversionError::ProviderVolume);
     }
@@ -83,11 +83,9 @@ fn resizable(message: &v1::Resource, member: &'static str) -> Result<(Identity, 
 }
 
 /// The only resource of a member, with its size. A size of zero has vanished when the resource was read.
-fn single(resources: Resources, member: &'static str) -> Result<(Identity, Scalar), ConversionError> {
-    let first = resources.entries.into_iter().next();
-    let first = first.and_then(|(identity, amounts)| Some((identity, amounts.into_iter().next()?.value)));
-    match first {
-        Some((identity, Value::Scalar(size))) => Ok((identity, size)),
+fn single(resources: &Resources, member: &'static str) -> Result<(Identity, Scalar), ConversionError> {
+    match resources.amounts().next().map(|(identity, amount)| (identity, &amount.value)) {
+        Some((identity, Value::Scalar(size))) => Ok((identity.clone(), *size)),
         _ => Err(ConversionError::NoSize(member)),
     }
 }
