@@ -2,7 +2,7 @@
 //!
 //! The master's loop never waits for a client, and many messages can arise at once (a status update for every task of
 //! a framework, the loss of a large agent). So each stream has its own queue, bounded in bytes, and a task that
-//! forwards its messages.
+//! forwards its messages. In a long queue they wait in encoded form, which takes a fraction of the memory.
 //!
 //! The master closes the stream of a client that falls behind by more than the bound, or that takes no message for a
 //! while. When all queues together need too much memory, the master closes the stream with the longest queue. A
@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 
-/// Maximum size in memory of the messages that wait for one client, in bytes: more than a hundred thousand status
-/// updates.
+/// Maximum size in memory of the messages that wait for one client, in bytes: about 400,000 status updates.
 pub(super) const MAX_WAITING_BYTES: usize = 128 * 1024 * 1024;
 /// Maximum size in memory of the messages that wait for all clients of a master, in bytes: enough for two clients
 /// that are far behind.
 pub(super) const MAX_TOTAL_WAITING_BYTES: usize = 256 * 1024 * 1024;
+/// From this size of a queue on, in bytes, further messages wait in encoded form.
+const ENCODE_FROM_BYTES: usize = 1024 * 1024;
 /// The size of a message in memory, as a multiple of its encoded size: each text in it is an allocation of its own.
 const TEXT_OVERHEAD: usize = 2;
 /// The master closes a stream when its client takes none of the waiting messages for this long, which is many times
@@ -45,6 +46,9 @@ pub(super) enum CutOff {
         "more than {MAX_TOTAL_WAITING_BYTES} bytes wait for all clients, and this one has the longest queue"
     )]
     Largest,
+    /// A message is nested too deeply to be decoded.
+    #[error("a message for it cannot be decoded")]
+    Undecodable,
 }
 
 /// The total size of the messages that wait in all outboxes of a master, in bytes.
@@ -64,9 +68,35 @@ impl TotalWaiting {
     }
 }
 
+/// A message in the form in which it waits.
+enum Stored<T> {
+    Plain(Box<T>),
+    Encoded(Box<[u8]>),
+}
+
+impl<T: prost::Message + Default> Stored<T> {
+    /// Stores a message behind others with a size of `waiting` bytes. Also returns its own size in memory.
+    fn new(message: T, waiting: usize) -> (Self, usize) {
+        if waiting < ENCODE_FROM_BYTES {
+            let bytes = size_of::<T>() + message.encoded_len() * TEXT_OVERHEAD;
+            return (Self::Plain(Box::new(message)), bytes);
+        }
+        let encoded = message.encode_to_vec().into_boxed_slice();
+        let bytes = encoded.len();
+        (Self::Encoded(encoded), bytes)
+    }
+
+    fn into_message(self) -> Result<T, CutOff> {
+        match self {
+            Self::Plain(message) => Ok(*message),
+            Self::Encoded(encoded) => T::decode(&*encoded).map_err(|_| CutOff::Undecodable),
+        }
+    }
+}
+
 /// A message in a queue. It counts as waiting until it is dropped.
 struct QueuedMessage<T> {
-    message: Option<T>,
+    message: Option<Stored<T>>,
     bytes: usize,
     own: Arc<AtomicUsize>,
     total: TotalWaiting,
@@ -98,7 +128,7 @@ struct Timeouts {
     drain: Duration,
 }
 
-impl<T: prost::Message + 'static> Outbox<T> {
+impl<T: prost::Message + Default + 'static> Outbox<T> {
     /// Creates a queue that feeds the channel of `reader`. If the client takes no message for too long, the stream
     /// ends and `stalled` is called.
     pub(super) fn start(
@@ -125,10 +155,12 @@ impl<T: prost::Message + 'static> Outbox<T> {
         let name = reader.clone();
         let task = tokio::spawn(async move {
             tokio::select! {
-                ended = forward(messages, channel, timeouts.stall) => if ended == Err(CutOff::Stalled) {
-                    tracing::warn!(why = %CutOff::Stalled, "the stream of {name} is closed");
-                    stalled();
-                },
+                ended = forward(messages, channel, timeouts.stall) => {
+                    if let Err(why @ (CutOff::Stalled | CutOff::Undecodable)) = ended {
+                        tracing::warn!(%why, "the stream of {name} is closed");
+                        stalled();
+                    }
+                }
                 () = drain_time_passed(closed, timeouts.drain) => {}
             }
         });
@@ -141,7 +173,8 @@ impl<T: prost::Message + 'static> Outbox<T> {
     /// # Errors
     /// The client is too far behind or has closed the stream. The waiting messages are dropped.
     pub(super) fn send(&self, message: T) -> Result<(), CutOff> {
-        let bytes = size_of::<QueuedMessage<T>>() + message.encoded_len() * TEXT_OVERHEAD;
+        let (message, content_bytes) = Stored::new(message, self.waiting());
+        let bytes = size_of::<QueuedMessage<T>>() + content_bytes;
         self.total.0.fetch_add(bytes, Ordering::Relaxed);
         let before = self.waiting.fetch_add(bytes, Ordering::Relaxed);
         let (own, total) = (Arc::clone(&self.waiting), self.total.clone());
@@ -168,7 +201,7 @@ impl<T: prost::Message + 'static> Outbox<T> {
 }
 
 /// Forwards messages to the client until the queue ends.
-async fn forward<T>(
+async fn forward<T: prost::Message + Default>(
     mut messages: mpsc::UnboundedReceiver<QueuedMessage<T>>,
     channel: mpsc::Sender<T>,
     stall: Duration,
@@ -183,7 +216,7 @@ async fn forward<T>(
         };
         let place = place.map_err(|_| CutOff::Gone)?;
         if let Some(message) = waiting.message.take() {
-            place.send(message);
+            place.send(message.into_message()?);
         }
     }
     Ok(())
@@ -199,7 +232,8 @@ async fn drain_time_passed(closed: oneshot::Receiver<()>, drain: Duration) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::v1::TaskId;
+    use crate::api::v1::scheduler::{Event, event};
+    use crate::api::v1::{TaskId, TaskStatus};
 
     const SOON: Duration = Duration::from_secs(30);
     const LONG_TIMEOUTS: Timeouts = Timeouts { stall: SOON, drain: SOON };
@@ -233,6 +267,24 @@ mod tests {
             assert_eq!(reader.recv().await, Some(message(number)));
         }
         assert_eq!(reader.recv().await, None);
+    }
+
+    #[tokio::test]
+    async fn two_updates_for_each_of_100_000_tasks_fit_into_a_queue() {
+        let update = |number: usize| {
+            let task_id = TaskId { value: format!("{number:070}") };
+            let status = TaskStatus { task_id, message: Some("m".repeat(200)), ..Default::default() };
+            Event { update: Some(event::Update { status }), ..Default::default() }
+        };
+        let (sender, mut reader) = mpsc::channel(1_000);
+        let outbox = Outbox::start("f".to_owned(), sender, &TotalWaiting::default(), || {});
+        for number in 0..200_000 {
+            assert_eq!(outbox.send(update(number)), Ok(()), "update {number}");
+        }
+        // The first messages wait as they are, and the later ones in encoded form.
+        for number in 0..5_000 {
+            assert_eq!(reader.recv().await, Some(update(number)));
+        }
     }
 
     #[tokio::test]

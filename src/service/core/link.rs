@@ -19,7 +19,8 @@ use crate::service::model::{Command, Instance};
 
 /// Pauses between attempts to subscribe: the first, and the longest.
 const RESUBSCRIBE_DELAYS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
-/// Interval between RECONCILE calls for tasks whose state the master has not reported yet.
+/// Time from a RECONCILE call, or from the last answer to it, until the framework asks again about the tasks whose state
+/// the master has not reported yet.
 const CONFIRM_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between reconciliations of all tasks (Marathon's interval).
 pub const RECONCILE_ALL_INTERVAL: Duration = Duration::from_secs(600);
@@ -171,6 +172,14 @@ impl Services {
         }
         let asked = self.reconcile(false, effects);
         self.link.confirm_at = asked.then(|| now.mono.after(CONFIRM_RETRY_INTERVAL));
+    }
+
+    /// Delays the next question about unconfirmed tasks while answers arrive. The master would answer it behind those
+    /// that are still on their way.
+    pub(super) fn on_reconciled(&mut self, now: Now) {
+        if let Some(at) = self.link.confirm_at.as_mut().filter(|at| **at > now.mono) {
+            *at = now.mono.after(CONFIRM_RETRY_INTERVAL);
+        }
     }
 
     /// Regularly asks the master for all tasks of the framework, and about each recorded one. The framework kills

@@ -6,6 +6,7 @@ use super::Input;
 use super::script_tests::{Script, app, seconds};
 use crate::api::v1::TaskState::{TaskGone, TaskKilled, TaskRunning};
 use crate::api::v1::scheduler::call;
+use crate::api::v1::task_status::Reason;
 use crate::service::model::{Command, Instance};
 
 #[test]
@@ -185,6 +186,23 @@ fn many_tasks_are_asked_about_in_parts() {
         .filter(|size| *size > 0)
         .collect();
     assert_eq!(sizes, [1_000, 500]);
+}
+
+#[test]
+fn the_framework_asks_again_only_when_no_more_answers_arrive() {
+    let (mut script, tasks) = Script::running(&[app("/a", 5, json!({}))]);
+    script.new_term();
+    script.subscribe();
+    script.take_calls(call::Type::Reconcile);
+    for task in &tasks[1..] {
+        script.run_for(seconds(1));
+        script.update_with(task, TaskRunning, |status| status.set_reason(Reason::Reconciliation));
+    }
+    assert_eq!(script.take_calls(call::Type::Reconcile), []);
+    script.run_for(seconds(3));
+    let calls = script.take_calls(call::Type::Reconcile).into_iter().filter_map(|call| call.reconcile);
+    let asked: Vec<String> = calls.flat_map(|call| call.tasks).map(|task| task.task_id.value).collect();
+    assert_eq!(asked, tasks[..1]);
 }
 
 #[test]

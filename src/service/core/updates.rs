@@ -45,6 +45,9 @@ impl Services {
             self.acknowledge(&update, effects);
             return;
         };
+        if update.reason() == v1::task_status::Reason::Reconciliation {
+            self.on_reconciled(now);
+        }
         // A task that the framework has given up counts as unknown.
         let known = self
             .instance_of(&update.task_id.value)
