@@ -253,7 +253,8 @@ pub enum DirectoryChange {
 pub struct ReadinessReport {
     /// The id of the service framework. `None` until it has registered for the first time.
     pub framework_id: Option<FrameworkId>,
-    /// Tasks whose readiness changed. Each task that is not listed in any report is not known to be ready.
+    /// Tasks whose readiness changed. Each task that is not listed in any report is not known to be ready. A
+    /// ready task is listed as not ready at the latest when the framework forgets it.
     pub tasks: Vec<(TaskId, bool)>,
 }
 

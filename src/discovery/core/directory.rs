@@ -10,14 +10,12 @@ use crate::api::discovery::{
 };
 use crate::base::id::{AgentId, FrameworkId, TaskId};
 
-/// Maximum number of reports about tasks that the master has not reported yet. Normally it does so at once, but never
-/// for tasks that ended in the meantime.
-const MAX_EARLY_REPORTS: usize = 10_000;
-
 /// What the service framework of the leading node has said about its tasks.
 #[derive(Debug)]
 struct Readiness {
     framework_id: FrameworkId,
+    /// A ready task stays here until the framework says that it is not. The master also reports a task as ended before it
+    /// runs and while it is unreachable, and its reports may arrive after those of the framework.
     tasks: BTreeMap<TaskId, bool>,
 }
 
@@ -98,13 +96,13 @@ impl Directory {
         };
         let known = self.readiness.take().filter(|known| known.framework_id == framework_id);
         let mut known = known.unwrap_or_else(|| Readiness { framework_id, tasks: BTreeMap::new() });
-        if known.tasks.len() > self.tasks.len() + MAX_EARLY_REPORTS {
-            let framework_id = &known.framework_id;
-            known.tasks.retain(|id, _| self.tasks.contains_key(&(framework_id.clone(), id.clone())));
-        }
         for (task_id, is_ready) in tasks {
             let key = (known.framework_id.clone(), task_id.clone());
-            known.tasks.insert(task_id, is_ready);
+            if is_ready || self.tasks.contains_key(&key) {
+                known.tasks.insert(task_id, is_ready);
+            } else {
+                known.tasks.remove(&task_id);
+            }
             if let Some(task) = self.tasks.get_mut(&key).filter(|task| task.is_ready != is_ready) {
                 Arc::make_mut(task).is_ready = is_ready;
                 self.changes.push(DirectoryChange::Task(Arc::clone(task)));
@@ -157,7 +155,9 @@ impl Directory {
 
     fn end_task(&mut self, key: TaskKey) {
         self.unconfirmed.tasks.remove(&key);
-        if let Some(readiness) = self.readiness.as_mut().filter(|known| known.framework_id == key.0) {
+        if let Some(readiness) = self.readiness.as_mut().filter(|known| known.framework_id == key.0)
+            && readiness.tasks.get(&key.1) == Some(&false)
+        {
             readiness.tasks.remove(&key.1);
         }
         if self.tasks.remove(&key).is_some() {

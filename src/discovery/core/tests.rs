@@ -78,6 +78,23 @@ fn the_service_framework_decides_which_of_its_tasks_are_ready() {
 }
 
 #[test]
+fn a_task_stays_ready_although_the_master_says_for_a_while_that_it_does_not_run() {
+    let (mut directory, mut next) = (Directory::default(), 0);
+    directory.begin_reports();
+    directory.apply_readiness(ready(&[("a", true)]));
+    // First the master's report about the starting task arrives late, and then the task is unreachable.
+    for _ in 0..2 {
+        apply(&mut directory, [ended(MARATHON, "a"), task(MARATHON, "a", true)]);
+        assert_eq!(news(&directory, &mut next).last(), Some(&task(MARATHON, "a", true)));
+    }
+    // The framework gives it up while it is unreachable.
+    directory.apply(ended(MARATHON, "a"));
+    directory.apply_readiness(ready(&[("a", false)]));
+    directory.apply(task(MARATHON, "a", true));
+    assert_eq!(news(&directory, &mut next), [ended(MARATHON, "a"), task(MARATHON, "a", false)]);
+}
+
+#[test]
 fn what_a_new_leader_has_not_heard_of_stays_until_its_list_is_complete() {
     let (mut directory, mut next) = (Directory::default(), 0);
     directory.begin_reports();

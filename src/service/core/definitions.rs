@@ -222,10 +222,15 @@ impl Services {
             status_before.iter().for_each(|status| self.port_index.remove(status));
             self.forget_if_over(&before.app_id);
         }
+        // A relaunched instance has another task, to which the status of the old one does not apply.
+        let is_over =
+            |status: &mut InstanceStatus| after.is_none_or(|after| status.instance.task_id != after.task_id);
+        if let Some(status) = status_before.take_if(is_over) {
+            self.directory_reports.note_forgotten(&status);
+        }
         let Some(after) = after else { return };
         self.by_task.extend(after.task_ids().into_iter().map(|task_id| (task_id, id.to_owned())));
-        // A relaunched instance has another task, to which the status of the old one does not apply.
-        let status = match status_before.filter(|status| status.instance.task_id == after.task_id) {
+        let status = match status_before {
             Some(status) => InstanceStatus { instance: Arc::clone(after), ..status },
             None => {
                 let mut status = InstanceStatus::new(Arc::clone(after), self.launched_from(after));

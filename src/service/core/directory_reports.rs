@@ -21,6 +21,8 @@ pub(super) struct DirectoryReports {
     begins: bool,
     /// Apps whose tasks may have changed.
     apps: BTreeSet<String>,
+    /// Tasks that were reported as ready, and that the framework has forgotten since.
+    forgotten: Vec<TaskId>,
     /// The framework in the last report.
     framework_id: Option<FrameworkId>,
 }
@@ -32,6 +34,13 @@ impl DirectoryReports {
             self.apps.insert(app_id.to_owned());
         }
     }
+
+    /// Notes that the framework forgets the tasks of an instance.
+    pub(super) fn note_forgotten(&mut self, status: &InstanceStatus) {
+        if status.reported_readiness == Some(true) {
+            self.forgotten.extend(status.instance.task_ids().into_iter().map(TaskId::new));
+        }
+    }
 }
 
 impl Services {
@@ -39,7 +48,7 @@ impl Services {
     pub fn begin_readiness(&mut self) {
         self.all_statuses_mut().for_each(|status| status.reported_readiness = None);
         let apps = self.apps.keys().cloned().collect();
-        self.directory_reports = DirectoryReports { is_read: true, apps, framework_id: None, begins: true };
+        self.directory_reports = DirectoryReports { is_read: true, apps, begins: true, ..Default::default() };
     }
 
     /// What has changed since the last call. `None` if nothing has.
@@ -47,7 +56,8 @@ impl Services {
         if !self.directory_reports.is_read {
             return None;
         }
-        let mut tasks = Vec::new();
+        let forgotten = std::mem::take(&mut self.directory_reports.forgotten);
+        let mut tasks: Vec<(TaskId, bool)> = forgotten.into_iter().map(|task_id| (task_id, false)).collect();
         for app_id in std::mem::take(&mut self.directory_reports.apps) {
             for status in self.apps.get_mut(&app_id).into_iter().flat_map(AppState::statuses_mut) {
                 let readiness = status.takes_clients();
@@ -56,8 +66,8 @@ impl Services {
                 {
                     status.reported_readiness = readiness;
                     // An instance of a pod has a task for each container.
-                    let live = status.live_tasks();
-                    tasks.extend(live.iter().map(|task_id| (TaskId::new(task_id), is_ready)));
+                    let task_ids = if is_ready { status.live_tasks() } else { status.instance.task_ids() };
+                    tasks.extend(task_ids.iter().map(|task_id| (TaskId::new(task_id), is_ready)));
                 }
             }
         }

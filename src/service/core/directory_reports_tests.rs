@@ -44,3 +44,14 @@ fn a_new_leader_says_nothing_about_tasks_that_it_has_not_heard_of() {
     script.update(&tasks[0], crate::api::v1::TaskState::TaskRunning);
     assert_eq!(report(&mut script), Some(vec![(tasks[0].clone(), true)]));
 }
+
+#[test]
+fn a_ready_task_is_reported_once_more_when_the_framework_forgets_it() {
+    let (mut script, tasks) = Script::running(&[app("/plain", 1, json!({}))]);
+    script.core.begin_readiness();
+    assert_eq!(report(&mut script), Some(vec![(tasks[0].clone(), true)]));
+    script.update(&tasks[0], TaskFailed);
+    script.commit();
+    assert_eq!(report(&mut script), Some(vec![(tasks[0].clone(), false)]));
+    assert_eq!(report(&mut script), None);
+}
