@@ -1,7 +1,7 @@
 //! Validates the containers, volumes and networks of apps, as Marathon does.
 //!
-//! Some containers pass that no agent of mesita can run, such as a plain process in a network of its own: their
-//! definitions are valid, and the agent says what is missing.
+//! Unlike Marathon, it also refuses containers that no agent of mesita can run, such as a plain process in a network of
+//! its own.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +13,9 @@ use crate::api::marathon::{App, Container, Docker, ExternalVolume, LinuxInfo, Vo
 
 /// The only provider of external volumes: the volume drivers of Docker.
 const DVDI: &str = "dvdi";
+/// The error for the name of a seccomp profile.
+pub(super) const NO_SECCOMP_PROFILES: &str =
+    "agents have only the filter of their Docker engine; leave profileName out, or set unconfined";
 /// The network of containers that want one without naming it (Marathon: `--default_network_name`). Every Docker engine
 /// has it.
 pub const DEFAULT_NETWORK: &str = "bridge";
@@ -47,7 +50,24 @@ pub fn needs_complete_masters(app: &App) -> bool {
         || app.container.as_ref().is_some_and(is_new)
 }
 
+/// What an app asks for that agents provide only through their Docker engine.
+fn need_for_image(app: &App) -> Option<&'static str> {
+    let container = app.container.as_ref();
+    let mut volumes = container.iter().flat_map(|container| &container.volumes);
+    let ipc = container.and_then(|container| container.linux_info.as_ref()?.ipc_info.as_ref());
+    let needs = [
+        ("a network of its own", app.networks.iter().any(|network| network.mode != "host")),
+        ("an external volume", volumes.any(|volume| volume.external.is_some())),
+        ("private shared memory", ipc.is_some_and(|ipc| ipc.mode == "PRIVATE")),
+    ];
+    needs.into_iter().find_map(|(need, is_asked)| is_asked.then_some(need))
+}
+
 pub(super) fn check_container(app: &App, wrong: Wrong<'_>) {
+    if let Some(need) = need_for_image(app).filter(|_| !app.has_image() && !app.is_docker()) {
+        let error = format!("must be given, because a process without an image cannot have {need}");
+        wrong("/container/docker/image", error);
+    }
     let Some(container) = &app.container else { return };
     match (container.kind.as_str(), &container.docker) {
         ("DOCKER", None) => wrong("/container/docker", "must be given for the type DOCKER".to_owned()),
@@ -98,9 +118,12 @@ fn check_docker(docker: &Docker, is_docker: bool, wrong: Wrong<'_>) {
 }
 
 fn check_isolation(linux: &LinuxInfo, wrong: Wrong<'_>) {
-    if linux.seccomp.as_ref().is_some_and(|seccomp| seccomp.unconfined && seccomp.profile_name.is_some()) {
-        let error = "give either profileName or unconfined";
-        wrong("/container/linuxInfo/seccomp", error.to_owned());
+    match linux.seccomp.as_ref().filter(|seccomp| seccomp.profile_name.is_some()) {
+        Some(seccomp) if seccomp.unconfined => {
+            wrong("/container/linuxInfo/seccomp", "give either profileName or unconfined".to_owned());
+        }
+        Some(_) => wrong("/container/linuxInfo/seccomp/profileName", NO_SECCOMP_PROFILES.to_owned()),
+        None => {}
     }
     let Some(ipc) = &linux.ipc_info else { return };
     if !matches!(ipc.mode.as_str(), "PRIVATE" | "SHARE_PARENT") {
@@ -274,6 +297,7 @@ mod tests {
             (seccomp(Value::Null, true), ""),
             (ipc("PRIVATE"), ""),
             (seccomp(json!("p"), true), "/container/linuxInfo/seccomp"),
+            (seccomp(json!("p"), false), "/container/linuxInfo/seccomp/profileName"),
             (ipc("SHARE_PARENT"), "/container/linuxInfo/ipcInfo/shmSize"),
             (
                 mesos(&json!({ "docker": { "image": "x", "privileged": true } })),
@@ -282,6 +306,20 @@ mod tests {
             (json!({ "container": docker }), "/container/linuxInfo"),
         ] {
             assert_eq!(problems(&members).join(" "), wrong, "{members}");
+        }
+    }
+
+    #[test]
+    fn what_only_the_docker_engine_provides_needs_an_image() {
+        for mut members in [
+            json!({ "networks": [{ "mode": "container", "name": "a" }] }),
+            json!({ "networks": [{ "mode": "container/bridge" }] }),
+            json!({ "container": { "type": "MESOS", "volumes": external("rexray", &json!({})) } }),
+            json!({ "container": { "type": "MESOS", "linuxInfo": { "ipcInfo": { "mode": "PRIVATE" } } } }),
+        ] {
+            assert_eq!(problems(&members), ["/container/docker/image"], "{members}");
+            members["container"]["docker"] = json!({ "image": "x" });
+            assert_eq!(problems(&members), [""; 0], "{members}");
         }
     }
 
@@ -336,7 +374,7 @@ mod tests {
             members["networks"] = two.clone();
             members
         };
-        for (members, wrong) in [
+        for (mut members, wrong) in [
             (json!({ "networks": [network("a")] }), ""),
             (json!({ "networks": [{ "mode": "container", "name": null }] }), ""),
             (json!({ "networks": [{}, network("bridge")] }), "/networks(1)/name"),
@@ -347,6 +385,7 @@ mod tests {
             (in_two(port(json!([]))), "/container/portMappings(0)/networkNames"),
             (in_two(port(json!(["c"]))), "/container/portMappings(0)/networkNames"),
         ] {
+            members["container"]["docker"] = json!({ "image": "x" });
             assert_eq!(problems(&members).join(" "), wrong, "{members}");
         }
     }

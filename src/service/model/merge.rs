@@ -93,7 +93,8 @@ mod tests {
     fn an_app_with_an_address_of_its_own_can_be_updated_with_its_own_definition() {
         let old = |port: u32| {
             let discovery = json!({ "ports": [{ "number": port, "name": "web", "protocol": "tcp" }] });
-            json!({ "id": "/a", "cmd": "x", "ipAddress": { "networkName": "back", "discovery": discovery } })
+            let address = json!({ "networkName": "back", "discovery": discovery });
+            json!({ "id": "/a", "container": { "docker": { "image": "x" } }, "ipAddress": address })
         };
         let stored = app(&old(80));
         assert_eq!(updated(&stored, &old(80)), stored);

@@ -4,12 +4,15 @@
 //! is refused, so that no container runs with less isolation than its definition says.
 
 use super::check::Wrong;
-use crate::api::marathon::{LinuxInfo, Pod, PodContainer};
+use crate::api::marathon::{Pod, PodContainer};
+use crate::service::model::containers::NO_SECCOMP_PROFILES;
 
 /// Checks the isolation of all containers.
 pub(super) fn check_pod_isolation(pod: &Pod, wrong: Wrong<'_>) {
     let Some(linux) = &pod.linux_info else { return };
-    check_filter(linux, wrong);
+    if linux.seccomp.as_ref().is_some_and(|seccomp| seccomp.profile_name.is_some()) {
+        wrong("/linuxInfo/seccomp/profileName", NO_SECCOMP_PROFILES);
+    }
     if linux.ipc_info.is_some() {
         let error =
             "the containers of a pod have no shared memory in common; give ipcInfo to single containers";
@@ -17,10 +20,10 @@ pub(super) fn check_pod_isolation(pod: &Pod, wrong: Wrong<'_>) {
     }
 }
 
-/// Checks the isolation of one container. The rules for apps have found contradictions already.
+/// Checks the isolation of one container. The rules for apps have found contradictions and
+/// seccomp profiles already.
 pub(super) fn check_container_isolation(container: &PodContainer, wrong: Wrong<'_>) {
     let Some(linux) = &container.linux_info else { return };
-    check_filter(linux, wrong);
     let mode = linux.ipc_info.as_ref().map(|ipc| ipc.mode.as_str());
     match (mode, container.image.is_some()) {
         (Some("PRIVATE"), false) => {
@@ -33,15 +36,6 @@ pub(super) fn check_container_isolation(container: &PodContainer, wrong: Wrong<'
             wrong("/linuxInfo/ipcInfo/mode", error);
         }
         _ => {}
-    }
-}
-
-/// Checks the filter for system calls.
-fn check_filter(linux: &LinuxInfo, wrong: Wrong<'_>) {
-    if linux.seccomp.as_ref().is_some_and(|seccomp| seccomp.profile_name.is_some()) {
-        let error =
-            "agents have only the filter of their Docker engine; leave profileName out, or set unconfined";
-        wrong("/linuxInfo/seccomp/profileName", error);
     }
 }
 
