@@ -69,6 +69,13 @@ pub(super) struct Framework {
     pub(super) active: bool,
 }
 
+impl Framework {
+    /// Whether the framework takes offers in any role.
+    fn wants_offers(&self) -> bool {
+        self.active && !self.spec.roles.is_subset(&self.spec.suppressed)
+    }
+}
+
 impl Allocator {
     /// Adds a framework. Only an active framework gets offers.
     pub fn add_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec, active: bool) {
@@ -77,7 +84,7 @@ impl Allocator {
             self.add_client(id, role);
         }
         self.frameworks.insert(id.clone(), Framework { spec, active });
-        self.mark_all_dirty();
+        self.offer_all_to(id);
     }
 
     /// Replaces a framework's properties. Removes its filters in roles that it left, and in roles that it no longer
@@ -94,14 +101,14 @@ impl Allocator {
         let revived: BTreeSet<Role> = old.suppressed.difference(&spec.suppressed).cloned().collect();
         let left = old.roles.difference(&spec.roles).cloned();
         self.drop_filters(id, &revived.iter().cloned().chain(left).collect());
-        self.mark_all_dirty();
+        self.offer_all_to(id);
     }
 
     /// Starts offers to a framework that has connected.
     pub fn activate_framework(&mut self, id: &FrameworkId) {
         if let Some(framework) = self.frameworks.get_mut(id) {
             framework.active = true;
-            self.mark_all_dirty();
+            self.offer_all_to(id);
         }
     }
 
@@ -151,7 +158,7 @@ impl Allocator {
         self.drop_filters(id, &roles);
         // In other roles, the framework has been offered everything except for what its filters held back.
         if was_suppressed {
-            self.mark_all_dirty();
+            self.offer_all_to(id);
         }
     }
 
@@ -222,7 +229,10 @@ impl Allocator {
         }
     }
 
-    fn mark_all_dirty(&mut self) {
-        self.dirty.extend(self.agents.keys().cloned());
+    /// Lets the next allocation look at all agents, if the framework takes offers.
+    fn offer_all_to(&mut self, id: &FrameworkId) {
+        if self.frameworks.get(id).is_some_and(Framework::wants_offers) {
+            self.dirty.extend(self.agents.keys().cloned());
+        }
     }
 }

@@ -28,9 +28,16 @@ const BLOCK_BYTES: u64 = 512;
 pub(super) struct DiskWatch {
     round: Option<JoinHandle<Duration>>,
     next: Mono,
+    /// No container had a limit, and nothing has changed since.
+    has_no_limits: bool,
 }
 
 impl DiskWatch {
+    /// Notes that containers may have started.
+    pub(super) fn note_change(&mut self) {
+        self.has_no_limits = false;
+    }
+
     /// Begins the next round in the background if it is due. It calls `exceeded` for each container above its limit.
     /// An error of `exceeded` ends the round, because the agent has ended.
     pub(super) async fn check_if_due<E>(
@@ -44,11 +51,12 @@ impl DiskWatch {
             let took = round.await.unwrap_or_default();
             self.next = now.mono.after(MIN_CHECK_INTERVAL.max(took * PAUSE_FACTOR));
         }
-        if self.round.is_some() || now.mono < self.next {
+        if self.round.is_some() || self.has_no_limits || now.mono < self.next {
             return;
         }
         let limits = limits();
-        if limits.is_empty() {
+        self.has_no_limits = limits.is_empty();
+        if self.has_no_limits {
             return;
         }
         self.round = Some(tokio::task::spawn_blocking(move || {

@@ -34,7 +34,8 @@ const MAX_LAUNCHES: usize = 64;
 const RECONNECT_DELAYS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(2));
 /// First and longest delay between attempts to cancel a launch.
 const CANCEL_RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// Interval between checks of the free space on the disk. The metrics are renewed at the same time.
+/// Interval between checks of the free space on the disk. The metrics are renewed at the same time, if
+/// anything has happened.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the containerizers may take to end all tasks when the agent stops.
 const DESTROY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,11 +77,16 @@ struct LoopState {
     drained: Option<Drained>,
     /// The core asked for another connection, because the master is silent.
     silent: bool,
+    /// Since the last check of the disk, the core has got an input that may have changed its tasks or metrics.
+    has_changed: bool,
 }
 
 impl LoopState {
-    /// Drops what an input has settled.
+    /// Notes an input, and drops what it has settled.
     fn note(&mut self, input: &Input) {
+        let is_ping =
+            matches!(input, Input::Master(message) if matches!(**message, to_agent::Message::Ping(_)));
+        self.has_changed |= !is_ping && !matches!(input, Input::DiskSpace { .. });
         match input {
             Input::Started { container_id, .. } | Input::LaunchFailed { container_id, .. } => {
                 self.cancel_launch.remove(container_id);
@@ -190,8 +196,12 @@ impl AgentLoop {
             };
             state.note(&input);
             let now = self.clock.now();
-            // The timer for disk checks also drives sandbox removal and disk limits.
+            // The timer for disk checks also drives metrics, sandbox removal and disk limits.
             if let Input::DiskSpace { is_short } = &input {
+                if std::mem::take(&mut state.has_changed) {
+                    self.shared.measurements.renew(state.agent.metrics());
+                    disk_limits.note_change();
+                }
                 sandboxes.collect_if_due(now, *is_short);
                 let events = state.events.clone();
                 let exceeded =
@@ -274,7 +284,7 @@ impl AgentLoop {
                 return Ok(Next::Nothing);
             }
             () = sleep_until(deadline) => Input::Tick,
-            _ = inbox.disk_check.tick() => self.check_disk(&state.agent),
+            _ = inbox.disk_check.tick() => Input::DiskSpace { is_short: self.shortage().is_some() },
             () = drain_requested(&mut inbox.drain) => {
                 inbox.drain = None;
                 Input::Drain
@@ -288,11 +298,6 @@ impl AgentLoop {
             },
             () = grace_is_over(inbox.stop_by, &mut inbox.skip_grace) => return Ok(Next::Stop),
         }))
-    }
-
-    fn check_disk(&self, agent: &Agent) -> Input {
-        self.shared.measurements.renew(agent.metrics());
-        Input::DiskSpace { is_short: self.shortage().is_some() }
     }
 
     /// Creates the state of the loop and its event channels.
@@ -323,6 +328,7 @@ impl AgentLoop {
             refused: None,
             drained: None,
             silent: false,
+            has_changed: true,
         };
         Ok((state, events_receiver, writes))
     }

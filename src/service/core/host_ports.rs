@@ -8,23 +8,39 @@ use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;
 use super::state::Services;
 use crate::api::v1;
-use crate::resources::Resources;
-use crate::service::model::{AppSpec, Instance, UsedPort};
+use crate::service::model::{AppSpec, HostPort, Instance, UsedPort};
 
 /// The ports that each agent offers, as far as the framework has seen them: the lowest and the highest by agent id.
 /// An offer lacks the ports that are in use, so those between two offered ones count as offered.
 #[derive(Debug, Default)]
 pub(super) struct OfferedPorts {
     by_agent: BTreeMap<String, (u64, u64)>,
+    /// The port that the framework has chosen last on each agent.
+    last_chosen: BTreeMap<String, u32>,
 }
 
 impl OfferedPorts {
     pub(super) fn note(&mut self, offer: &v1::Offer) {
-        let resources = Resources::from_wire(&offer.resources).unwrap_or_default();
-        for (begin, end) in resources.ranges("ports") {
-            let known = self.by_agent.entry(offer.agent_id.value.clone()).or_insert((begin, end));
-            *known = (known.0.min(begin), known.1.max(end));
+        let ports = offer.resources.iter().filter(|resource| resource.name == "ports");
+        let ranges = ports.flat_map(|ports| &ports.ranges).flat_map(|ranges| &ranges.range);
+        let span = |one: (u64, u64), other: (u64, u64)| (one.0.min(other.0), one.1.max(other.1));
+        if let Some(offered) = ranges.map(|range| (range.begin, range.end)).reduce(span) {
+            let known = self.by_agent.entry(offer.agent_id.value.clone()).or_insert(offered);
+            *known = span(*known, offered);
         }
+    }
+
+    /// Notes the host ports of a new instance, in the order of the app's ports.
+    pub(super) fn note_chosen(&mut self, agent_id: &str, app: &AppSpec, ports: &[u32]) {
+        let chosen = app.ports.iter().zip(ports).rfind(|(port, _)| port.host == HostPort::Any);
+        if let Some((_, number)) = chosen {
+            self.last_chosen.insert(agent_id.to_owned(), *number);
+        }
+    }
+
+    /// The port that the framework has chosen last on an agent, in this term.
+    pub(super) fn last_chosen(&self, agent_id: &str) -> Option<u32> {
+        self.last_chosen.get(agent_id).copied()
     }
 
     /// Whether a port of an agent is a resource that its users need.

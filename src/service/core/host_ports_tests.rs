@@ -1,4 +1,4 @@
-//! Fixed host ports that no agent offers.
+//! Host ports: those that the framework chooses, and fixed ones that no agent offers.
 
 use serde_json::{Value, json};
 
@@ -109,4 +109,23 @@ fn an_update_ends_the_old_instance_first() {
         script.commit();
         script.effects.clear();
     }
+}
+
+#[test]
+fn a_chosen_port_returns_only_after_all_others() {
+    let mut script = Script::new();
+    script.put(&[app("/a", 1, json!({ "backoffSeconds": 0 }))]);
+    script.subscribe();
+    let mut ports = Vec::new();
+    for _ in 0..12 {
+        script.offer_of("a", "cpus:1;mem:1024;ports:[31000-31002,32000-32002]", &[]);
+        script.commit();
+        let task = script.take_launches().remove(0);
+        ports.push(script.instance(&task).expect("recorded").ports[0]);
+        script.update(&task, TaskKilled);
+        script.commit();
+    }
+    let offered = [31_000, 31_001, 31_002, 32_000, 32_001, 32_002];
+    let in_turns = offered.into_iter().cycle().skip_while(|port| *port != ports[0]);
+    assert_eq!(ports, in_turns.take(12).collect::<Vec<u32>>());
 }

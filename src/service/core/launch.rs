@@ -121,18 +121,10 @@ impl Services {
             }
             self.place(&id, &mut open_offers, &mut shared, now);
         }
-        for OpenOffer { offer, role, tasks, .. } in open_offers {
-            if tasks.is_empty() {
-                self.demand.on_declined(&role);
-                let filters = Some(v1::Filters { refuse_seconds: Some(DECLINE_DURATION.as_secs_f64()) });
-                let decline = call::Decline { offer_ids: vec![offer.id.clone()], filters };
-                self.call(call::Type::Decline, |call| call.decline = Some(decline), effects);
-                if is_waiting {
-                    let host = offer.hostname.clone();
-                    self.unused_offers.insert(host, UnusedOffer { offer, time: now.wall });
-                }
-                continue;
-            }
+        let (unused, used): (Vec<OpenOffer>, _) =
+            open_offers.into_iter().partition(|one| one.tasks.is_empty());
+        self.decline(unused, is_waiting, now, effects);
+        for OpenOffer { offer, tasks, .. } in used {
             let mut uncommitted = BTreeSet::new();
             for (instance, _) in &tasks {
                 self.mark_dirty(&instance.app_id);
@@ -140,6 +132,23 @@ impl Services {
                     .insert(self.propose(Command::RecordInstance(Box::new(instance.clone())), effects));
             }
             self.launches.add(offer, tasks, &uncommitted);
+        }
+    }
+
+    /// Declines offers with one call. If an app `is_waiting`, the launch queue shows them.
+    fn decline(&mut self, unused: Vec<OpenOffer>, is_waiting: bool, now: Now, effects: &mut Vec<Effect>) {
+        if unused.is_empty() {
+            return;
+        }
+        let offer_ids = unused.iter().map(|one| one.offer.id.clone()).collect();
+        let filters = Some(v1::Filters { refuse_seconds: Some(DECLINE_DURATION.as_secs_f64()) });
+        let decline = call::Decline { offer_ids, filters };
+        self.call(call::Type::Decline, |call| call.decline = Some(decline), effects);
+        for OpenOffer { offer, role, .. } in unused {
+            self.demand.on_declined(&role);
+            if is_waiting {
+                self.unused_offers.insert(offer.hostname.clone(), UnusedOffer { offer, time: now.wall });
+            }
         }
     }
 
@@ -313,6 +322,7 @@ impl Services {
         now: Now,
     ) -> Instance {
         let app = &target.app;
+        self.offered_ports.note_chosen(&offer.agent_id.value, app, &ports);
         let InstanceIdentity { instance_id, launches, earlier_launches, failures, local_volumes } =
             self.identity(target, &offer.hostname, reservation);
         let containers: Vec<String> = app.containers().map(str::to_owned).collect();

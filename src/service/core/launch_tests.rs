@@ -361,3 +361,12 @@ fn an_agent_that_cannot_get_an_image_is_left_out_for_a_while() {
     assert_eq!(script.take_launches().len(), 1);
     assert_eq!(script.core.blocked("/a", script.now.mono), None);
 }
+
+#[test]
+fn one_call_declines_all_unused_offers() {
+    let (mut script, _) = Script::running(&[app("/a", 1, json!({}))]);
+    script.effects.clear();
+    script.offer_hosts(&[("a", 1), ("b", 1), ("c", 1)]);
+    let declines = script.take_calls(call::Type::Decline).into_iter().filter_map(|call| call.decline);
+    assert_eq!(declines.map(|decline| decline.offer_ids.len()).collect::<Vec<_>>(), [3]);
+}

@@ -158,7 +158,7 @@ pub(super) fn fits(
         return Err(Mismatch::Port(port));
     }
     let is_managed = |port: &u32| ports.offered.has(&offer.agent_id.value, *port);
-    let ports = pick_ports(app, left, is_managed, rng)?;
+    let ports = pick_ports(app, left, is_managed, ports.offered.last_chosen(&offer.agent_id.value), rng)?;
     if app.resources.milli("gpus") == 0 && left.milli("gpus") > 0 {
         let details = "the agent keeps its GPUs for apps that use them";
         return Err(RejectReason::DeclinedScarceResources.because(details).into());
@@ -180,12 +180,15 @@ pub(super) fn explain(mismatch: Mismatch, host: &str, users: &PortUsers) -> Reje
     RejectReason::InsufficientPorts.because(format!("port {} on {host} is used by {user}", port.number))
 }
 
-/// Chooses the host ports of an instance: the numbers in the definition, and free ports from a random start for the
-/// rest.
+/// Chooses the host ports of an instance: the numbers in the definition, and free ports for the rest.
+///
+/// These follow the port that was chosen `last` on the agent; the first one is random. So a port that becomes free is not
+/// used again while clients may still know it, and offers have few ranges.
 fn pick_ports(
     app: &AppSpec,
     left: &Resources,
     is_managed: impl Fn(&u32) -> bool,
+    last: Option<u32>,
     rng: &mut Rng,
 ) -> Result<Vec<u32>, Mismatch> {
     let offered = Ranges::new(left.ranges("ports")).unwrap_or_default();
@@ -194,7 +197,8 @@ fn pick_ports(
     let any = wanted().filter(|port| *port == HostPort::Any).count();
     if any > 0 {
         let count = offered.count();
-        let start = rng.below(count);
+        let passed = |last: u32| count - offered.without(&Ranges::one(0, last.into())).count();
+        let start = last.map_or_else(|| rng.below(count), passed);
         let numbers = (0..count).map(|step| nth(&offered, (start + step) % count));
         free = numbers
             .flatten()
