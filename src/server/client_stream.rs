@@ -7,7 +7,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::serve::Limits;
+use super::write_turns::WriteTurns;
 use crate::base::connections::{Place, Waiting};
 
 /// Whether a connection is between two requests. The service that answers requests sets it; the socket reads it.
@@ -101,6 +102,7 @@ pub(super) struct ClientStream {
     /// Expires if a head that has begun to arrive is not complete in time.
     head: Option<Pin<Box<Sleep>>>,
     unread: Unread,
+    turns: WriteTurns,
 }
 
 /// Limits the time for which the client reads nothing.
@@ -117,11 +119,17 @@ struct Blocked {
 }
 
 impl ClientStream {
-    pub(super) fn new(stream: TcpStream, place: Arc<Place>, requests: Arc<Requests>, limits: Limits) -> Self {
+    pub(super) fn new(
+        stream: TcpStream,
+        place: Arc<Place>,
+        requests: Arc<Requests>,
+        limits: Limits,
+        turns: WriteTurns,
+    ) -> Self {
         // The first request must begin at once.
         let head = Some(Box::pin(sleep(limits.head_timeout)));
         let unread = Unread { left: limits.unread_timeout, blocked: None };
-        Self { stream, place, requests, limits, head, unread }
+        Self { stream, place, requests, limits, head, unread, turns }
     }
 
     /// Checks after an attempt to write whether the client reads its response fast enough.
@@ -185,6 +193,7 @@ impl AsyncRead for ClientStream {
 
 impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        let _turn = ready!(self.turns.poll(cx, buf.len()));
         let outcome = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.written(cx, outcome)
     }
@@ -194,6 +203,7 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        let _turn = ready!(self.turns.poll(cx, bufs.iter().map(|buf| buf.len()).sum()));
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.written(cx, outcome)
     }

@@ -42,6 +42,7 @@ mod serve_tests;
 #[cfg(test)]
 mod tests;
 mod unbuilt;
+mod write_turns;
 
 use std::sync::Arc;
 

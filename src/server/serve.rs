@@ -21,6 +21,7 @@ use super::access::{self, Access, Connection};
 use super::body::{AnswerBody, BodyTimeLimit, RequestBody};
 use super::client_stream::{Answering, ClientStream, Requests};
 use super::error::text;
+use super::write_turns::WriteTurns;
 use super::{guard, path};
 use crate::api::access::is_mesos_api;
 use crate::base::connections::{ConnectionLimits, Connections, Place};
@@ -72,6 +73,8 @@ impl Default for Limits {
     }
 }
 
+/// Most bytes that a connection reads or writes at once. With less, a long document needs many more system calls.
+const MAX_BUFFER_BYTES: usize = 128 * 1024;
 /// How long an open connection may continue after the end of its listener.
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_millis(500);
 /// Pause after the listener could not accept a connection, for example because the process has no free file
@@ -98,6 +101,7 @@ pub async fn serve(
         .layer(from_fn_with_state(access.clone(), access::check))
         .layer(from_fn_with_state(hosts, guard::check));
     let connections = Connections::new("API's listener", limits.connections);
+    let turns = WriteTurns::new(host::spare_processors());
     // The end of this function drops the sender, which tells the connections.
     let (_sender, listener_end) = watch::channel(());
     loop {
@@ -120,20 +124,26 @@ pub async fn serve(
         // Above the limit, the connection closes at once, and `admit` logs the reason.
         if let Some(place) = connections.admit(client.ip()) {
             let peer = Connection::of(&stream, &access);
-            tokio::spawn(connection(stream, (peer, place), router.clone(), limits, listener_end.clone()));
+            tokio::spawn(connection(
+                (stream, turns.clone()),
+                (peer, place),
+                router.clone(),
+                limits,
+                listener_end.clone(),
+            ));
         }
     }
 }
 
 async fn connection(
-    stream: TcpStream,
+    (stream, turns): (TcpStream, WriteTurns),
     (peer, place): (Connection, Arc<Place>),
     router: Router,
     limits: Limits,
     mut listener_end: watch::Receiver<()>,
 ) {
     let requests = Requests::new(&place);
-    let stream = ClientStream::new(stream, Arc::clone(&place), Arc::clone(&requests), limits);
+    let stream = ClientStream::new(stream, Arc::clone(&place), Arc::clone(&requests), limits, turns);
     let in_service = Arc::clone(&requests);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
@@ -142,7 +152,8 @@ async fn connection(
     let mut builder = hyper::server::conn::http1::Builder::new();
     // `ClientStream` and `Requests` limit the time for heads and between requests.
     builder.header_read_timeout(None::<Duration>);
-    builder.max_buf_size(limits.head_bytes.max(8_192)).max_headers(limits.head_fields);
+    builder.max_header_size(limits.head_bytes).max_headers(limits.head_fields);
+    builder.max_buf_size(limits.head_bytes.max(MAX_BUFFER_BYTES));
     // Some clients compare the names of headers with upper and lower case, as Mesos writes them.
     builder.title_case_headers(true);
     let served = builder.serve_connection(TokioIo::new(stream), service);

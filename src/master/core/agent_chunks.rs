@@ -4,7 +4,7 @@
 //! about each chunk of agents have the encodings of the last reader with marks of the charges: they are valid until one
 //! of the agents or charges changes.
 
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
 
@@ -14,6 +14,9 @@ use super::usage::Usage;
 use crate::allocator::ChargesMark;
 use crate::base::id::AgentId;
 use crate::base::shared_map::{Chunk, SharedMap};
+
+/// Number of neighbouring chunks whose shares readers keep as one sum.
+const CHUNKS_PER_SUM: usize = 16;
 
 /// Agents by id.
 pub(super) type AgentMap = SharedMap<AgentId, Agent, AgentNotes>;
@@ -48,6 +51,8 @@ pub(super) struct AgentEncodings {
     /// What each framework has on all these agents. The shares of the agents themselves are not kept, because only a
     /// new encoding needs them.
     frameworks: Usage,
+    /// The last sum that began with these agents.
+    sum: Mutex<Option<UsageSum>>,
     /// The agents for the operator API in JSON, separated by commas.
     pub(super) json: OnceLock<Arc<str>>,
     /// The agents for the operator API in protobuf.
@@ -58,6 +63,14 @@ pub(super) struct AgentEncodings {
     pub(super) executors_json: OnceLock<Arc<str>>,
     /// Their executors for the operator API in protobuf.
     pub(super) executors_protobuf: OnceLock<Bytes>,
+}
+
+/// What each framework has on the agents of several chunks.
+#[derive(Debug)]
+struct UsageSum {
+    /// The encodings of these chunks. Each change of a chunk makes new ones.
+    parts: Vec<Weak<AgentEncodings>>,
+    frameworks: Arc<Usage>,
 }
 
 /// Neighbouring agents. `views` and `legacy` encode them.
@@ -95,6 +108,7 @@ impl Snapshot {
             let known = Arc::new(AgentEncodings {
                 charges,
                 frameworks,
+                sum: Mutex::default(),
                 json: OnceLock::new(),
                 protobuf: OnceLock::new(),
                 legacy: OnceLock::new(),
@@ -111,6 +125,22 @@ impl Snapshot {
 /// The shares of all frameworks. This takes much less time than [`Snapshot::usage`] if most chunks are known.
 pub(super) fn usage_of_frameworks(agents: &[AgentChunk<'_>]) -> Usage {
     let mut usage = Usage::default();
-    agents.iter().for_each(|chunk| usage.add_frameworks(&chunk.known.frameworks));
+    agents.chunks(CHUNKS_PER_SUM).for_each(|chunks| usage.add_frameworks(&sum_of(chunks)));
     usage
+}
+
+/// The shares of the frameworks on the agents of some chunks. The first chunk keeps them until one of the chunks changes.
+fn sum_of(chunks: &[AgentChunk<'_>]) -> Arc<Usage> {
+    let Some(first) = chunks.first() else { return Arc::default() };
+    let parts: Vec<_> = chunks.iter().map(|chunk| Arc::downgrade(&chunk.known)).collect();
+    let mut kept = first.known.sum.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_valid = |sum: &&UsageSum| sum.parts.iter().map(Weak::as_ptr).eq(parts.iter().map(Weak::as_ptr));
+    if let Some(sum) = kept.as_ref().filter(is_valid) {
+        return Arc::clone(&sum.frameworks);
+    }
+    let mut frameworks = Usage::default();
+    chunks.iter().for_each(|chunk| frameworks.add_frameworks(&chunk.known.frameworks));
+    let frameworks = Arc::new(frameworks);
+    *kept = Some(UsageSum { parts, frameworks: Arc::clone(&frameworks) });
+    frameworks
 }

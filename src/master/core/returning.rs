@@ -190,10 +190,13 @@ impl Master {
         let key = (FrameworkId::new(&update.framework_id.value), TaskId::new(&update.status.task_id.value));
         let known = self.frameworks.get(&key.0).and_then(|framework| framework.tasks.get(&key.1));
         let runs_elsewhere = known.is_some_and(|task| &task.agent_id != agent_id);
-        let Some(agent) = self.agents.get_mut(agent_id) else { return false };
-        if !runs_elsewhere && !agent.duplicates.contains_key(&key) {
+        // Only read the agent at first, because a change drops its encodings.
+        if !runs_elsewhere
+            && self.agents.get(agent_id).is_none_or(|agent| !agent.duplicates.contains_key(&key))
+        {
             return false;
         }
+        let Some(agent) = self.agents.get_mut(agent_id) else { return false };
         let ends = |state: i32| v1::TaskState::try_from(state).is_ok_and(wire::is_terminal);
         if ends(update.latest_state)
             && let Some(duplicate) = agent.duplicates.get_mut(&key)

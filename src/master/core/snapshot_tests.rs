@@ -11,8 +11,8 @@ use super::script_tests::{Script, framework_info, in_roles, offers};
 use super::snapshot::Snapshot;
 use crate::api::documents::{Document, LegacyDocument, StateCall};
 use crate::api::negotiate::Encoding;
-use crate::api::v1::TaskState;
 use crate::api::v1::master::{Event, Response, event};
+use crate::api::v1::{self, TaskState};
 use crate::base::id::FrameworkId;
 
 fn legacy(state: &Snapshot, document: &LegacyDocument) -> Value {
@@ -46,6 +46,37 @@ pub(super) fn check_documents(state: &Snapshot) {
         let (ours, expected) = (state.render(&document).concat(), fresh.render(&document).concat());
         assert!(ours == expected, "{document:?} is outdated:\n{}", String::from_utf8_lossy(&ours));
     }
+}
+
+#[test]
+fn the_sums_of_a_framework_follow_changes_on_any_agent() {
+    let mut script = Script::new();
+    // More agents than one chunk has.
+    for link in 1..=40 {
+        script.agent(link, &format!("host-{link}"));
+    }
+    let offers = offers(&script.subscribe(1, framework_info(60.0)), 1);
+    let id = FrameworkId::new(&offers[0].framework_id.value);
+    let by_agent = |offer: &&v1::Offer| offer.agent_id.value.clone();
+    let ends = [offers.iter().max_by_key(by_agent), offers.iter().min_by_key(by_agent)];
+    for (offer, task) in ends.into_iter().flatten().zip(["last", "first"]) {
+        check_documents(&script.master.snapshot());
+        script.launch(1, &id, offer, task);
+        check_documents(&script.master.snapshot());
+    }
+}
+
+#[test]
+fn a_status_update_keeps_the_encodings_of_its_agent() {
+    let mut script = Script::new();
+    script.agent(1, "a");
+    let offer = offers(&script.subscribe(1, framework_info(60.0)), 1).pop().expect("an offer");
+    let id = FrameworkId::new(&offer.framework_id.value);
+    script.launch(1, &id, &offer, "t");
+    let encodings = |script: &Script| Arc::clone(&script.master.snapshot().agent_chunks()[0].known);
+    let before = encodings(&script);
+    script.update(1, &id, "t", TaskState::TaskRunning);
+    assert!(Arc::ptr_eq(&encodings(&script), &before));
 }
 
 #[test]

@@ -20,6 +20,7 @@ use crate::api::documents::Document;
 use crate::api::pieces::Pieces;
 use crate::base::future::BoxFuture;
 use crate::master::core::Snapshot;
+use crate::os::host::{processors, spare_processors};
 
 /// Completes with a rendered document.
 type Rendering = BoxFuture<'static, Result<Pieces, ApiError>>;
@@ -27,10 +28,6 @@ type Rendering = BoxFuture<'static, Result<Pieces, ApiError>>;
 /// Number of parts that each further thread must have to encode. A part has up to 32 tasks or agents, so these take more
 /// than 20 ms. For less, the other processors stay free for the master.
 const MIN_PARTS_PER_THREAD: usize = 128;
-
-fn processors() -> usize {
-    std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
-}
 
 /// Renders documents. Clones share the renderings.
 #[derive(Clone)]
@@ -44,8 +41,7 @@ pub(super) struct Documents {
 
 impl Default for Documents {
     fn default() -> Self {
-        // One processor stays free for the master and for other requests.
-        let turns = Arc::new(Semaphore::new(processors().saturating_sub(1).max(1)));
+        let turns = Arc::new(Semaphore::new(spare_processors()));
         Self { waiting: Arc::default(), turns, shared: Arc::default() }
     }
 }
