@@ -6,20 +6,27 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use mesita::Cluster;
 use mesita::api::discovery::DirectoryChange;
 use mesita::api::marathon::{Mode, Request};
 use mesita::base::id::TaskId;
 use mesita::base::rng::Rng;
+use mesita::client::{DirectoryApi, MarathonApi};
 use mesita::dns::core::Zone;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+#[path = "support/message_agents.rs"]
+mod message_agents;
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
+use message_agents::MessageCluster;
+use support::process::own_cpu_time;
 use support::{header, median, now, row, runtime};
 
 /// Services among which the changes are measured.
@@ -35,10 +42,49 @@ const CHANGES: usize = 20;
 const SERVICES_PER_REQUEST: usize = 200;
 /// Number of instances after which the benchmark reports its progress.
 const PROGRESS_STEP: usize = 5_000;
-/// Time in which the cluster finishes the work that follows a large deployment, such as acknowledgements.
-const SETTLING_TIME: Duration = Duration::from_secs(14);
+/// The cluster counts as idle when it uses less than this share of a core over this time.
+const IDLE: (f64, Duration) = (0.25, Duration::from_secs(1));
 /// Time limit for each wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The cluster in which the services run.
+enum Subject {
+    /// Only the master is in this process, as in a real cluster.
+    Master(MessageCluster),
+    /// The agents are in this process, too, with simulated containers.
+    Whole(Box<Cluster>),
+}
+
+impl Subject {
+    fn marathon(&self) -> Arc<dyn MarathonApi> {
+        match self {
+            Self::Master(cluster) => Arc::clone(&cluster.services) as _,
+            Self::Whole(cluster) => cluster.marathon(),
+        }
+    }
+
+    async fn watch(&self) -> mpsc::Receiver<Vec<DirectoryChange>> {
+        match self {
+            Self::Master(cluster) => cluster.directory.watch().await,
+            Self::Whole(cluster) => cluster.directory().watch().await,
+        }
+    }
+
+    async fn put(&self, apps: Vec<Value>) {
+        let (mode, restart) = (Mode::Update, Vec::new());
+        let request = Request::PutApps { apps, mode, path_names_app: false, force: true, restart };
+        self.marathon().call(request, None).await.unwrap();
+    }
+
+    /// Lets a task fail. Returns when it did.
+    async fn fail(&self, task_id: &TaskId) -> Instant {
+        match self {
+            Self::Master(cluster) => cluster.fail(task_id.as_str()).await,
+            Self::Whole(cluster) => cluster.task(task_id.as_str()).unwrap().exit(1).unwrap(),
+        }
+        now()
+    }
+}
 
 /// The names of the services, as a DNS server learns them from the directory.
 struct Names {
@@ -51,8 +97,8 @@ struct Names {
 }
 
 impl Names {
-    async fn follow(cluster: &Cluster) -> Self {
-        let changes = cluster.directory().watch().await;
+    async fn follow(cluster: &Subject) -> Self {
+        let changes = cluster.watch().await;
         let zone = Zone::new("mesos", Vec::new(), 0);
         Self { changes, zone, ready: BTreeMap::new(), services: BTreeMap::new() }
     }
@@ -109,16 +155,13 @@ fn definition(service: usize, instances: usize) -> Value {
 }
 
 /// Deploys services until there are this many, each with all its instances. Reports the progress to stderr.
-async fn deploy(cluster: &Cluster, names: &mut Names, deployed: usize, count: usize) {
+async fn deploy(cluster: &Subject, names: &mut Names, deployed: usize, count: usize) {
     let start = now();
     let services: Vec<usize> = (deployed..count).collect();
     let all = names.services.len() + services.len() * INSTANCES;
     for part in services.chunks(SERVICES_PER_REQUEST) {
         let total = names.services.len() + part.len() * INSTANCES;
-        let apps = part.iter().map(|service| definition(*service, INSTANCES)).collect();
-        let (mode, restart) = (Mode::Update, Vec::new());
-        let request = Request::PutApps { apps, mode, path_names_app: false, force: true, restart };
-        cluster.marathon().call(request, None).await.unwrap();
+        cluster.put(part.iter().map(|service| definition(*service, INSTANCES)).collect()).await;
         while names.services.len() < total {
             let next = total.min(names.services.len() + PROGRESS_STEP);
             names.wait_for(|names| names.services.len() >= next).await;
@@ -128,50 +171,68 @@ async fn deploy(cluster: &Cluster, names: &mut Names, deployed: usize, count: us
     }
 }
 
+/// Waits until the cluster has finished the work that follows a deployment, such as acknowledgements.
+async fn wait_until_idle() {
+    let ((most, window), start) = (IDLE, now());
+    loop {
+        let before = own_cpu_time();
+        tokio::time::sleep(window).await;
+        let share = (own_cpu_time() - before).div_duration_f64(window);
+        if share < most {
+            return;
+        }
+        assert!(start.elapsed() < WAIT_TIMEOUT, "the cluster still uses {share:.2} cores");
+    }
+}
+
 /// The medians of the times until the names follow the replacement of a failed instance, and the addition of one, in
 /// milliseconds. The first services are changed.
-async fn changes(cluster: &Cluster, names: &mut Names) -> [f64; 2] {
+async fn changes(cluster: &Subject, names: &mut Names) -> [f64; 2] {
+    wait_until_idle().await;
     let (mut replacements, mut additions) = (Vec::new(), Vec::new());
     for number in 0..CHANGES {
         let service = number % SERVICES[0];
         let count = names.ready[&name(service)].len();
         let task_id = names.ready[&name(service)].first().unwrap().clone();
-        let task = cluster.task(task_id.as_str()).unwrap();
-        let start = now();
-        task.exit(1).unwrap();
+        let start = cluster.fail(&task_id).await;
         names.wait_for_answer(&name(service), count, Some(&task_id)).await;
         replacements.push(start.elapsed());
         let start = now();
-        cluster.deploy(definition(service, count + 1)).await.unwrap();
+        cluster.put(vec![definition(service, count + 1)]).await;
         names.wait_for_answer(&name(service), count + 1, None).await;
         additions.push(start.elapsed());
     }
     [median(replacements), median(additions)]
 }
 
-async fn measure() {
-    let builder = Cluster::builder().agents(AGENTS).agent_resources(AGENT_RESOURCES).without_sockets();
-    let cluster = builder.start().await.unwrap();
+async fn measure(is_whole: bool) {
+    let (cluster, agents) = if is_whole {
+        let builder = Cluster::builder().agents(AGENTS).agent_resources(AGENT_RESOURCES).without_sockets();
+        (Subject::Whole(Box::new(builder.start().await.unwrap())), "agents in the same process")
+    } else {
+        (Subject::Master(MessageCluster::start(AGENTS, AGENT_RESOURCES).await), "agents as messages")
+    };
     let mut names = Names::follow(&cluster).await;
     let [few, many] = SERVICES;
     deploy(&cluster, &mut names, 0, few).await;
     eprintln!("measuring changes among {few} services");
     let floors = changes(&cluster, &mut names).await;
     deploy(&cluster, &mut names, few, many).await;
-    tokio::time::sleep(SETTLING_TIME).await;
     eprintln!("measuring changes among {many} services");
     let ours = changes(&cluster, &mut names).await;
     let kinds = ["an instance fails and is replaced", "a service gets one more instance"];
     for ((kind, floor), ours) in kinds.into_iter().zip(floors).zip(ours) {
         row(
-            &format!("{kind}, among {many} services with {INSTANCES} instances each, until DNS knows"),
+            &format!("{kind}, among {many} services, {agents}"),
             &format!("{floor:.1} ms (among {few} services)"),
             &format!("{ours:.1} ms"),
             &format!("{:.1}×", ours / floor),
             "1×",
         );
     }
-    cluster.shutdown().await.unwrap();
+    if let Subject::Whole(cluster) = cluster {
+        cluster.shutdown().await.unwrap();
+    }
 }
 
 fn main() {
@@ -179,6 +240,13 @@ fn main() {
     if std::env::args().any(|argument| argument == "--test") {
         return;
     }
+    let kinds = ["--master", "--whole"];
+    if let Some(kind) = std::env::args().find(|argument| kinds.contains(&argument.as_str())) {
+        return runtime().block_on(measure(kind == "--whole"));
+    }
     header();
-    runtime().block_on(measure());
+    // Each has a process of its own, because the memory that one has used would slow the floor of the other.
+    for kind in kinds {
+        assert!(Command::new(std::env::current_exe().unwrap()).arg(kind).status().unwrap().success());
+    }
 }

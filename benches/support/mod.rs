@@ -1,5 +1,6 @@
 //! Shared parts of the benchmarks: time, the result table, a framework, etcd, processes.
 
+#[cfg(feature = "tls")]
 pub(crate) mod etcd;
 pub(crate) mod framework;
 pub(crate) mod process;

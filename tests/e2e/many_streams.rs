@@ -26,6 +26,8 @@ use crate::support::{DEADLINE, Dev, now, request};
 const DEFAULT_STREAMS: usize = 100;
 /// How many of each kind never read.
 const STALLED: usize = 10;
+/// Streams of operators that the measurements open. With more than a thousand in total, the master closes the oldest.
+const MEASURING: usize = 2;
 /// Maximum resident memory of the whole cluster, in MiB: the 256 MiB that may wait for all clients of a master, and as
 /// much for everything else.
 const MAX_RESIDENT_MIB: usize = 512;
@@ -311,8 +313,8 @@ fn event_streams_that_are_never_read_cost_bounded_memory_and_harm_no_others() {
         count
             .parse::<usize>()
             .ok()
-            .filter(|count| *count > STALLED)
-            .expect("MESITA_STREAMS is a number above 10")
+            .filter(|count| *count > STALLED + MEASURING)
+            .expect("MESITA_STREAMS is a number above 12")
     });
     raise_file_limit();
     let dev = Dev::start(&[]);
@@ -331,12 +333,12 @@ fn event_streams_that_are_never_read_cost_bounded_memory_and_harm_no_others() {
         }
         readers
     });
-    // These are the oldest streams of operators. With a thousand, the master closes the oldest one for each new one.
+    let operators = runtime.block_on(subscribe_operators(&operators, count - STALLED - MEASURING));
+    let resident_open = resident_mib(dev.pid());
+    let with_readers = measure(&dev, "the second framework");
+
     let address = master.trim_start_matches("http://");
     let stalled: Vec<Stalled> = (0..STALLED).map(|_| Stalled::subscribe(address)).collect();
-    let operators = runtime.block_on(subscribe_operators(&operators, count - STALLED));
-    let resident_open = resident_mib(dev.pid());
-
     pile_up(&master, &stalled);
     runtime.block_on(async {
         for some in readers.chunks_mut(AT_ONCE) {
@@ -346,7 +348,7 @@ fn event_streams_that_are_never_read_cost_bounded_memory_and_harm_no_others() {
     let loaded = measure(&dev, LAST);
     let all = async { tokio::time::timeout(DEADLINE, operators.join_all()).await };
     let counts = runtime.block_on(all).expect("every operator reads every event in time");
-    assert_eq!(counts[0]["TASK_ADDED"], ROUNDS);
+    assert_eq!(counts[0]["TASK_ADDED"], MEASURING * ROUNDS);
     assert!(counts.iter().all(|one| *one == counts[0]), "{counts:?}");
     let resident_full = resident_mib(dev.pid());
 
@@ -355,8 +357,9 @@ fn event_streams_that_are_never_read_cost_bounded_memory_and_harm_no_others() {
     );
     eprintln!("resident: {resident_alone} MiB before, {resident_open} MiB with the streams,");
     eprintln!("          {resident_full} MiB with events that wait for those that never read");
-    for ((what, alone), (_, loaded)) in alone.iter().zip(&loaded) {
-        eprintln!("{what}: {alone:.2} ms before, {loaded:.2} ms with the streams (medians)");
+    for (((what, alone), (_, with_readers)), (_, loaded)) in alone.iter().zip(&with_readers).zip(&loaded) {
+        eprintln!("{what} (medians): {alone:.2} ms before, {with_readers:.2} ms with those that read,");
+        eprintln!("          {loaded:.2} ms with those that never read, too");
     }
     assert!(resident_full < MAX_RESIDENT_MIB, "{resident_full} MiB");
 }

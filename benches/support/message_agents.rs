@@ -1,0 +1,129 @@
+//! A master with its service framework and its directory, whose agents exist only as messages. So the process holds what
+//! a master holds, and nothing else.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use mesita::api::agent_protocol::{FromAgent, Pong, Register, StatusUpdate, from_agent, to_agent};
+use mesita::api::v1::{self, TaskState};
+use mesita::base::clock::SystemClock;
+use mesita::base::spawn::BackgroundJobs;
+use mesita::client::{
+    AgentLink, ApiError, Diagnostics, DirectorySource, LeaderReports, MasterConnector as _,
+};
+use mesita::discovery::run::Handle as Directory;
+use mesita::master::core::Config;
+use mesita::master::run::Handle as Master;
+use mesita::registry::run::{Registry, RegistryConfig};
+use mesita::resources::{Format, Resources};
+use mesita::secrets::SecretKeys;
+use mesita::service::run::{Handle as Services, Prober};
+use mesita::storage::MemoryStore;
+use tokio::sync::mpsc;
+
+/// The running tasks by id, each with the connection of its agent.
+type RunningTasks = Arc<Mutex<BTreeMap<String, (mpsc::Sender<FromAgent>, Task)>>>;
+
+/// The ids that an update of a task names, besides that of the task.
+#[derive(Clone)]
+struct Task {
+    framework_id: v1::FrameworkId,
+    agent_id: v1::AgentId,
+}
+
+/// The leading master, and the tasks of its agents.
+pub(crate) struct MessageCluster {
+    pub(crate) services: Arc<Services>,
+    pub(crate) directory: Directory,
+    tasks: RunningTasks,
+    /// Dropping them ends the master.
+    _jobs: BackgroundJobs,
+}
+
+struct OnlyLeader(Arc<Master>, Arc<Services>);
+
+#[async_trait]
+impl DirectorySource for OnlyLeader {
+    async fn open(&self) -> Result<LeaderReports, ApiError> {
+        Ok(LeaderReports::of_own_master(Arc::clone(&self.0) as _, Arc::clone(&self.1) as _))
+    }
+}
+
+impl MessageCluster {
+    /// Starts a master with this many agents, each with these resources.
+    pub(crate) async fn start(agents: usize, resources: &str) -> Self {
+        let (mut jobs, _) = BackgroundJobs::new();
+        let (store, clock) = (Arc::new(MemoryStore::default()), Arc::new(SystemClock::new()));
+        let config = RegistryConfig::alone("bench".to_owned());
+        let registry = Registry::start(&mut jobs, store, config, None, Arc::clone(&clock)).await.unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], 5050));
+        let (config, log) = (Config::new(address), Diagnostics::default());
+        let master = Master::start(&mut jobs, config, registry.clone(), Arc::clone(&clock), log);
+        let (scheduler, keys) = (Arc::clone(&master) as _, SecretKeys::default());
+        let services =
+            Services::start(&mut jobs, registry, scheduler, clock, Prober::Simulated, address, keys);
+        let directory = Directory::default();
+        directory.follow(&mut jobs, Arc::new(OnlyLeader(Arc::clone(&master), Arc::clone(&services))));
+        let tasks = RunningTasks::default();
+        for agent in 0..agents {
+            let mut link = master.connect(None).await.unwrap();
+            send(&link.to_master, from_agent::Message::Register(register(agent, resources))).await;
+            link.from_master.recv().await.unwrap();
+            tokio::spawn(run_agent(link, Arc::clone(&tasks)));
+        }
+        Self { services, directory, tasks, _jobs: jobs }
+    }
+
+    /// Lets a task fail.
+    pub(crate) async fn fail(&self, task_id: &str) {
+        let (master, task) = self.tasks.lock().unwrap().remove(task_id).unwrap();
+        send(&master, task.update(task_id, TaskState::TaskFailed)).await;
+    }
+}
+
+impl Task {
+    fn update(&self, task_id: &str, state: TaskState) -> from_agent::Message {
+        let status = v1::TaskStatus {
+            task_id: v1::TaskId { value: task_id.to_owned() },
+            state: state.into(),
+            agent_id: Some(self.agent_id.clone()),
+            uuid: Some(rand::random::<[u8; 16]>().to_vec()),
+            ..Default::default()
+        };
+        let framework_id = self.framework_id.clone();
+        from_agent::Message::Update(StatusUpdate { framework_id, status, latest_state: state.into() })
+    }
+}
+
+fn register(agent: usize, resources: &str) -> Register {
+    let agent_info = v1::AgentInfo {
+        hostname: format!("10.0.{}.{}", agent / 256, agent % 256),
+        port: Some(5051),
+        resources: Resources::parse(resources).unwrap().to_wire(Format::PostRefinement),
+        ..Default::default()
+    };
+    Register { version: "1.11.0".to_owned(), agent_info, ..Default::default() }
+}
+
+async fn send(master: &mpsc::Sender<FromAgent>, message: from_agent::Message) {
+    master.send(FromAgent { message: Some(message) }).await.unwrap();
+}
+
+/// Answers pings, and reports each task as running at once.
+async fn run_agent(mut link: AgentLink, tasks: RunningTasks) {
+    while let Some(message) = link.from_master.recv().await {
+        let answer = match message.message {
+            Some(to_agent::Message::Ping(_)) => from_agent::Message::Pong(Pong {}),
+            Some(to_agent::Message::RunTask(run)) => {
+                let task = Task { framework_id: run.framework.id.unwrap(), agent_id: run.task.agent_id };
+                let running = task.update(&run.task.task_id.value, TaskState::TaskRunning);
+                tasks.lock().unwrap().insert(run.task.task_id.value, (link.to_master.clone(), task));
+                running
+            }
+            _ => continue,
+        };
+        send(&link.to_master, answer).await;
+    }
+}
