@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::serve::Limits;
@@ -132,6 +133,10 @@ impl ClientStream {
         Self { stream, place, requests, limits, head, unread, turns }
     }
 
+    fn poll_turn(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<Option<OwnedSemaphorePermit>> {
+        self.turns.poll(cx, &self.stream, bytes)
+    }
+
     /// Checks after an attempt to write whether the client reads its response fast enough.
     fn written(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match &outcome {
@@ -193,7 +198,7 @@ impl AsyncRead for ClientStream {
 
 impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let _turn = ready!(self.turns.poll(cx, buf.len()));
+        let _turn = ready!(self.poll_turn(cx, buf.len()));
         let outcome = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.written(cx, outcome)
     }
@@ -203,7 +208,7 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let _turn = ready!(self.turns.poll(cx, bufs.iter().map(|buf| buf.len()).sum()));
+        let _turn = ready!(self.poll_turn(cx, bufs.iter().map(|buf| buf.len()).sum()));
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.written(cx, outcome)
     }

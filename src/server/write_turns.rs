@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::base::future::BoxFuture;
@@ -32,19 +33,20 @@ impl WriteTurns {
 
     /// Waits until the connection may write this many bytes. Hold the result during one attempt, which never blocks: so a
     /// client that reads slowly delays no other.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<Option<OwnedSemaphorePermit>> {
-        if bytes < LONG_WRITE_BYTES {
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        stream: &TcpStream,
+        bytes: usize,
+    ) -> Poll<Option<OwnedSemaphorePermit>> {
+        // Connections with full sockets must not queue: they would wake each other for ever.
+        if bytes < LONG_WRITE_BYTES || stream.poll_write_ready(cx).is_pending() {
             self.waiting = None;
             return Poll::Ready(None);
         }
         let waiting = self.waiting.get_or_insert_with(|| {
             let turns = Arc::clone(&self.turns);
-            Box::pin(async move {
-                let turn = turns.acquire_owned().await.ok();
-                // The runtime looks for new requests now. Otherwise it would do that only after dozens of turns.
-                tokio::task::yield_now().await;
-                turn
-            })
+            Box::pin(async move { turns.acquire_owned().await.ok() })
         });
         let turn = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
@@ -56,28 +58,30 @@ impl WriteTurns {
 mod tests {
     use std::task::Waker;
 
+    use tokio::net::TcpListener;
+
     use super::*;
 
-    /// Tries twice, because a connection yields once when it gets its turn.
-    fn try_write(turns: &mut WriteTurns, bytes: usize) -> Poll<Option<OwnedSemaphorePermit>> {
-        let cx = &mut Context::from_waker(Waker::noop());
-        match turns.poll(cx, bytes) {
-            Poll::Pending => turns.poll(cx, bytes),
-            ready => ready,
-        }
-    }
-
-    #[test]
-    fn only_long_writes_wait_and_a_closed_connection_loses_its_place() {
+    #[tokio::test]
+    async fn only_long_writes_to_sockets_with_room_wait_and_a_closed_connection_loses_its_place() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        stream.writable().await.expect("room");
+        let poll = |turns: &mut WriteTurns, bytes| {
+            turns.poll(&mut Context::from_waker(Waker::noop()), &stream, bytes)
+        };
         let mut first = WriteTurns::new(1);
         let [mut closed, mut next, mut short] = [(); 3].map(|()| first.clone());
-        let turn = try_write(&mut first, LONG_WRITE_BYTES);
+        let turn = poll(&mut first, LONG_WRITE_BYTES);
         assert!(turn.is_ready());
-        assert!(try_write(&mut closed, LONG_WRITE_BYTES).is_pending());
-        assert!(try_write(&mut next, LONG_WRITE_BYTES).is_pending());
-        assert!(try_write(&mut short, LONG_WRITE_BYTES - 1).is_ready());
+        assert!(poll(&mut closed, LONG_WRITE_BYTES).is_pending());
+        assert!(poll(&mut next, LONG_WRITE_BYTES).is_pending());
+        assert!(poll(&mut short, LONG_WRITE_BYTES - 1).is_ready());
         drop((turn, closed));
-        assert!(try_write(&mut first, LONG_WRITE_BYTES).is_pending(), "the one that has waited comes first");
-        assert!(try_write(&mut next, LONG_WRITE_BYTES).is_ready());
+        assert!(poll(&mut first, LONG_WRITE_BYTES).is_pending(), "the one that has waited comes first");
+        let turn = poll(&mut next, LONG_WRITE_BYTES);
+        assert!(turn.is_ready());
+        while stream.try_write(&[0; 8_192]).is_ok() {}
+        assert!(matches!(poll(&mut first, LONG_WRITE_BYTES), Poll::Ready(None)), "the socket is full");
     }
 }
