@@ -76,12 +76,14 @@ pub async fn run_while_leading<C: LeaderComponent>(
             }
         }
         tokio::select! {
+            // A master that has just been elected must not refuse the requests of those who already know that.
+            biased;
+            () = shutdown.requested() => return Ok(()),
             changed = leadership.changed() => if changed.is_err() { return Ok(()) },
             request = requests.recv() => match request {
                 Some(request) => component.refuse(request),
                 None => return Ok(()),
             },
-            () = shutdown.requested() => return Ok(()),
         }
     }
 }
