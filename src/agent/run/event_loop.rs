@@ -23,7 +23,7 @@ use crate::base::backoff::Backoff;
 use crate::base::clock::{SystemClock, sleep_until};
 use crate::base::id::ContainerId;
 use crate::base::spawn::{Fatal, Shutdown};
-use crate::base::time::Clock;
+use crate::base::time::{Clock, Now};
 use crate::client::{AgentLink, ApiError, MasterConnector};
 use crate::containerizer::Containerizer;
 use crate::storage::{Batch, Persisted, Shortage, Store, Writer};
@@ -198,15 +198,8 @@ impl AgentLoop {
             let now = self.clock.now();
             // The timer for disk checks also drives metrics, sandbox removal and disk limits.
             if let Input::DiskSpace { is_short } = &input {
-                if std::mem::take(&mut state.has_changed) {
-                    self.shared.measurements.renew(state.agent.metrics());
-                    disk_limits.note_change();
-                }
                 sandboxes.collect_if_due(now, *is_short);
-                let events = state.events.clone();
-                let exceeded =
-                    move |container_id| events.send(LoopEvent::Input(Input::DiskExceeded { container_id }));
-                disk_limits.check_if_due(now, || state.agent.disk_limits(), exceeded).await;
+                self.measure(&mut state, &mut disk_limits, now).await;
             }
             let mut effects = Vec::new();
             state.agent.handle(input, now, &mut effects);
@@ -231,6 +224,18 @@ impl AgentLoop {
                 return self.stop().await;
             }
         }
+    }
+
+    /// Renews the metrics, and checks the disk limits of containers if that is due.
+    async fn measure(&self, state: &mut LoopState, disk_limits: &mut DiskWatch, now: Now) {
+        if std::mem::take(&mut state.has_changed) {
+            self.shared.measurements.renew(state.agent.metrics());
+            disk_limits.note_change();
+        }
+        let events = state.events.clone();
+        let exceeded =
+            move |container_id| events.send(LoopEvent::Input(Input::DiskExceeded { container_id }));
+        disk_limits.check_if_due(now, || state.agent.disk_limits(), exceeded).await;
     }
 
     /// Waits for the next event.

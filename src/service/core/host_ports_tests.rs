@@ -114,7 +114,7 @@ fn an_update_ends_the_old_instance_first() {
 #[test]
 fn a_chosen_port_returns_only_after_all_others() {
     let mut script = Script::new();
-    script.put(&[app("/a", 1, json!({ "backoffSeconds": 0 }))]);
+    script.put(&[app("/a", 1, json!({ "backoffSeconds": 0, "portDefinitions": [{ "port": 0 }] }))]);
     script.subscribe();
     let mut ports = Vec::new();
     for _ in 0..12 {

@@ -71,7 +71,8 @@ fn a_plain_process_has_no_container() {
 #[test]
 fn a_program_in_its_own_network_knows_its_port() {
     let networks = json!([{ "mode": "container", "name": "back" }]);
-    let found = task(&json!({ "cmd": "x", "networks": networks }), &[0]);
+    let mut container = json!({ "type": "MESOS", "docker": { "image": "x" } });
+    let found = task(&json!({ "cmd": "x", "networks": networks, "container": container }), &[0]);
     assert_eq!(variable(&found, "PORT").as_deref(), Some("30000"));
     let port = found.discovery.and_then(|discovery| discovery.ports).expect("ports").ports.remove(0);
     let labels = port.labels.expect("labels").labels.into_iter();
@@ -80,7 +81,7 @@ fn a_program_in_its_own_network_knows_its_port() {
     assert_eq!(port.number, 30_000);
     assert_eq!(labels, [pair("network-scope", "container"), pair("network-name", "back")]);
     // The definition itself says this port.
-    let container = json!({ "type": "MESOS", "portMappings": [{ "containerPort": 80 }] });
+    container["portMappings"] = json!([{ "containerPort": 80 }]);
     let fixed = task(&json!({ "cmd": "x", "networks": networks, "container": container }), &[0]);
     assert_eq!((variable(&fixed, "PORT"), variable(&fixed, "PORT0").as_deref()), (None, Some("80")));
 }

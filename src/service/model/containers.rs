@@ -385,6 +385,7 @@ mod tests {
             (in_two(port(json!([]))), "/container/portMappings(0)/networkNames"),
             (in_two(port(json!(["c"]))), "/container/portMappings(0)/networkNames"),
         ] {
+            members["container"]["type"] = json!("MESOS");
             members["container"]["docker"] = json!({ "image": "x" });
             assert_eq!(problems(&members).join(" "), wrong, "{members}");
         }
