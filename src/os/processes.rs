@@ -59,9 +59,9 @@ pub struct Process {
 }
 
 /// The content of `/proc/PID/stat`.
-pub(super) struct Stat(String);
+pub(super) struct ProcessStat(String);
 
-impl Stat {
+impl ProcessStat {
     /// `None` if there is no such process.
     pub(super) fn read(pid: i32) -> Option<Self> {
         fs::read_to_string(format!("/proc/{pid}/stat")).ok().map(Self)
@@ -81,7 +81,7 @@ impl Stat {
 /// Reads the state of a process; `None` if there is no such process.
 #[must_use]
 pub fn look(pid: i32) -> Option<Process> {
-    let stat = Stat::read(pid)?;
+    let stat = ProcessStat::read(pid)?;
     Some(Process {
         pid,
         parent: stat.field(4)?,
@@ -136,7 +136,7 @@ fn read_environment(pid: i32) -> io::Result<Vec<u8>> {
 
 /// Whether a process is in the middle of `execve`: it has memory, but no code yet (proc(5): `vsize`, `startcode`).
 fn is_loading(pid: i32) -> bool {
-    let Some(stat) = Stat::read(pid) else { return false };
+    let Some(stat) = ProcessStat::read(pid) else { return false };
     stat.field::<u64>(23).is_some_and(|size| size != 0) && stat.field::<u64>(26) == Some(0)
 }
 
@@ -181,7 +181,7 @@ pub struct Details {
 /// Reads the details of a process; `None` if there is no such process.
 #[must_use]
 pub fn details(pid: i32) -> Option<Details> {
-    let (status, stat) = (fs::read_to_string(format!("/proc/{pid}/status")).ok()?, Stat::read(pid)?);
+    let (status, stat) = (fs::read_to_string(format!("/proc/{pid}/status")).ok()?, ProcessStat::read(pid)?);
     // The real, the effective and two more ids.
     let effective = |name: &str| -> Option<u32> {
         status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().nth(1)?.parse().ok()

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::unistd::{SysconfVar, sysconf};
 
 use super::cgroup;
-use super::processes::{self, CLOCK_TICK, Stat};
+use super::processes::{self, CLOCK_TICK, ProcessStat};
 
 /// Size of a page of memory in bytes, if the system does not report it.
 const USUAL_PAGE_BYTES: u64 = 4_096;
@@ -87,7 +87,7 @@ fn of_processes(pids: &BTreeSet<i32>) -> Option<Usage> {
     let mut usage = Usage::default();
     for pid in pids {
         // Skip processes that have ended in the meantime.
-        let Some(stat) = Stat::read(*pid) else { continue };
+        let Some(stat) = ProcessStat::read(*pid) else { continue };
         let field = |number: usize| stat.field::<u64>(number).unwrap_or(0);
         usage.user_time += ticks(field(14).saturating_add(field(16)));
         usage.system_time += ticks(field(15).saturating_add(field(17)));

@@ -69,12 +69,12 @@ impl TotalWaiting {
 }
 
 /// A message in the form in which it waits.
-enum Stored<T> {
+enum MessageContent<T> {
     Plain(Box<T>),
     Encoded(Box<[u8]>),
 }
 
-impl<T: prost::Message + Default> Stored<T> {
+impl<T: prost::Message + Default> MessageContent<T> {
     /// Stores a message behind others with a size of `waiting` bytes. Also returns its own size in memory.
     fn new(message: T, waiting: usize) -> (Self, usize) {
         if waiting < ENCODE_FROM_BYTES {
@@ -96,7 +96,7 @@ impl<T: prost::Message + Default> Stored<T> {
 
 /// A message in a queue. It counts as waiting until it is dropped.
 struct QueuedMessage<T> {
-    message: Option<Stored<T>>,
+    message: Option<MessageContent<T>>,
     bytes: usize,
     own: Arc<AtomicUsize>,
     total: TotalWaiting,
@@ -129,8 +129,8 @@ struct Timeouts {
 }
 
 impl<T: prost::Message + Default + 'static> Outbox<T> {
-    /// Creates a queue that feeds the channel of `reader`. If the client takes no message for too long, the stream
-    /// ends and `stalled` is called.
+    /// Creates a queue that feeds the channel of `reader`. If the client takes no message for too long, or if a
+    /// waiting message cannot be decoded, the outbox ends the stream and calls `stalled`.
     pub(super) fn start(
         reader: String,
         channel: mpsc::Sender<T>,
@@ -173,7 +173,7 @@ impl<T: prost::Message + Default + 'static> Outbox<T> {
     /// # Errors
     /// The client is too far behind or has closed the stream. The waiting messages are dropped.
     pub(super) fn send(&self, message: T) -> Result<(), CutOff> {
-        let (message, content_bytes) = Stored::new(message, self.waiting());
+        let (message, content_bytes) = MessageContent::new(message, self.waiting());
         let bytes = size_of::<QueuedMessage<T>>() + content_bytes;
         self.total.0.fetch_add(bytes, Ordering::Relaxed);
         let before = self.waiting.fetch_add(bytes, Ordering::Relaxed);
