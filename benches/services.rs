@@ -22,6 +22,8 @@ use tokio::sync::mpsc;
 
 #[path = "support/message_agents.rs"]
 mod message_agents;
+#[path = "support/only_master.rs"]
+mod only_master;
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
@@ -42,20 +44,22 @@ const CHANGES: usize = 20;
 const SERVICES_PER_REQUEST: usize = 200;
 /// Number of instances after which the benchmark reports its progress.
 const PROGRESS_STEP: usize = 5_000;
-/// The cluster counts as idle when it uses less than this share of a core over this time.
-const IDLE: (f64, Duration) = (0.25, Duration::from_secs(1));
+/// The cluster counts as idle when it uses less than this share of a core.
+const IDLE_SHARE: f64 = 0.25;
+/// Time over which the benchmark measures that share.
+const IDLE_WINDOW: Duration = Duration::from_secs(1);
 /// Time limit for each wait.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The cluster in which the services run.
-enum Subject {
+enum MeasuredCluster {
     /// Only the master is in this process, as in a real cluster.
     Master(MessageCluster),
     /// The agents are in this process, too, with simulated containers.
     Whole(Box<Cluster>),
 }
 
-impl Subject {
+impl MeasuredCluster {
     fn marathon(&self) -> Arc<dyn MarathonApi> {
         match self {
             Self::Master(cluster) => Arc::clone(&cluster.services) as _,
@@ -76,7 +80,7 @@ impl Subject {
         self.marathon().call(request, None).await.unwrap();
     }
 
-    /// Lets a task fail. Returns when it did.
+    /// Lets a task fail. Returns the time of the failure.
     async fn fail(&self, task_id: &TaskId) -> Instant {
         match self {
             Self::Master(cluster) => cluster.fail(task_id.as_str()).await,
@@ -97,7 +101,7 @@ struct Names {
 }
 
 impl Names {
-    async fn follow(cluster: &Subject) -> Self {
+    async fn follow(cluster: &MeasuredCluster) -> Self {
         let changes = cluster.watch().await;
         let zone = Zone::new("mesos", Vec::new(), 0);
         Self { changes, zone, ready: BTreeMap::new(), services: BTreeMap::new() }
@@ -155,7 +159,7 @@ fn definition(service: usize, instances: usize) -> Value {
 }
 
 /// Deploys services until there are this many, each with all its instances. Reports the progress to stderr.
-async fn deploy(cluster: &Subject, names: &mut Names, deployed: usize, count: usize) {
+async fn deploy(cluster: &MeasuredCluster, names: &mut Names, deployed: usize, count: usize) {
     let start = now();
     let services: Vec<usize> = (deployed..count).collect();
     let all = names.services.len() + services.len() * INSTANCES;
@@ -173,12 +177,12 @@ async fn deploy(cluster: &Subject, names: &mut Names, deployed: usize, count: us
 
 /// Waits until the cluster has finished the work that follows a deployment, such as acknowledgements.
 async fn wait_until_idle() {
-    let ((most, window), start) = (IDLE, now());
+    let start = now();
     loop {
         let before = own_cpu_time();
-        tokio::time::sleep(window).await;
-        let share = (own_cpu_time() - before).div_duration_f64(window);
-        if share < most {
+        tokio::time::sleep(IDLE_WINDOW).await;
+        let share = (own_cpu_time() - before).div_duration_f64(IDLE_WINDOW);
+        if share < IDLE_SHARE {
             return;
         }
         assert!(start.elapsed() < WAIT_TIMEOUT, "the cluster still uses {share:.2} cores");
@@ -187,7 +191,7 @@ async fn wait_until_idle() {
 
 /// The medians of the times until the names follow the replacement of a failed instance, and the addition of one, in
 /// milliseconds. The first services are changed.
-async fn changes(cluster: &Subject, names: &mut Names) -> [f64; 2] {
+async fn changes(cluster: &MeasuredCluster, names: &mut Names) -> [f64; 2] {
     wait_until_idle().await;
     let (mut replacements, mut additions) = (Vec::new(), Vec::new());
     for number in 0..CHANGES {
@@ -208,9 +212,9 @@ async fn changes(cluster: &Subject, names: &mut Names) -> [f64; 2] {
 async fn measure(is_whole: bool) {
     let (cluster, agents) = if is_whole {
         let builder = Cluster::builder().agents(AGENTS).agent_resources(AGENT_RESOURCES).without_sockets();
-        (Subject::Whole(Box::new(builder.start().await.unwrap())), "agents in the same process")
+        (MeasuredCluster::Whole(Box::new(builder.start().await.unwrap())), "agents in the same process")
     } else {
-        (Subject::Master(MessageCluster::start(AGENTS, AGENT_RESOURCES).await), "agents as messages")
+        (MeasuredCluster::Master(MessageCluster::start(AGENTS, AGENT_RESOURCES).await), "agents as messages")
     };
     let mut names = Names::follow(&cluster).await;
     let [few, many] = SERVICES;
@@ -230,7 +234,7 @@ async fn measure(is_whole: bool) {
             "1×",
         );
     }
-    if let Subject::Whole(cluster) = cluster {
+    if let MeasuredCluster::Whole(cluster) = cluster {
         cluster.shutdown().await.unwrap();
     }
 }

@@ -23,6 +23,8 @@ use mesita::registry::core::{Command, State};
 
 #[path = "support/large_cluster.rs"]
 mod large_cluster;
+#[path = "support/only_master.rs"]
+mod only_master;
 #[path = "support/served_master.rs"]
 mod served_master;
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
@@ -204,7 +206,7 @@ fn stop(cluster: &mut Cluster) {
     };
     let (floor, ours) = (updates(false), updates(true));
     row(
-        &format!("{UPDATES} status updates while somebody reads the state"),
+        &format!("{UPDATES} status updates while a client reads the state"),
         &format!("{floor:.2} ms (without a reader)"),
         &format!("{ours:.2} ms"),
         &format!("{:.1}×", ours / floor),

@@ -10,25 +10,20 @@ use mesita::api::agent_protocol::{FromAgent, Pong, Register, StatusUpdate, from_
 use mesita::api::v1::{self, TaskState};
 use mesita::base::clock::SystemClock;
 use mesita::base::spawn::BackgroundJobs;
-use mesita::client::{
-    AgentLink, ApiError, Diagnostics, DirectorySource, LeaderReports, MasterConnector as _,
-};
+use mesita::client::{AgentLink, ApiError, DirectorySource, LeaderReports, MasterConnector as _};
 use mesita::discovery::run::Handle as Directory;
-use mesita::master::core::Config;
 use mesita::master::run::Handle as Master;
-use mesita::registry::run::{Registry, RegistryConfig};
 use mesita::resources::{Format, Resources};
-use mesita::secrets::SecretKeys;
-use mesita::service::run::{Handle as Services, Prober};
-use mesita::storage::MemoryStore;
+use mesita::service::run::Handle as Services;
 use tokio::sync::mpsc;
 
-/// The running tasks by id, each with the connection of its agent.
-type RunningTasks = Arc<Mutex<BTreeMap<String, (mpsc::Sender<FromAgent>, Task)>>>;
+use crate::only_master::{send, start_master};
 
-/// The ids that an update of a task names, besides that of the task.
-#[derive(Clone)]
-struct Task {
+/// The running tasks by id, each with the connection of its agent.
+type RunningTasks = Arc<Mutex<BTreeMap<String, (mpsc::Sender<FromAgent>, TaskLocation)>>>;
+
+/// The framework of a task, and the agent on which it runs.
+struct TaskLocation {
     framework_id: v1::FrameworkId,
     agent_id: v1::AgentId,
 }
@@ -55,15 +50,8 @@ impl MessageCluster {
     /// Starts a master with this many agents, each with these resources.
     pub(crate) async fn start(agents: usize, resources: &str) -> Self {
         let (mut jobs, _) = BackgroundJobs::new();
-        let (store, clock) = (Arc::new(MemoryStore::default()), Arc::new(SystemClock::new()));
-        let config = RegistryConfig::alone("bench".to_owned());
-        let registry = Registry::start(&mut jobs, store, config, None, Arc::clone(&clock)).await.unwrap();
         let address = SocketAddr::from(([127, 0, 0, 1], 5050));
-        let (config, log) = (Config::new(address), Diagnostics::default());
-        let master = Master::start(&mut jobs, config, registry.clone(), Arc::clone(&clock), log);
-        let (scheduler, keys) = (Arc::clone(&master) as _, SecretKeys::default());
-        let services =
-            Services::start(&mut jobs, registry, scheduler, clock, Prober::Simulated, address, keys);
+        let (_, master, services) = start_master(&mut jobs, &Arc::new(SystemClock::new()), address).await;
         let directory = Directory::default();
         directory.follow(&mut jobs, Arc::new(OnlyLeader(Arc::clone(&master), Arc::clone(&services))));
         let tasks = RunningTasks::default();
@@ -83,7 +71,7 @@ impl MessageCluster {
     }
 }
 
-impl Task {
+impl TaskLocation {
     fn update(&self, task_id: &str, state: TaskState) -> from_agent::Message {
         let status = v1::TaskStatus {
             task_id: v1::TaskId { value: task_id.to_owned() },
@@ -107,17 +95,14 @@ fn register(agent: usize, resources: &str) -> Register {
     Register { version: "1.11.0".to_owned(), agent_info, ..Default::default() }
 }
 
-async fn send(master: &mpsc::Sender<FromAgent>, message: from_agent::Message) {
-    master.send(FromAgent { message: Some(message) }).await.unwrap();
-}
-
 /// Answers pings, and reports each task as running at once.
 async fn run_agent(mut link: AgentLink, tasks: RunningTasks) {
     while let Some(message) = link.from_master.recv().await {
         let answer = match message.message {
             Some(to_agent::Message::Ping(_)) => from_agent::Message::Pong(Pong {}),
             Some(to_agent::Message::RunTask(run)) => {
-                let task = Task { framework_id: run.framework.id.unwrap(), agent_id: run.task.agent_id };
+                let task =
+                    TaskLocation { framework_id: run.framework.id.unwrap(), agent_id: run.task.agent_id };
                 let running = task.update(&run.task.task_id.value, TaskState::TaskRunning);
                 tasks.lock().unwrap().insert(run.task.task_id.value, (link.to_master.clone(), task));
                 running

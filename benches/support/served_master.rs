@@ -8,21 +8,17 @@ use mesita::api::v1;
 use mesita::api::v1::scheduler::Event;
 use mesita::base::clock::SystemClock;
 use mesita::base::spawn::BackgroundJobs;
-use mesita::client::{AgentLink, Diagnostics, MasterConnector as _, SchedulerApi, SubscriptionStream};
-use mesita::master::core::Config;
+use mesita::client::{AgentLink, MasterConnector as _, SchedulerApi, SubscriptionStream};
 use mesita::master::run::Handle;
 use mesita::membership::{ClusterOperations, NodeReports};
-use mesita::registry::run::{Registry, RegistryConfig};
-use mesita::secrets::SecretKeys;
 use mesita::server::{self, Access, Limits};
-use mesita::service::run::{Handle as Services, Prober};
-use mesita::storage::MemoryStore;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use crate::large_cluster::{
     AGENTS, FRAMEWORKS, TASKS, acknowledge, framework_of, register, reregister, subscription, update,
 };
+use crate::only_master::{send, start_master};
 
 /// A master whose registry is in memory. Its agents and frameworks exist only as messages.
 pub(crate) struct ServedMaster {
@@ -41,26 +37,11 @@ pub(crate) struct ServedMaster {
 impl ServedMaster {
     pub(crate) async fn start() -> Self {
         let (mut jobs, _) = BackgroundJobs::new();
-        let (store, clock) = (Arc::new(MemoryStore::default()), Arc::new(SystemClock::new()));
-        let config = RegistryConfig::alone("bench".to_owned());
-        let registry = Registry::start(&mut jobs, store, config, None, Arc::clone(&clock)).await.unwrap();
+        let clock = Arc::new(SystemClock::new());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let (config, log) = (Config::new(address), Diagnostics::default());
-        let master = Handle::start(&mut jobs, config, registry.clone(), Arc::clone(&clock), log);
-
+        let (registry, master, services) = start_master(&mut jobs, &clock, address).await;
         let scheduler: Arc<dyn SchedulerApi> = Arc::clone(&master) as _;
-        let (of_services, prober) = (Arc::clone(&scheduler), Prober::Simulated);
-        let keys = SecretKeys::default();
-        let services = Services::start(
-            &mut jobs,
-            registry.clone(),
-            of_services,
-            Arc::clone(&clock),
-            prober,
-            address,
-            keys,
-        );
         let operations = Arc::new(ClusterOperations::new(
             registry,
             Arc::clone(&master) as _,
@@ -126,10 +107,6 @@ impl ServedMaster {
             send(&self.agents[agent], from_agent::Message::Update(update)).await;
         }
     }
-}
-
-async fn send(master: &mpsc::Sender<FromAgent>, message: from_agent::Message) {
-    master.send(FromAgent { message: Some(message) }).await.unwrap();
 }
 
 /// Waits until the master has registered the agent.

@@ -1,0 +1,44 @@
+//! The only master of a cluster, with its service framework and a registry in memory. The benchmark plays its agents.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use mesita::api::agent_protocol::{FromAgent, from_agent};
+use mesita::base::clock::SystemClock;
+use mesita::base::spawn::BackgroundJobs;
+use mesita::client::Diagnostics;
+use mesita::master::core::Config;
+use mesita::master::run::Handle as Master;
+use mesita::registry::run::{Registry, RegistryConfig};
+use mesita::secrets::SecretKeys;
+use mesita::service::run::{Handle as Services, Prober};
+use mesita::storage::MemoryStore;
+use tokio::sync::mpsc;
+
+/// Starts the registry, the master and the service framework. They end with `jobs`.
+pub(crate) async fn start_master(
+    jobs: &mut BackgroundJobs,
+    clock: &Arc<SystemClock>,
+    address: SocketAddr,
+) -> (Registry, Arc<Master>, Arc<Services>) {
+    let (store, config) = (Arc::new(MemoryStore::default()), RegistryConfig::alone("bench".to_owned()));
+    let registry = Registry::start(jobs, store, config, None, Arc::clone(clock)).await.unwrap();
+    let (config, log) = (Config::new(address), Diagnostics::default());
+    let master = Master::start(jobs, config, registry.clone(), Arc::clone(clock), log);
+    let (scheduler, keys) = (Arc::clone(&master) as _, SecretKeys::default());
+    let services = Services::start(
+        jobs,
+        registry.clone(),
+        scheduler,
+        Arc::clone(clock),
+        Prober::Simulated,
+        address,
+        keys,
+    );
+    (registry, master, services)
+}
+
+/// Sends a message of an agent to the master.
+pub(crate) async fn send(master: &mpsc::Sender<FromAgent>, message: from_agent::Message) {
+    master.send(FromAgent { message: Some(message) }).await.unwrap();
+}
