@@ -45,8 +45,8 @@ const UPDATES: usize = 100;
 const POLLERS: usize = 10;
 /// Answers that these clients read in total.
 const POLLS: usize = 50;
-/// Requests for `/health` while nothing else happens.
-const IDLE_REQUESTS: usize = 1_000;
+/// Requests for `/health` while nothing else happens: about as many as beside the polls.
+const IDLE_REQUESTS: usize = 10_000;
 /// Web pages that are open at the same time.
 const PAGES: usize = 50;
 /// Time over which their cost is measured.

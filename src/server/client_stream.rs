@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::serve::Limits;
-use super::write_turns::WriteTurns;
+use super::write_turns::{Turn, WriteTurns};
 use crate::base::connections::{Place, Waiting};
 
 /// Whether a connection is between two requests. The service that answers requests sets it; the socket reads it.
@@ -133,12 +132,20 @@ impl ClientStream {
         Self { stream, place, requests, limits, head, unread, turns }
     }
 
-    fn poll_turn(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<Option<OwnedSemaphorePermit>> {
+    fn poll_turn(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<Option<Turn>> {
         self.turns.poll(cx, &self.stream, bytes)
     }
 
-    /// Checks after an attempt to write whether the client reads its response fast enough.
-    fn written(&mut self, cx: &mut Context<'_>, outcome: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    /// Ends the turn of an attempt to write, and checks whether the client reads its response fast enough.
+    fn written(
+        &mut self,
+        cx: &mut Context<'_>,
+        turn: Option<Turn>,
+        outcome: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if let Some(turn) = turn {
+            self.turns.finish(turn);
+        }
         match &outcome {
             Poll::Ready(Ok(bytes)) => {
                 let blocked = self.unread.blocked.take().map_or(Duration::ZERO, |one| one.since.elapsed());
@@ -198,9 +205,9 @@ impl AsyncRead for ClientStream {
 
 impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let _turn = ready!(self.poll_turn(cx, buf.len()));
+        let turn = ready!(self.poll_turn(cx, buf.len()));
         let outcome = Pin::new(&mut self.stream).poll_write(cx, buf);
-        self.written(cx, outcome)
+        self.written(cx, turn, outcome)
     }
 
     fn poll_write_vectored(
@@ -208,9 +215,9 @@ impl AsyncWrite for ClientStream {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let _turn = ready!(self.poll_turn(cx, bufs.iter().map(|buf| buf.len()).sum()));
+        let turn = ready!(self.poll_turn(cx, bufs.iter().map(|buf| buf.len()).sum()));
         let outcome = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        self.written(cx, outcome)
+        self.written(cx, turn, outcome)
     }
 
     fn is_write_vectored(&self) -> bool {
