@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use mesita::Cluster;
-use mesita::api::v1::TaskState;
+use mesita::api::v1::{TaskState, master};
 use mesita::base::time::Clock as _;
 use mesita::cluster::{Event, Executor, Part, Skew, What};
 use serde_json::json;
@@ -399,4 +399,40 @@ fn a_test_that_fails_is_shown_what_happened_and_keeps_its_files() {
     for part in shown {
         assert!(said.contains(part), "{part:?} is not in\n{said}");
     }
+}
+
+/// The number of offers that the master has sent to the service framework.
+async fn count_offers(cluster: &Cluster) -> f64 {
+    let call = master::Call {
+        r#type: Some(master::call::Type::GetMetrics.into()),
+        get_metrics: Some(master::call::GetMetrics::default()),
+        ..Default::default()
+    };
+    let response = cluster.operator().call(call, None).await.expect("answered");
+    let metrics = response.and_then(|response| response.get_metrics).expect("metrics").metrics;
+    let sent = metrics.into_iter().find(|metric| metric.name.ends_with("/offers/sent"));
+    sent.and_then(|metric| metric.value).expect("a framework with offers")
+}
+
+#[tokio::test]
+async fn a_change_in_a_large_cluster_looks_at_few_agents_and_still_finds_the_only_one_with_room() {
+    const AGENTS: usize = 60;
+    let builder = Cluster::builder().agents(AGENTS).agent_resources("cpus:1;mem:1024;ports:[31000-31099]");
+    let cluster = builder.testing().without_sockets().start().await.expect("a cluster");
+    let deploy = async |id: &str, instances: usize, cpus: f64| {
+        let app = json!({ "id": id, "cmd": "serve", "cpus": cpus, "mem": 16, "instances": instances });
+        cluster.deploy(app).await.expect("accepted");
+        cluster.wait_healthy(id, DEADLINE).await.expect("healthy");
+    };
+    // Each agent has room for one instance, and still offers its rest. So the last samples have hardly any room.
+    deploy("/many", AGENTS - 5, 0.6).await;
+    for number in 0..5 {
+        deploy(&format!("/one-{number}"), 1, 0.6).await;
+    }
+    let before = count_offers(&cluster).await;
+    deploy("/small", 1, 0.1).await;
+    let offers = count_offers(&cluster).await - before;
+    assert!((1.0..30.0).contains(&offers), "{offers} offers for one instance");
+    assert_eq!(cluster.tasks().len(), AGENTS + 1);
+    cluster.shutdown().await.expect("nothing is left");
 }

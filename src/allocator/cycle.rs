@@ -27,6 +27,7 @@ impl Allocator {
     /// Grants the free resources of all agents on which something has changed, and charges them to the frameworks.
     pub fn allocate(&mut self, now: Mono) -> Vec<Grant> {
         self.expire(now);
+        self.offer_deferred(now);
         let mut agents: Vec<AgentId> = std::mem::take(&mut self.dirty).into_iter().collect();
         self.rng.shuffle(&mut agents);
         if !agents.is_empty() {

@@ -8,6 +8,7 @@ use super::state::Allocator;
 use crate::api::v1::framework_info::Capability;
 use crate::api::v1::framework_info::capability::Type;
 use crate::base::id::{AgentId, FrameworkId, Role};
+use crate::base::time::Mono;
 use crate::resources::Resources;
 
 /// The capabilities of a framework (Mesos framework capabilities).
@@ -67,6 +68,8 @@ pub struct FrameworkSpec {
 pub(super) struct Framework {
     pub(super) spec: FrameworkSpec,
     pub(super) active: bool,
+    /// The number of agents with which its next REVIVE begins. `None` for all of them.
+    pub(super) sample_size: Option<usize>,
 }
 
 impl Framework {
@@ -83,7 +86,7 @@ impl Allocator {
         for role in &spec.roles {
             self.add_client(id, role);
         }
-        self.frameworks.insert(id.clone(), Framework { spec, active });
+        self.frameworks.insert(id.clone(), Framework { spec, active, sample_size: None });
         self.offer_all_to(id);
     }
 
@@ -133,9 +136,11 @@ impl Allocator {
             .collect();
         for agent_id in agents {
             let charged = self.charged(id, &agent_id);
-            self.release(id, &agent_id, &charged, None, crate::base::time::Mono::default());
+            self.release(id, &agent_id, &charged, None, Mono::default());
         }
-        self.drop_filters_if(|other, _| other == id);
+        let unfiltered = self.remove_filters_if(|other, _| other == id);
+        self.dirty.extend(unfiltered);
+        self.deferred.set(id, None);
         for role in &framework.spec.roles {
             self.remove_client(id, role);
         }
@@ -146,18 +151,27 @@ impl Allocator {
         if let Some(framework) = self.frameworks.get_mut(id) {
             let all = framework.spec.roles.clone();
             framework.spec.suppressed.extend(if roles.is_empty() { all } else { roles.clone() });
+            if !framework.wants_offers() {
+                self.deferred.set(id, None);
+            }
         }
     }
 
-    /// Starts offers for these roles again (empty: all), and removes their filters.
-    pub fn revive(&mut self, id: &FrameworkId, roles: &BTreeSet<Role>) {
+    /// Starts offers for these roles again (empty: all), and removes their filters. After
+    /// [`Allocator::request_sample`], only some agents are offered at once.
+    pub fn revive(&mut self, id: &FrameworkId, roles: &BTreeSet<Role>, now: Mono) {
         let Some(framework) = self.frameworks.get_mut(id) else { return };
         let roles = if roles.is_empty() { framework.spec.roles.clone() } else { roles.clone() };
         let was_suppressed = !framework.spec.suppressed.is_disjoint(&roles);
         framework.spec.suppressed.retain(|role| !roles.contains(role));
+        if let Some(size) = framework.sample_size.take() {
+            self.remove_filters_if(|framework, role| framework == id && roles.contains(role));
+            self.offer_sample(id, &roles, size, now);
+            return;
+        }
         self.drop_filters(id, &roles);
-        // In other roles, the framework has been offered everything except for what its filters held back.
-        if was_suppressed {
+        // Otherwise, the framework has been offered everything except for what its filters held back.
+        if was_suppressed || self.deferred.get(id).is_some() {
             self.offer_all_to(id);
         }
     }
@@ -168,17 +182,20 @@ impl Allocator {
         self.frameworks.get(id).map(|framework| framework.spec.suppressed.clone()).unwrap_or_default()
     }
 
+    /// Removes the filters of a framework in these roles, and lets the next allocation look at their agents.
     fn drop_filters(&mut self, id: &FrameworkId, roles: &BTreeSet<Role>) {
-        self.drop_filters_if(|framework, role| framework == id && roles.contains(role));
+        let unfiltered = self.remove_filters_if(|framework, role| framework == id && roles.contains(role));
+        self.dirty.extend(unfiltered);
     }
 
-    fn drop_filters_if(&mut self, goes: impl Fn(&FrameworkId, &Role) -> bool) {
+    /// Returns the agents that had such filters.
+    fn remove_filters_if(&mut self, goes: impl Fn(&FrameworkId, &Role) -> bool) -> Vec<AgentId> {
         let has_any = |agent: &Agent| agent.filters.keys().any(|(framework, role)| goes(framework, role));
         // Only agents with filters have an expiry.
         let filtered = self.expiries.keys().filter(|id| self.agents.get(*id).is_some_and(has_any));
         let changed: Vec<AgentId> = filtered.cloned().collect();
-        for agent_id in changed {
-            if let Some(agent) = self.agents.get_mut(&agent_id) {
+        for agent_id in &changed {
+            if let Some(agent) = self.agents.get_mut(agent_id) {
                 agent.filters.retain(|(framework, role), filters| {
                     let is_dropped = goes(framework, role);
                     if is_dropped {
@@ -187,9 +204,9 @@ impl Allocator {
                     !is_dropped
                 });
             }
-            self.update_expiry(&agent_id);
-            self.dirty.insert(agent_id);
+            self.update_expiry(agent_id);
         }
+        changed
     }
 
     fn add_client(&mut self, id: &FrameworkId, role: &Role) {
@@ -230,7 +247,8 @@ impl Allocator {
     }
 
     /// Lets the next allocation look at all agents, if the framework takes offers.
-    fn offer_all_to(&mut self, id: &FrameworkId) {
+    pub(super) fn offer_all_to(&mut self, id: &FrameworkId) {
+        self.deferred.set(id, None);
         if self.frameworks.get(id).is_some_and(Framework::wants_offers) {
             self.dirty.extend(self.agents.keys().cloned());
         }

@@ -93,7 +93,7 @@ fn the_number_of_filters_and_expiries_is_bounded() {
     for second in 0..500 {
         let grant = allocate(&mut allocator, at(second)).remove(0);
         allocator.release(&grant.framework_id, &grant.agent_id, &grant.resources, year, at(second));
-        allocator.revive(&id("a"), &BTreeSet::new());
+        allocator.revive(&id("a"), &BTreeSet::new(), Mono::default());
     }
     assert!(allocator.expiries.keys().count() <= 1, "{:?}", allocator.expiries);
     // The framework declines small pieces one after the other, and does not revive offers.

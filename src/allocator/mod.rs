@@ -21,6 +21,7 @@ mod offer_constraints;
 mod offer_constraints_tests;
 mod pattern;
 mod roles;
+mod sample;
 mod sorter;
 mod state;
 #[cfg(test)]

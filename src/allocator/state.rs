@@ -64,6 +64,10 @@ pub struct Allocator {
     pub(super) dirty: BTreeSet<AgentId>,
     /// For each agent with decline filters, when the first of them ends.
     pub(super) expiries: Deadlines<AgentId>,
+    /// For each framework that got only a sample of the agents, when it gets the others.
+    pub(super) deferred: Deadlines<FrameworkId>,
+    /// The agent with which the last sample ended.
+    pub(super) last_sampled: Option<AgentId>,
     /// What the metrics show.
     pub(super) sums: RunningSums,
 }
@@ -82,6 +86,8 @@ impl Allocator {
             clients: BTreeMap::new(),
             dirty: BTreeSet::new(),
             expiries: Deadlines::default(),
+            deferred: Deadlines::default(),
+            last_sampled: None,
             sums: RunningSums::default(),
         }
     }
@@ -96,7 +102,8 @@ impl Allocator {
     /// When the caller must call [`Allocator::allocate`] again if nothing else happens.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<Mono> {
-        if self.dirty.is_empty() { self.expiries.first() } else { Some(Mono::default()) }
+        let dirty = (!self.dirty.is_empty()).then(Mono::default);
+        dirty.into_iter().chain(self.expiries.first()).chain(self.deferred.first()).min()
     }
 
     /// The resources of an agent that are offered to a framework or used by its tasks.

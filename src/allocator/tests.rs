@@ -134,14 +134,14 @@ fn suppress_and_revive() {
     allocator.suppress(&id, &BTreeSet::new());
     assert!(step(&mut allocator, at(0)).is_empty());
     assert!(allocator.explain(&id).iter().all(|why| why.reason.contains("suppressed")));
-    allocator.revive(&id, &[Role::new("y")].into());
+    allocator.revive(&id, &[Role::new("y")].into(), Mono::default());
     let grants = step(&mut allocator, at(0));
     assert!(grants.len() == 2 && grants.iter().all(|grant| grant.role.as_str() == "y"));
     for grant in grants {
         allocator.release(&id, &grant.agent_id, &grant.resources, Some(Duration::from_secs(3_600)), at(0));
     }
     assert!(step(&mut allocator, at(9)).is_empty());
-    allocator.revive(&id, &BTreeSet::new());
+    allocator.revive(&id, &BTreeSet::new(), Mono::default());
     assert_eq!(step(&mut allocator, at(9)).len(), 2, "reviving forgets filters");
 }
 
@@ -153,11 +153,58 @@ fn revive_looks_only_at_agents_with_something_new() {
     let hour = Some(Duration::from_secs(3_600));
     allocator.release(&id, &declined.agent_id, &declined.resources, hour, at(0));
     assert!(step(&mut allocator, at(1)).is_empty());
-    allocator.revive(&id, &BTreeSet::new());
+    allocator.revive(&id, &BTreeSet::new(), Mono::default());
     assert_eq!(allocator.dirty, [declined.agent_id.clone()].into());
     assert_eq!(step(&mut allocator, at(1))[0].agent_id, declined.agent_id);
-    allocator.revive(&id, &BTreeSet::new());
+    allocator.revive(&id, &BTreeSet::new(), Mono::default());
     assert_eq!(allocator.next_wakeup(), None, "the framework has everything already");
+}
+
+/// A cluster of ten agents whose only framework has suppressed offers.
+fn suppressed_cluster() -> (Allocator, FrameworkId) {
+    let (mut allocator, id) = (cluster(10, "cpus:4", &[("a", &["*"])]), FrameworkId::new("a"));
+    allocator.suppress(&id, &BTreeSet::new());
+    assert!(step(&mut allocator, at(0)).is_empty());
+    (allocator, id)
+}
+
+/// The grants after a REVIVE that asks for three agents.
+fn sample(allocator: &mut Allocator, id: &FrameworkId) -> Vec<Grant> {
+    allocator.request_sample(id, 3);
+    allocator.revive(id, &BTreeSet::new(), at(0));
+    step(allocator, at(0))
+}
+
+#[test]
+fn samples_take_turns_and_skip_agents_without_an_offer() {
+    let (mut allocator, id) = suppressed_cluster();
+    allocator.deactivate_agent(&AgentId::new("S1"));
+    for expected in ["S0 S2 S3", "S4 S5 S6", "S7 S8 S9", "S0 S2 S3"] {
+        let mut grants = sample(&mut allocator, &id);
+        grants.sort_by(|one, other| one.agent_id.cmp(&other.agent_id));
+        let agents: Vec<&str> = grants.iter().map(|grant| grant.agent_id.as_str()).collect();
+        assert_eq!(agents.join(" "), expected);
+        allocator.suppress(&id, &BTreeSet::new());
+        for grant in grants {
+            allocator.release(&id, &grant.agent_id, &grant.resources, Some(Duration::from_secs(120)), at(0));
+        }
+        assert!(step(&mut allocator, at(0)).is_empty());
+        assert_eq!(allocator.next_wakeup(), Some(at(120)), "only the filters end");
+    }
+}
+
+#[test]
+fn the_other_agents_follow_a_sample_after_a_revive_or_the_interval() {
+    for revives in [false, true] {
+        let (mut allocator, id) = suppressed_cluster();
+        assert_eq!(sample(&mut allocator, &id).len(), 3);
+        assert_eq!(allocator.next_wakeup(), Some(at(1)));
+        if revives {
+            allocator.revive(&id, &BTreeSet::new(), at(0));
+        }
+        assert_eq!(step(&mut allocator, at(u64::from(!revives))).len(), 7);
+        assert_eq!(allocator.next_wakeup(), None);
+    }
 }
 
 #[test]
@@ -213,6 +260,7 @@ enum Step {
     RemoveFramework(u8),
     AddFramework(u8),
     Revive(u8),
+    RequestSample(u8),
     Suppress(u8),
 }
 
@@ -227,6 +275,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         1 => (0..3_u8).prop_map(Step::RemoveFramework),
         1 => (0..3_u8).prop_map(Step::AddFramework),
         1 => (0..3_u8).prop_map(Step::Revive),
+        1 => (0..3_u8).prop_map(Step::RequestSample),
         1 => (0..3_u8).prop_map(Step::Suppress),
     ]
 }
@@ -287,7 +336,8 @@ proptest! {
                     held.retain(|grant| grant.framework_id != framework(number));
                     allocator.add_framework(&framework(number), spec(&["*"]), true);
                 }
-                Step::Revive(number) => allocator.revive(&framework(number), &BTreeSet::new()),
+                Step::Revive(number) => allocator.revive(&framework(number), &BTreeSet::new(), at(time)),
+                Step::RequestSample(number) => allocator.request_sample(&framework(number), 1),
                 Step::Suppress(number) => allocator.suppress(&framework(number), &BTreeSet::new()),
             }
             allocator.sanity_check();
@@ -297,5 +347,9 @@ proptest! {
             let charged = allocator.charged(&grant.framework_id, &grant.agent_id);
             prop_assert!(charged.contains(&grant.resources), "{} of {}", grant.resources, charged);
         }
+        // No agent is forgotten: a look at all of them finds nothing that the next allocation has left.
+        allocator.allocate(at(100));
+        allocator.dirty.extend(allocator.agents.keys().cloned());
+        prop_assert_eq!(allocator.allocate(at(100)), []);
     }
 }

@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod negotiate;
 pub mod network_ranges;
 pub mod node_health;
+pub mod offer_sample;
 pub mod output_times;
 pub mod page;
 pub mod pieces;

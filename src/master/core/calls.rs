@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::io::{Effect, ReplyId};
 use super::state::Master;
 use crate::api::ApiError;
+use crate::api::offer_sample;
 use crate::api::v1::scheduler::{self, call};
 use crate::base::id::{FrameworkId, Role};
 use crate::base::time::Now;
@@ -40,7 +41,7 @@ impl Master {
                 self.accept(&id, call.accept.unwrap_or_default(), now, effects);
             }
             Type::Decline => self.decline(&id, call.decline.unwrap_or_default(), now),
-            Type::Revive => self.revive(&id, &call.revive.unwrap_or_default().roles),
+            Type::Revive => self.revive(&id, &call.revive.unwrap_or_default().roles, now),
             Type::Suppress => self.suppress(&id, &call.suppress.unwrap_or_default().roles),
             Type::Kill => self.kill(&id, call.kill.unwrap_or_default(), now, effects),
             Type::Acknowledge => self.acknowledge(&id, call.acknowledge.unwrap_or_default(), effects),
@@ -48,8 +49,12 @@ impl Master {
             Type::Shutdown => self.shutdown_executor(&id, call.shutdown.unwrap_or_default(), effects),
             Type::Message => self.message_executor(&id, call.message.unwrap_or_default(), effects),
             Type::Teardown => self.teardown(&id, None, effects),
-            // The allocator does not support resource requests (Mesos accepts and ignores them, too).
-            Type::Request => {}
+            // The allocator ignores other requests, as that of Mesos does.
+            Type::Request => {
+                if let Some(agents) = call.request.as_ref().and_then(offer_sample::size) {
+                    self.allocator.request_sample(&id, agents);
+                }
+            }
             // The master makes no inverse offers, so their ids are unknown, and Mesos ignores unknown ids.
             Type::AcceptInverseOffers | Type::DeclineInverseOffers => {}
             Type::UpdateFramework => {
@@ -104,9 +109,9 @@ impl Master {
         self.frameworks.get(id).filter(|framework| roles.is_subset(&framework.roles)).map(|_| roles)
     }
 
-    fn revive(&mut self, id: &FrameworkId, names: &[String]) {
+    fn revive(&mut self, id: &FrameworkId, names: &[String], now: Now) {
         if let Some(roles) = self.named_roles(id, names) {
-            self.allocator.revive(id, &roles);
+            self.allocator.revive(id, &roles, now.mono);
         }
     }
 

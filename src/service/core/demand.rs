@@ -18,6 +18,8 @@ pub(super) struct MissingInstances {
 pub(super) struct DemandCalls {
     /// Offers are needed, also those that the framework has declined.
     pub(super) revive: BTreeSet<Role>,
+    /// The framework needs offers again in one of these roles, although it has not suppressed them in between.
+    pub(super) is_repeated: bool,
     /// No offers are needed.
     pub(super) suppress: BTreeSet<Role>,
 }
@@ -35,6 +37,9 @@ pub(super) struct OfferDemand {
     /// Roles in which the framework has just sent an ACCEPT, or has more resources to free. If it still needs offers,
     /// it sends a REVIVE to get the rest of the offer, or a declined one, at once.
     accepted: BTreeSet<Role>,
+    /// Roles whose last REVIVE brought only a sample of the agents. If the framework declines one of them and still needs
+    /// offers, it sends a REVIVE to get the others at once.
+    sampled: BTreeSet<Role>,
 }
 
 impl OfferDemand {
@@ -69,12 +74,19 @@ impl OfferDemand {
     pub(super) fn on_subscribed(&mut self) {
         self.suppressed.clear();
         self.declined.clear();
+        self.sampled.clear();
     }
 
     /// Forgets the roles that the framework has left.
     pub(super) fn keep_roles(&mut self, roles: &BTreeSet<Role>) {
         self.suppressed.retain(|role| roles.contains(role));
         self.declined.retain(|role| roles.contains(role));
+        self.sampled.retain(|role| roles.contains(role));
+    }
+
+    /// Notes that the REVIVE of the last [`Self::next_calls`] brings only a sample of the agents.
+    pub(super) fn on_sampled(&mut self, roles: &BTreeSet<Role>) {
+        self.sampled.extend(roles.iter().cloned());
     }
 
     pub(super) fn on_declined(&mut self, role: &Role) {
@@ -113,20 +125,22 @@ impl OfferDemand {
         let mut calls = DemandCalls::default();
         for role in roles {
             let is_suppressed = self.suppressed.contains(role);
-            let again =
-                self.accepted.contains(role) || (self.declined.contains(role) && needed_more.contains(role));
+            let others_may_fit = needed_more.contains(role) || self.sampled.contains(role);
+            let again = self.accepted.contains(role) || (self.declined.contains(role) && others_may_fit);
             if !needed.contains(role) {
                 if !is_suppressed {
                     calls.suppress.insert(role.clone());
                 }
             } else if is_suppressed || again {
                 calls.revive.insert(role.clone());
+                calls.is_repeated |= !is_suppressed;
             }
         }
         self.accepted.clear();
         self.suppressed.extend(calls.suppress.iter().cloned());
         self.suppressed.retain(|role| !calls.revive.contains(role));
         self.declined.retain(|role| !calls.revive.contains(role));
+        self.sampled.retain(|role| !calls.revive.contains(role));
         if self.previously_missing != self.missing {
             self.previously_missing.clone_from(&self.missing);
         }

@@ -43,6 +43,11 @@ impl OfferedPorts {
         self.last_chosen.get(agent_id).copied()
     }
 
+    /// The number of agents that have offered ports, in this term.
+    pub(super) fn count_agents(&self) -> usize {
+        self.by_agent.len()
+    }
+
     /// Whether a port of an agent is a resource that its users need.
     pub(super) fn has(&self, agent_id: &str, port: u32) -> bool {
         let known = self.by_agent.get(agent_id);

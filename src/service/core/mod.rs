@@ -51,6 +51,9 @@ mod link;
 mod link_tests;
 mod matcher;
 mod metrics;
+mod offer_sample;
+#[cfg(test)]
+mod offer_sample_tests;
 mod pending_launches;
 mod placement_failure;
 #[cfg(test)]

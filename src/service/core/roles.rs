@@ -84,8 +84,12 @@ impl Services {
     /// Sends a REVIVE for the roles in which instances are missing, and a SUPPRESS for the others.
     pub(super) fn ask_for_offers(&mut self, effects: &mut Vec<Effect>) {
         let releasing = self.roles_with_releases();
-        let DemandCalls { revive, suppress } = self.demand.next_calls(&self.link.roles, &releasing);
+        let DemandCalls { revive, is_repeated, suppress } =
+            self.demand.next_calls(&self.link.roles, &releasing);
         if !revive.is_empty() {
+            if !is_repeated && releasing.is_empty() {
+                self.request_sample(&revive, effects);
+            }
             let revive = call::Revive { roles: self.names_of(&revive) };
             self.call(call::Type::Revive, |call| call.revive = Some(revive), effects);
         }
