@@ -189,10 +189,19 @@ async fn wait_until_idle() {
     }
 }
 
+/// Sends a command to Callgrind, if the benchmark runs in it with the argument `--callgrind`.
+async fn control_callgrind(command: &str) {
+    if std::env::args().any(|argument| argument == "--callgrind") {
+        let mut control = tokio::process::Command::new("callgrind_control");
+        assert!(control.args([command, &std::process::id().to_string()]).status().await.unwrap().success());
+    }
+}
+
 /// The medians of the times until the names follow the replacement of a failed instance, and the addition of one, in
 /// milliseconds. The first services are changed.
 async fn changes(cluster: &MeasuredCluster, names: &mut Names) -> [f64; 2] {
     wait_until_idle().await;
+    control_callgrind("--instr=on").await;
     let (mut replacements, mut additions) = (Vec::new(), Vec::new());
     for number in 0..CHANGES {
         let service = number % SERVICES[0];
@@ -206,6 +215,8 @@ async fn changes(cluster: &MeasuredCluster, names: &mut Names) -> [f64; 2] {
         names.wait_for_answer(&name(service), count + 1, None).await;
         additions.push(start.elapsed());
     }
+    control_callgrind("--dump").await;
+    control_callgrind("--instr=off").await;
     [median(replacements), median(additions)]
 }
 
