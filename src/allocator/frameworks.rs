@@ -111,6 +111,8 @@ impl Allocator {
     pub fn activate_framework(&mut self, id: &FrameworkId) {
         if let Some(framework) = self.frameworks.get_mut(id) {
             framework.active = true;
+            // The REVIVE that belonged to the request may have been lost with the last connection.
+            framework.sample_size = None;
             self.offer_all_to(id);
         }
     }

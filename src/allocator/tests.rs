@@ -208,6 +208,15 @@ fn the_other_agents_follow_a_sample_after_a_revive_or_the_interval() {
 }
 
 #[test]
+fn a_new_connection_ends_the_request_for_a_sample() {
+    let (mut allocator, id) = suppressed_cluster();
+    allocator.request_sample(&id, 3);
+    allocator.activate_framework(&id);
+    allocator.revive(&id, &BTreeSet::new(), at(0));
+    assert_eq!(step(&mut allocator, at(0)).len(), 10);
+}
+
+#[test]
 fn reservations_reach_only_their_roles() {
     let mut allocator = cluster(0, "", &[("web", &["eng/web"]), ("ops", &["ops"])]);
     allocator.add_agent(
