@@ -107,6 +107,9 @@ impl History {
                         return Some(format!("{} runs, although all have completed", instance.task_id));
                     }
                     self.configurations.insert(instance.task_id.clone(), *configuration);
+                    if is_first {
+                        self.delay_change(&instance.app_id, *configuration, *wanted, now);
+                    }
                 }
                 self.apps.entry(instance.task_id.clone()).or_insert_with(|| (instance.app_id.clone(), now));
             }
@@ -139,6 +142,18 @@ impl History {
             _ => {}
         }
         None
+    }
+
+    /// A task is planned with this configuration, as one of `wanted` instances. While a change of an app waits for its
+    /// dependencies, the earlier version gets its missing instances. So the time of that change becomes `now`.
+    fn delay_change(&mut self, app: &str, configuration: i64, wanted: u64, now: Mono) {
+        let newest = self.versions.iter().rfind(|((id, _), _)| id == app);
+        let Some((_, &(newest_configuration, newest_wanted))) = newest else { return };
+        if configuration != newest_configuration {
+            self.upgraded.insert(app.to_owned(), now);
+        } else if wanted > newest_wanted {
+            self.scaled_down.insert(app.to_owned(), now);
+        }
     }
 
     /// Whether the app of a task was scaled down or upgraded after the task was planned, or an agent was lost.
