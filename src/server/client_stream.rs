@@ -12,10 +12,11 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::serve::Limits;
-use super::write_turns::{Turn, WriteTurns};
+use super::write_turns::WriteTurns;
 use crate::base::connections::{Place, Waiting};
 
 /// Whether a connection is between two requests. The service that answers requests sets it; the socket reads it.
@@ -132,7 +133,7 @@ impl ClientStream {
         Self { stream, place, requests, limits, head, unread, turns }
     }
 
-    fn poll_turn(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<Option<Turn>> {
+    fn poll_turn(&mut self, cx: &mut Context<'_>, bytes: usize) -> Poll<Option<OwnedSemaphorePermit>> {
         self.turns.poll(cx, &self.stream, bytes)
     }
 
@@ -140,7 +141,7 @@ impl ClientStream {
     fn written(
         &mut self,
         cx: &mut Context<'_>,
-        turn: Option<Turn>,
+        turn: Option<OwnedSemaphorePermit>,
         outcome: Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         if let Some(turn) = turn {

@@ -20,9 +20,6 @@ const MAX_EXCESS_YIELD_TIME: Duration = Duration::from_millis(50);
 /// The number of long writes that then do not yield. They take about a second.
 const PAUSED_WRITES: u32 = 5_000;
 
-/// The right to make one long write.
-pub(super) struct Turn(Option<OwnedSemaphorePermit>);
-
 /// Limits the time that long writes leave to other threads. On a machine without an idle processor, each yield takes a
 /// whole time slice, and a large document would take eight times as long.
 #[derive(Default)]
@@ -76,7 +73,7 @@ impl WriteTurns {
         cx: &mut Context<'_>,
         stream: &TcpStream,
         bytes: usize,
-    ) -> Poll<Option<Turn>> {
+    ) -> Poll<Option<OwnedSemaphorePermit>> {
         // Connections with full sockets must not queue: they would wake each other for ever.
         if bytes < LONG_WRITE_BYTES || stream.poll_write_ready(cx).is_pending() {
             self.waiting = None;
@@ -86,13 +83,13 @@ impl WriteTurns {
             let turns = Arc::clone(&self.turns);
             Box::pin(async move { turns.acquire_owned().await.ok() })
         });
-        let permit = ready!(waiting.as_mut().poll(cx));
+        let turn = ready!(waiting.as_mut().poll(cx));
         self.waiting = None;
-        Poll::Ready(Some(Turn(permit)))
+        Poll::Ready(turn)
     }
 
     /// Ends a turn after its write, and lets others run before the next one. Call this within the runtime.
-    pub(super) fn finish(&self, Turn(permit): Turn) {
+    pub(super) fn finish(&self, turn: OwnedSemaphorePermit) {
         // The kernel lets a thread that has just woken wait for the end of the writer's time slice: over a millisecond.
         let budget = || self.budget.lock().unwrap_or_else(PoisonError::into_inner);
         if budget().on_write() {
@@ -104,7 +101,7 @@ impl WriteTurns {
         // looks at them before it continues a task that has yielded.
         tokio::spawn(async move {
             tokio::task::yield_now().await;
-            drop(permit);
+            drop(turn);
         });
     }
 }
@@ -143,7 +140,7 @@ mod tests {
     #[tokio::test]
     async fn the_next_turn_comes_after_other_tasks_have_run() {
         let turns = WriteTurns::new(1);
-        turns.finish(Turn(Arc::clone(&turns.turns).try_acquire_owned().ok()));
+        turns.finish(Arc::clone(&turns.turns).try_acquire_owned().expect("free"));
         let other = tokio::spawn(async {});
         drop(turns.turns.acquire().await.expect("open"));
         assert!(other.is_finished());
