@@ -5,13 +5,23 @@ use serde_json::json;
 use super::args::Deploy;
 use super::output::{Printer, Report};
 use super::services::MarathonClient;
-use super::sources::no_definitions;
+use super::sources::{Definitions, no_definitions};
 use super::target::Target;
 use super::{CliError, Exit, files, signals, wait};
 
 /// Deploys the apps of all files as one deployment, and waits for its end.
 pub(super) async fn deploy(arguments: Deploy, target: &Target, printer: Printer) -> Result<Exit, CliError> {
     let definitions = arguments.sources.read()?;
+    deploy_definitions(definitions, arguments, target, printer).await
+}
+
+/// Deploys definitions that the caller has read as one deployment, and waits for its end.
+pub(super) async fn deploy_definitions(
+    definitions: Definitions,
+    arguments: Deploy,
+    target: &Target,
+    printer: Printer,
+) -> Result<Exit, CliError> {
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));
     }
@@ -25,6 +35,7 @@ pub(super) async fn deploy(arguments: Deploy, target: &Target, printer: Printer)
     orphans.apply(&services, arguments.timeout, printer).await?;
     let ids = files::ids(&apps);
     let change = services.deploy(&apps, arguments.force).await?;
+    let unchanged = services.unchanged(&change).await?;
     if !arguments.no_wait {
         let mut interrupt = signals::Interrupt::install()?;
         tokio::select! {
@@ -35,9 +46,10 @@ pub(super) async fn deploy(arguments: Deploy, target: &Target, printer: Printer)
             }
         }
     }
-    let lines = ids.iter().map(|id| format!("deployed {id}")).collect();
+    let verb = |id: &String| if unchanged.contains(id) { "unchanged" } else { "deployed" };
+    let lines = ids.iter().map(|id| format!("{} {id}", verb(id))).collect();
     printer.report(&Report {
-        json: json!({ "schema": 1, "deployment": change.deployment, "services": ids }),
+        json: json!({ "schema": 1, "deployment": change.deployment, "services": ids, "unchanged": unchanged }),
         items: None,
         lines,
         ids,

@@ -112,6 +112,11 @@ impl Service {
         self.facts().has_all_instances()
     }
 
+    /// Whether all instances have completed their work.
+    pub(super) fn has_completed(&self) -> bool {
+        self.instances > 0 && self.facts().completed == self.instances
+    }
+
     /// Whether instances of an earlier configuration run, and no deployment replaces them: the new ones have failed.
     pub(super) fn is_outdated(&self) -> bool {
         !self.deploying && self.outdated > 0

@@ -1,6 +1,8 @@
 //! A client for services. All requests of the command line to `/v2` go through this module. `service_state` reads the
 //! replies.
 
+pub(super) mod changed_inputs;
+
 use std::collections::BTreeMap;
 #[cfg(feature = "docker")]
 use std::collections::BTreeSet;
@@ -24,6 +26,8 @@ use crate::service::model::AppSpec;
 pub(super) struct Change {
     pub(super) deployment: String,
     pub(super) wanted: Vec<(String, Wanted)>,
+    /// The services among them that had completed their work before. They will probably do so again.
+    pub(super) completed_before: Vec<String>,
 }
 
 /// The state that a service should have after a deployment.
@@ -45,7 +49,7 @@ impl Change {
         let version = body["version"].as_str().map(str::to_owned);
         let versions = |before| Wanted::Versions(version.clone().into_iter().chain(before).collect());
         let wanted = ids.into_iter().map(|(id, before)| (id, versions(before))).collect();
-        Ok(Self { deployment, wanted })
+        Ok(Self { deployment, wanted, completed_before: Vec::new() })
     }
 }
 
@@ -182,15 +186,36 @@ impl MarathonClient {
         };
         let ids = apps.iter().filter_map(|app| app["id"].as_str());
         let ids: Vec<_> = ids.map(|id| (id.to_owned(), before(id))).collect();
-        let body = Value::Array(apps.to_vec());
+        let completed =
+            list.iter().filter(|service| service.has_completed()).map(|service| service.id.clone());
+        let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
+        let body = apps.iter().map(changed_inputs::without_change_time).collect();
         let mut path = format!("/v2/apps?partialUpdate=false&force={force}");
         let mut restart = self.apps_with_rebuilt_images(apps, &list).await?;
         restart.extend(self.apps_with_ended_tasks(apps, &list).await?);
+        restart.extend(self.apps_with_changed_files(apps, &list).await?);
+        restart.extend(self.apps_with_changed_secrets(apps, &list).await?);
+        restart.sort_unstable();
+        restart.dedup();
+        let warnings = self.unapplied_changes(apps, &list).await?;
         if !restart.is_empty() {
             path.push_str(&format!("&restart={}", restart.join(",")));
         }
         let reply = self.client.put(&path, &body).await?;
-        self.changed(reply, ids, "mesita deploy --force FILE").await
+        let change = self.changed(reply, ids, "mesita deploy --force FILE").await?;
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(Change { completed_before, ..change })
+    }
+
+    /// The services of a change that have kept their version: the deployment does nothing with them.
+    pub(super) async fn unchanged(&self, change: &Change) -> Result<Vec<String>, CliError> {
+        let list = self.list().await?;
+        let is_unchanged = |(id, wanted): &&(String, Wanted)| {
+            let Wanted::Versions(versions) = wanted else { return false };
+            let [_, before] = versions.as_slice() else { return false };
+            list.iter().any(|service| service.id == *id && service.version == *before)
+        };
+        Ok(change.wanted.iter().filter(is_unchanged).map(|(id, _)| id.clone()).collect())
     }
 
     /// Lets apps whose tasks failed start again at once. The user may have removed the cause without changing a
@@ -329,7 +354,8 @@ impl MarathonClient {
         let reply = self.client.delete(&format!("/v2/apps{id}?force=true")).await?;
         let of_pod = format!("/v2/pods{id}?force=true");
         if reply.status() == 404 && self.client.delete(&of_pod).await?.is_success() {
-            return Ok(Change { deployment: self.deployment_of(id).await?, wanted });
+            let deployment = self.deployment_of(id).await?;
+            return Ok(Change { deployment, wanted, completed_before: Vec::new() });
         }
         let change = Change::new(&self.check(reply)?, Vec::new())?;
         Ok(Change { wanted, ..change })
@@ -343,7 +369,7 @@ impl MarathonClient {
         let version = changed["version"].as_str().map(str::to_owned);
         let deployment = self.deployment_of(&id).await?;
         let wanted = Wanted::Versions(version.into_iter().chain(before).collect());
-        Ok(Change { deployment, wanted: vec![(id, wanted)] })
+        Ok(Change { deployment, wanted: vec![(id, wanted)], completed_before: Vec::new() })
     }
 
     /// The ID of the deployment that changes a pod: only a header of the reply names it. Empty if it has ended already.

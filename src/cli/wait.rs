@@ -1,10 +1,13 @@
 //! Waits for deployments, and shows their progress.
 
+mod reruns;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::Value;
 
+use self::reruns::Reruns;
 use super::names::{short_service, with_short_names};
 use super::output::{Printer, ProgressDisplay};
 use super::services::{Change, Deployment, MarathonClient, Service, Wanted};
@@ -387,15 +390,16 @@ async fn poll(
 ) -> Result<(), DeploymentFailure> {
     // What each service waits for, and its state at that time. In another state, it waits for something else.
     let mut reasons: BTreeMap<String, (String, Option<String>)> = BTreeMap::new();
-    let mut names = BTreeMap::new();
+    let (mut names, mut reruns) = (BTreeMap::new(), Reruns::of(change));
     for round in 1_u32.. {
         let running = services.deployments().await?.iter().any(|running| running.id == change.deployment);
         let mut all_settled = !running;
         let mut failures = Vec::new();
         let mut blocked = None;
         for (id, wanted) in &change.wanted {
-            let found = services.find(id).await?;
+            let mut found = services.find(id).await?;
             let name = name_of(&mut names, id, found.as_ref(), services.project());
+            found.iter_mut().for_each(|service| reruns.hold(service, name, running));
             let is_late = found.as_ref().is_some_and(|service| !service.is_settled());
             let state = found.as_ref().map(text_of);
             // If the new instances fail for good, the deployment ends and the old ones run on.
@@ -485,6 +489,9 @@ fn text_of(service: &Service) -> String {
             0 => "stopped".to_owned(),
             left => format!("stopping, {left} still running"),
         };
+    }
+    if service.has_completed() && !service.deploying {
+        return "completed, done".to_owned();
     }
     let mut text = format!("{}/{} running", service.running, service.instances);
     if service.has_checks {

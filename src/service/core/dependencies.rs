@@ -3,13 +3,16 @@
 //! An app waits until each dependency fulfils its condition. Once an instance of its present configuration was
 //! launched, only the complete absence of a dependency matters ([`super::absent_dependencies`]). While an app waits, its
 //! earlier version runs on.
+//!
+//! An app that another one needs completed, such as a migration, is a *one-shot* app. A deployment that starts it ends
+//! only after it has ended, even if the other app stays as it is.
 
 use std::collections::BTreeSet;
 
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;
 use super::state::Services;
-use crate::service::model::{Dependency, DependencyCondition};
+use crate::service::model::{Dependency, DependencyCondition, RestartPolicy};
 
 /// Whether a dependency fulfils its condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,6 +77,25 @@ impl Services {
         };
         let count = statuses.iter().filter(|status| is_met(status)).count();
         if count >= definitions.current.app.instances() { ConditionState::Met } else { ConditionState::Open }
+    }
+
+    /// If this is a one-shot app that has not ended yet, returns an app that needs it completed.
+    pub(super) fn awaits_completion_of(&self, id: &str) -> Option<&str> {
+        let can_complete = self.has_extended_records && self.app(id)?.restart != RestartPolicy::Always;
+        let dependency = Dependency {
+            app_id: id.to_owned(),
+            condition: DependencyCondition::Completed,
+            is_followed: false,
+        };
+        let needs_it = |other: &&String| {
+            let mut needed = self.app(other).into_iter().flat_map(|app| &app.depends_on);
+            needed.any(|one| one.app_id == id && one.condition == DependencyCondition::Completed)
+        };
+        let dependent = self.references.dependents(id).find(needs_it).filter(|_| can_complete)?;
+        // An app whose own dependency has failed does not start at all.
+        let is_open =
+            self.condition_state(&dependency) == ConditionState::Open && self.failed_dependency(id).is_none();
+        is_open.then_some(dependent.as_str())
     }
 
     /// Why an app cannot start before another deployment: a dependency failed, or cannot start itself.

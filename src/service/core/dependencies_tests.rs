@@ -238,3 +238,31 @@ fn an_app_does_not_go_back_to_its_earlier_version_after_a_restart() {
     assert_eq!(started(&mut script), ["db"], "the earlier version of the other app did not wait");
     assert_eq!(started(&mut script), ["web"]);
 }
+
+#[test]
+fn a_deployment_of_a_migration_alone_ends_with_the_migration() {
+    let migration =
+        |command: &str| app("/x/migrate", 1, json!({ "cmd": command, "labels": { "mesita/restart": "no" } }));
+    for code in [0, 1] {
+        let mut script = Script::new();
+        script.put(&[migration("first"), waiting("/x/web", "migrate=completed")]);
+        script.subscribe();
+        let first = run(&mut script).remove(0);
+        script.exit(&first, 0);
+        assert_eq!(started(&mut script), ["x_web"]);
+
+        script.put_in_steps(
+            &[migration("second"), app("/x/api", 1, json!({}))],
+            &[&["/x/migrate"], &["/x/api"]],
+            true,
+        );
+        let second = run(&mut script).remove(0);
+        assert_eq!(started(&mut script), ["x_api"], "later steps do not wait");
+        assert_eq!(script.state.deployments().len(), 1);
+        assert!(reasons(&script, "/x/migrate").contains("until it has completed, because /x/web needs"));
+        script.exit(&second, code);
+        script.commit();
+        assert!(script.state.deployments().is_empty());
+        assert_eq!(script.core.blocked("/x/migrate", script.now.mono).is_some(), code != 0);
+    }
+}

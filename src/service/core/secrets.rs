@@ -68,6 +68,19 @@ impl Services {
         needed_secrets(&app.definition).filter(move |name| self.state.secrets().get(name).is_none())
     }
 
+    /// The secrets that have got another value since an instance of an app was launched with them.
+    #[must_use]
+    pub fn changed_secrets(&self, id: &str) -> BTreeSet<&str> {
+        let mut changed = BTreeSet::new();
+        for (instance, status) in self.instances_of(id).filter(|(_, status)| !status.is_over()) {
+            let needed = status.app.iter().flat_map(|app| needed_secrets(&app.definition));
+            let stored = needed.filter_map(|name| self.state.secrets().get(name));
+            let newer = stored.filter(|secret| secret.changed_ns > instance.staged_ns);
+            changed.extend(newer.map(|secret| secret.name.as_str()));
+        }
+        changed
+    }
+
     /// Why the missing instances of an app cannot start, if that is because of its secrets.
     pub(super) fn secret_failure(&self, id: &str) -> Option<PlacementFailure> {
         let target = self.target_version(id).filter(|target| self.lacks_secret(&target.app))?;

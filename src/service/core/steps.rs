@@ -87,7 +87,7 @@ impl Services {
         let is_open = |id: &String, _: &mut (usize, usize)| self.state.deployments().contains_key(id);
         self.progress.unfinished_actions.retain(is_open);
         for deployment in deployments {
-            let done = self.is_step_done(&deployment);
+            let done = self.is_step_done(&deployment) && !self.awaits_one_shot_apps(&deployment);
             #[cfg(planted)]
             let done = done || (planted::has(Bug::SkipStep) && deployment.current == 0);
             if !done || !self.progress.ending_steps.insert((deployment.id.clone(), deployment.current)) {
@@ -101,6 +101,14 @@ impl Services {
             };
             self.propose(command, effects);
         }
+    }
+
+    /// Whether a deployment is at its last step, and one of its one-shot apps has not ended yet. Earlier steps do not
+    /// wait for these apps, which may need an app of a later step.
+    fn awaits_one_shot_apps(&self, deployment: &Deployment) -> bool {
+        let mut actions = deployment.steps.iter().flatten();
+        deployment.current + 1 >= deployment.steps.len()
+            && actions.any(|action| self.awaits_completion_of(&action.app_id).is_some())
     }
 
     /// Whether every app of the current step is in its desired state. The search starts at the app that was not ready

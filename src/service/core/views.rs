@@ -231,6 +231,9 @@ impl Services {
         if self.waits_for_earlier_step(id) {
             reasons.push("it waits for an earlier step of its deployment".to_owned());
         }
+        if let Some(other) = self.awaits_completion_of(id).filter(|_| self.progress.is_deployed(id)) {
+            reasons.push(format!("its deployment waits until it has completed, because {other} needs that"));
+        }
         reasons.extend(self.dependency_reasons(id));
         reasons.extend(self.ends_after(id).map(|other| format!("it ends after {other}, which needs it")));
         reasons.extend(self.ending_reason(id));

@@ -60,9 +60,21 @@ impl SecretStore {
             return Err(MarathonError::NotImplemented(CipherError::Unsupported.to_string()));
         }
         let key = self.key().await?;
+        if let Some(sealed) = self.sealed_already(&name, value, &key) {
+            return Ok(SecretRequest::Store { name, key_id: key.id(), sealed, is_new });
+        }
         let sealed = key.seal(&name, value.bytes());
         let sealed = sealed.map_err(|error| MarathonError::Unavailable(error.to_string()))?;
         Ok(SecretRequest::Store { name, key_id: key.id(), sealed, is_new })
+    }
+
+    /// The encrypted value in the registry, if the secret has this value and this key. Storing the same bytes again
+    /// does not count as a change of the secret.
+    fn sealed_already(&self, name: &str, value: &SecretValue, key: &SecretKey) -> Option<Vec<u8>> {
+        let view = self.registry.view();
+        let stored = view.service().secrets().get(name).filter(|stored| stored.key_id == key.id())?;
+        let is_same = key.open(name, &stored.sealed).is_ok_and(|present| present == value.bytes());
+        is_same.then(|| stored.sealed.clone())
     }
 
     /// The key for new values. Waits until there is one.

@@ -85,7 +85,8 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
 /// needed them, and `lastEnded` names the last one. `ended` lists the tasks that are not started again. `blocked` says
 /// why the app cannot reach its desired state until the user acts. `earlierLaunches` has the launches of instances with
 /// persistent volumes that were no restarts, by the ids of the instances. `remedy` says what the user can do if that is because
-/// no agent can run the app, or because a secret is missing.
+/// no agent can run the app, or because a secret is missing. `changedSecrets` lists the secrets of which an instance has
+/// an earlier value.
 pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -> Value {
     let (core, now) = (context.core, context.now.mono);
     let (blocked, remedy) = match core.blocked(id, now) {
@@ -101,6 +102,7 @@ pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[Clust
         "reasons": core.reasons(id, now),
         "blocked": blocked,
         "remedy": remedy,
+        "changedSecrets": core.changed_secrets(id),
         "recentEnds": core.recent_end_count(id, now),
         "earlierLaunches": core.earlier_launches(id).collect::<BTreeMap<&str, u32>>(),
         "ended": core.ended(id).map(|ended| show::ended(&ended)).collect::<Vec<_>>(),

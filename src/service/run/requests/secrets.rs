@@ -68,7 +68,9 @@ fn store(
         true => ChangeReply::Created(format!("{SECRETS_PATH}/{name}")),
         false => ChangeReply::Nothing,
     };
-    let secret = SealedSecret { name, key_id, sealed, changed_ns: context.now.wall.nanos() };
+    let same = secrets.get(&name).filter(|stored| stored.sealed == sealed);
+    let changed_ns = same.map_or_else(|| context.now.wall.nanos(), |stored| stored.changed_ns);
+    let secret = SealedSecret { name, key_id, sealed, changed_ns };
     Ok(proposal(SecretChange::Put(secret), reply))
 }
 
