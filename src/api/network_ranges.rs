@@ -1,6 +1,6 @@
 //! The addresses that a node uses in a network of the Docker engine.
 //!
-//! The engine does not know of them. It gives its containers the lowest free addresses, so the two meet only in a network
+//! The engine knows only those of instances. It gives its containers the lowest free addresses, so the two meet only in a network
 //! that is nearly full.
 
 use std::net::Ipv4Addr;
@@ -11,6 +11,13 @@ use crate::base::address::Subnet;
 const MIN_SERVICE_PREFIX: u8 = 20;
 /// Longest prefix of a network in which a node uses addresses: the network has at least 16.
 const MAX_NETWORK_PREFIX: u8 = 28;
+
+/// The addresses that agents give to the containers of compose services: the second quarter of the network.
+#[must_use]
+pub fn of_instances(network: Subnet) -> Subnet {
+    let first_half = Subnet::new(network.first(), network.bits() + 1);
+    Subnet::new(first_half.last(), network.bits() + 2)
+}
 
 /// The addresses for services: the last quarter of the network. `None` if the network is too small.
 #[must_use]
@@ -41,5 +48,7 @@ mod tests {
         assert_eq!(ranges("10.1.2.0/24").as_deref(), Some("10.1.2.176/28 10.1.2.192/26"));
         assert_eq!(ranges("10.1.2.0/28").as_deref(), Some("10.1.2.11/32 10.1.2.12/30"));
         assert_eq!(ranges("10.1.2.0/29"), None);
+        let of_instances = Subnet::parse("172.17.0.0/16").map(|network| of_instances(network).to_string());
+        assert_eq!(of_instances.as_deref(), Some("172.17.64.0/18"));
     }
 }

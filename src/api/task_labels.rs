@@ -31,6 +31,10 @@ pub const DEPENDS_ON: &str = "mesita/depends-on";
 pub const WITH_RESTART: &str = ":restart";
 /// Label of an app: `true` for a single task of a service (`mesita run SERVICE`). It is no instance of that service.
 pub const ONE_OFF: &str = "mesita/one-off";
+/// Label of an app: the `container_name` of its service. Its agent keeps Docker Compose from using that name.
+pub const CONTAINER_NAME: &str = "mesita/container-name";
+/// Label of an app: the mounts whose files the engine labels for SELinux, as JSON ([`SelinuxLabels`]).
+pub const SELINUX_LABELS: &str = "mesita/selinux-labels";
 /// Label of an app or task: whether agents send its output to their log receivers, `true` or `false`.
 pub const FORWARD_LOGS: &str = "mesita/forward-logs";
 
@@ -41,6 +45,31 @@ pub const SERVICE_NAMES: &str = "mesita/service-names";
 /// Services by their names in each network of a task.
 pub type ServiceNames = BTreeMap<String, BTreeMap<String, String>>;
 
+/// How the engine labels the files of mounts, by their paths in the container.
+pub type SelinuxLabels = BTreeMap<String, SelinuxLabel>;
+
+/// How the engine labels the files of a mount for SELinux.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SelinuxLabel {
+    /// All containers can use them.
+    #[serde(rename = "z")]
+    Shared,
+    /// Only this container can use them.
+    #[serde(rename = "Z")]
+    Private,
+}
+
+impl SelinuxLabel {
+    /// The option of a mount.
+    #[must_use]
+    pub fn flag(self) -> &'static str {
+        match self {
+            Self::Shared => "z",
+            Self::Private => "Z",
+        }
+    }
+}
+
 /// The service of a compose project that a task belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskService {
@@ -50,6 +79,10 @@ pub struct TaskService {
     pub names: ServiceNames,
     /// Whether the task is no instance of the service, but only runs with its definition ([`ONE_OFF`]).
     pub is_one_off: bool,
+    /// The name that Docker Compose would give to its container, if the file names one.
+    pub container_name: Option<String>,
+    /// The mounts whose files the engine labels.
+    pub selinux_labels: SelinuxLabels,
 }
 
 impl TaskService {
@@ -132,6 +165,15 @@ pub struct NetworkSettings {
     pub enable_ipv6: bool,
 }
 
+impl NetworkSettings {
+    /// Whether the settings name the IPv4 addresses of the network.
+    #[must_use]
+    pub fn has_ipv4_subnet(&self) -> bool {
+        let mut subnets = self.subnet.iter().chain(self.second_range.iter().map(|range| &range.subnet));
+        subnets.any(|subnet| subnet.parse::<ipnet::Ipv4Net>().is_ok())
+    }
+}
+
 /// A range of addresses for the containers of a network.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -167,6 +209,7 @@ impl TaskLabels {
         let text = |name: &str| find(name).map(str::to_owned);
         let own = text(PROJECT).zip(text(SERVICE));
         let names = find(SERVICE_NAMES).map(|names| json(SERVICE_NAMES, names)).transpose()?;
+        let selinux_labels = find(SELINUX_LABELS).map(selinux_labels).transpose()?.unwrap_or_default();
         Ok(Self {
             health: find(HEALTH).map(health).transpose()?,
             networks: find(NETWORKS).map(networks).transpose()?.unwrap_or_default(),
@@ -176,6 +219,8 @@ impl TaskLabels {
                 own: ProjectService { project, service },
                 names: names.unwrap_or_default(),
                 is_one_off: find(ONE_OFF).is_some(),
+                container_name: text(CONTAINER_NAME),
+                selinux_labels,
             }),
             keeps_logs: find(FORWARD_LOGS).map(forward_logs).transpose()? == Some(false),
         })
@@ -221,6 +266,14 @@ pub fn networks(text: &str) -> Result<BTreeMap<String, NetworkSettings>, String>
         }
     }
     Ok(networks)
+}
+
+/// Parses the value of [`SELINUX_LABELS`].
+///
+/// # Errors
+/// It is malformed.
+pub fn selinux_labels(text: &str) -> Result<SelinuxLabels, String> {
+    json(SELINUX_LABELS, text)
 }
 
 /// Parses the value of [`HOST_IP`].

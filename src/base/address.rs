@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 
+use ipnet::Ipv4Net;
+
 /// `host:port`, with an IPv6 address in brackets.
 #[must_use]
 pub fn host_port(host: &str, port: impl std::fmt::Display) -> String {
@@ -29,61 +31,55 @@ pub fn agent_pid(endpoint: &str) -> String {
 
 /// A range of IPv4 addresses, such as `10.0.0.0/8`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subnet {
-    first: Ipv4Addr,
-    bits: u8,
-}
+pub struct Subnet(Ipv4Net);
 
 impl Subnet {
     /// The addresses that have the first `bits` bits of this one. More than 32 bits count as 32.
     #[must_use]
     pub fn new(address: Ipv4Addr, bits: u8) -> Self {
-        let bits = bits.min(32);
-        Self { first: Ipv4Addr::from(u32::from(address) & mask(bits)), bits }
+        Self(Ipv4Net::new_assert(address, bits.min(32)).trunc())
     }
 
     /// Parses `ADDRESS/BITS`. `None` for anything else, such as an IPv6 range.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
-        let (address, bits) = text.split_once('/')?;
-        let bits = bits.parse::<u8>().ok().filter(|bits| *bits <= 32)?;
-        Some(Self::new(address.parse().ok()?, bits))
+        text.parse().ok().map(|range: Ipv4Net| Self(range.trunc()))
     }
 
     /// The first address.
     #[must_use]
     pub fn first(self) -> Ipv4Addr {
-        self.first
+        self.0.network()
     }
 
     /// The last address.
     #[must_use]
     pub fn last(self) -> Ipv4Addr {
-        Ipv4Addr::from(u32::from(self.first) | !mask(self.bits))
+        self.0.broadcast()
     }
 
     /// The number of bits that all addresses have in common.
     #[must_use]
     pub fn bits(self) -> u8 {
-        self.bits
+        self.0.prefix_len()
     }
 
     /// Whether the range has an address.
     #[must_use]
     pub fn contains(self, address: Ipv4Addr) -> bool {
-        Self::new(address, self.bits) == self
+        self.0.contains(&address)
     }
 
     /// Whether two ranges have addresses in common.
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
-        self.contains(other.first) || other.contains(self.first)
+        self.contains(other.first()) || other.contains(self.first())
     }
 
     /// All addresses, beginning with the one to which `text` leads. The order is the same on all nodes and in all
     /// versions.
     pub fn addresses_for(self, text: &str) -> impl Iterator<Item = Ipv4Addr> + use<> {
-        let first = u32::from(self.first);
+        let first = u32::from(self.first());
         let count = (u32::from(self.last()) - first).saturating_add(1);
         let start = crc32c::crc32c(text.as_bytes()) % count;
         (0..count).map(move |number| Ipv4Addr::from(first + (start + number) % count))
@@ -92,13 +88,8 @@ impl Subnet {
 
 impl fmt::Display for Subnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first, self.bits)
+        self.0.fmt(f)
     }
-}
-
-/// The bits that all addresses of a range have in common, as a number with these bits set.
-fn mask(bits: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(bits)).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -32,15 +32,6 @@ const NO_FLAG: &str = "mesita does not pass it to the engine";
 const ENGINE_CHOOSES: &str = "the engine chooses it";
 const ONLY_CONTENT: &str = "mesita uses only the content of secrets and configs";
 
-/// The names of this machine's platform. Its engine usually has the same one.
-const OWN_PLATFORMS: &[&str] = if cfg!(target_arch = "x86_64") {
-    &["linux", "linux/amd64", "linux/x86_64"]
-} else if cfg!(target_arch = "aarch64") {
-    &["linux", "linux/arm64", "linux/arm64/v8", "linux/aarch64"]
-} else {
-    &["linux"]
-};
-
 /// Drivers whose log stays with the engine, where mesita reads it.
 pub(super) const ENGINE_LOG_DRIVERS: &[&str] = &["json-file", "local"];
 /// For a `pull_policy` such as `daily`.
@@ -73,7 +64,7 @@ const KEYS: &[Key] = &[
     key("services.*.build.entitlements", BUILDER),
     unless("services.*.build.isolation", &["default"], WINDOWS),
     key("services.*.build.no_cache_filter", BUILDER),
-    key("services.*.build.platforms", "images are built for the platform of the engine"),
+    key("services.*.build.platforms", "an image is built for one platform; name it in `platform`"),
     unless("services.*.build.privileged", &["false"], BUILDER),
     unless("services.*.build.provenance", &["false"], BUILDER),
     unless("services.*.build.sbom", &["false"], BUILDER),
@@ -106,14 +97,7 @@ const KEYS: &[Key] = &[
     unless("services.*.logging.driver", ENGINE_LOG_DRIVERS, "mesita reads the output itself"),
     key("services.*.mem_swappiness", NO_FLAG),
     key("services.*.models", NO_MODELS),
-    key("services.*.networks.*.gw_priority", "the network with the highest `priority` has the gateway"),
-    key("services.*.networks.*.interface_name", ENGINE_CHOOSES),
     unless("services.*.oom_kill_disable", &["false"], NO_FLAG),
-    unless(
-        "services.*.platform",
-        OWN_PLATFORMS,
-        "images are pulled and built for the platform of the engine",
-    ),
     key("services.*.ports.app_protocol", "nothing in mesita needs to know it"),
     key("services.*.post_start", NO_HOOKS),
     key("services.*.pre_start", NO_HOOKS),

@@ -130,6 +130,12 @@ pub fn look(directory: &Path, here: &str) -> Owner {
     ProcessRecord::parse(&text).map_or(Owner::Unknown, |process| process.state(here))
 }
 
+/// The id of the process that is recorded as the owner of a directory. `None` if it cannot be read, or there is none.
+#[must_use]
+pub fn process_id(directory: &Path) -> Option<i32> {
+    Some(ProcessRecord::parse(&fs::read_to_string(directory.join(FILE)).ok()?)?.pid)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

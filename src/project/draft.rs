@@ -173,12 +173,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Mounts a file or folder of the host.
-    pub(super) fn mount(&mut self, place: Place, host_path: &Path, target: &str, is_read_only: bool) {
+    pub(super) fn mount(&mut self, host_path: &Path, target: &str, is_read_only: bool) {
         let host_path = host_path.to_string_lossy().into_owned();
-        if host_path.contains(':') || target.contains(':') {
-            let reason = "the engine cannot mount a path with a colon";
-            return self.unsupported(place, format!("{host_path} at {target}"), reason);
-        }
         let mode = if is_read_only { "RO" } else { "RW" }.to_owned();
         self.volumes.push(Volume {
             container_path: target.to_owned(),

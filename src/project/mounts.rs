@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use super::draft::{Draft, NOT_PASSED, Place};
 use super::{FileToWrite, RequiredThing};
 use crate::api::docker::comma_separated;
-use crate::api::task_labels::{PROJECT, SERVICE};
+use crate::api::task_labels::{PROJECT, SELINUX_LABELS, SERVICE, SelinuxLabel, SelinuxLabels};
 use crate::compose::ProblemKind;
-use crate::compose::model::{BindMount, FileContent, FileMount, Mount, MountSource};
+use crate::compose::model::{self, BindMount, FileContent, FileMount, Mount, MountSource};
 
 /// Permissions of secrets and configs, if the file does not say them.
 const DEFAULT_FILE_MODE: u32 = 0o444;
@@ -17,6 +17,10 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     let (context, service) = (draft.context, draft.service);
     for mount in &service.mounts {
         add_mount(draft, mount);
+    }
+    let labels: SelinuxLabels = service.mounts.iter().filter_map(selinux_label).collect();
+    if !labels.is_empty() {
+        draft.labels.insert(SELINUX_LABELS.to_owned(), serde_json::json!(labels).to_string());
     }
     // The engine removes a volume that only the image declares with its container, and so with each update.
     let declared = draft.image().map(|image| image.volumes.as_slice()).unwrap_or_default();
@@ -35,6 +39,16 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         let content = context.project.configs.get(&mount.source).map(|config| &config.content);
         add_file(draft, "configs", mount, content);
     }
+}
+
+/// The path of a mount in the container, if the engine must label its files, and the label.
+fn selinux_label(mount: &Mount) -> Option<(String, SelinuxLabel)> {
+    let MountSource::Bind(bind) = &mount.source else { return None };
+    let label = match bind.selinux? {
+        model::SelinuxLabel::Shared => SelinuxLabel::Shared,
+        model::SelinuxLabel::Private => SelinuxLabel::Private,
+    };
+    Some((mount.target.clone(), label))
 }
 
 fn add_mount(draft: &mut Draft<'_>, mount: &Mount) {
@@ -70,14 +84,14 @@ fn add_host_path(draft: &mut Draft<'_>, place: Place, bind: &BindMount, mount: &
     if !bind.is_created {
         draft.require(place.clone(), RequiredThing::HostPath(bind.path.clone()));
     }
-    for (key, is_given) in [("propagation", bind.propagation.is_some()), ("selinux", bind.selinux.is_some())]
-    {
-        if is_given {
-            let place = draft.entry(&format!("volumes.bind.{key}"), &mount.position);
-            draft.has_no_effect(place, NOT_PASSED);
-        }
+    if bind.propagation.is_some() {
+        draft.has_no_effect(draft.entry("volumes.bind.propagation", &mount.position), NOT_PASSED);
     }
-    draft.mount(place, &bind.path, &mount.target, mount.is_read_only);
+    if bind.selinux.is_some() && (bind.path.to_string_lossy().contains(':') || mount.target.contains(':')) {
+        let reason = "the engine cannot label a path with a colon; rename it, or label it with chcon";
+        draft.unsupported(place, "this label for SELinux", reason);
+    }
+    draft.mount(&bind.path, &mount.target, mount.is_read_only);
 }
 
 /// Mounts a volume that the project defines.
@@ -130,7 +144,7 @@ fn add_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount, con
         Some(FileContent::Text(text)) => written_file(draft, section, mount, text),
         Some(FileContent::Stored(name)) => return draft.mount_secret(&mount.source, name, &mount.target),
     };
-    draft.mount(place, &path, &mount.target, true);
+    draft.mount(&path, &mount.target, true);
 }
 
 /// Adds a file with the content of a secret or config, and returns its path.

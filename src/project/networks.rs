@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::RequiredThing;
-use super::draft::{Draft, Findings, NOT_PASSED, Place};
+use super::draft::{Draft, Findings, Place};
 use crate::api::docker::comma_separated;
 use crate::api::task_labels::{NETWORKS, NetworkSettings};
 use crate::compose::model::{Link, Network, NetworkMode, Project, Service, ServiceNetwork};
@@ -15,6 +15,8 @@ use crate::compose::{ProblemKind, WarningKind};
 const NETWORKS_WITHOUT_NAMES: [&str; 3] = ["bridge", "default", "none"];
 /// The network stack of the host, as a network.
 const HOST_NETWORK: &str = "host";
+/// The option of an endpoint with the name of its network device (Docker 28 and newer).
+const INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
 
 /// How containers are connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,10 +155,6 @@ fn join_networks(draft: &mut Draft<'_>, networks: &[ServiceNetwork]) -> Connecti
         } else {
             created.insert(&definition.name, settings(definition));
         }
-        if !network.link_local_ips.is_empty() {
-            let place = draft.key(&format!("networks.{}.link_local_ips", network.name));
-            draft.has_no_effect(place, NOT_PASSED);
-        }
         let own = own_names(name, service, &network.aliases).into_iter();
         let names = unique(own.chain(context.links.get(name, &network.name)));
         draft.flag_at(place, "network", endpoint(&definition.name, &names, Some(network)));
@@ -200,6 +198,10 @@ fn endpoint(network: &str, names: &[&str], settings: Option<&ServiceNetwork>) ->
             ("mac-address", &settings.mac_address),
         ];
         parts.extend(given.iter().filter_map(|(key, value)| Some(format!("{key}={}", value.as_ref()?))));
+        parts.extend(settings.link_local_ips.iter().map(|address| format!("link-local-ip={address}")));
+        parts.extend(settings.gateway_priority.map(|priority| format!("gw-priority={priority}")));
+        parts
+            .extend(settings.interface_name.iter().map(|name| format!("driver-opt={INTERFACE_NAME}={name}")));
         let options = settings.driver_options.iter();
         parts.extend(options.map(|(name, value)| format!("driver-opt={name}={value}")));
     }

@@ -13,8 +13,6 @@ const DEFAULT_CPUS: f64 = 0.05;
 const MIN_CPUS: f64 = 0.001;
 /// Memory that is set aside for a container, if the file does not say it, in bytes.
 const DEFAULT_MEMORY_BYTES: u64 = 32 << 20;
-/// Agents limit each container to this many processes (`os::cgroup::MOST_PROCESSES`).
-const MAX_PROCESSES: u32 = 4_096;
 
 /// What is set aside for each container.
 pub(super) struct Reservation {
@@ -49,9 +47,6 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Reservation {
         if let Some(value) = value {
             draft.flag(key, flag, value);
         }
-    }
-    if resources.processes_limit.is_some_and(|limit| limit > MAX_PROCESSES) {
-        draft.has_no_effect(draft.key("pids_limit"), "no container can have more than 4096 processes");
     }
     for (name, Ulimit { soft, hard }) in &resources.ulimits {
         draft.flag("ulimits", "ulimit", format!("{name}={soft}:{hard}"));

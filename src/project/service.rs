@@ -10,7 +10,7 @@ use super::names::{app_id, service_segment};
 use super::networks::Connection;
 use super::{health, mounts, networks, ports, program, resources, security};
 use crate::api::marathon::App;
-use crate::api::task_labels::{DEPENDS_ON, PROJECT, RESTART, SERVICE, WITH_RESTART};
+use crate::api::task_labels::{CONTAINER_NAME, DEPENDS_ON, PROJECT, RESTART, SERVICE, WITH_RESTART};
 use crate::compose::WarningKind;
 use crate::compose::model::{Condition, Restart};
 
@@ -30,6 +30,9 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
     if !service.depends_on.is_empty() {
         let dependencies = dependencies(&mut draft);
         draft.labels.insert(DEPENDS_ON.to_owned(), dependencies);
+    }
+    if let Some(platform) = &service.platform {
+        draft.flag("platform", "platform", platform);
     }
     let arguments = program::add(&mut draft);
     let connection = networks::join(&mut draft);
@@ -117,6 +120,7 @@ fn add_names(draft: &mut Draft<'_>, connection: Connection) {
     if let Some(name) = &service.container_name {
         let kind = WarningKind::ContainerName { name: name.clone(), service: draft.name.to_owned() };
         draft.warn(draft.key("container_name"), kind);
+        draft.labels.insert(CONTAINER_NAME.to_owned(), name.clone());
     }
     if connection == Connection::OfService {
         for key in NAME_KEYS.into_iter().filter(|key| service.position_of(key).is_some()) {

@@ -24,7 +24,7 @@ services:
   web:
     image: mesita.invalid/web:1
     scale: 0
-    platform: linux/s390x
+    cpu_percent: 50
     ports: ['8080:80']
     depends_on: [db]
 volumes: {data: }
@@ -80,7 +80,7 @@ fn without_a_cluster_everything_is_created() {
     assert_eq!(json["services"][0]["volumes"], json!(["data:/data"]));
     let warning = json["warnings"][0].as_str().expect("a warning");
     assert!(
-        warning.starts_with("compose.yaml:11:") && warning.contains("platform has no effect"),
+        warning.starts_with("compose.yaml:11:") && warning.contains("cpu_percent has no effect"),
         "{warning}"
     );
 

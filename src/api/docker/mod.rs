@@ -10,7 +10,7 @@ mod parameter;
 mod permission;
 mod reference;
 
-pub use mount::{Mount, MountSource};
+pub use mount::{Mount, MountSource, is_data_path};
 pub use network::{MESOS_BRIDGE, NetworkEndpoint, PublishedPort, is_protocol};
 pub use parameter::{Device, Gpus, Parameter, stop_timeout};
 pub use permission::{CAPABILITIES, DROPPED_CAPABILITIES, Permission};
@@ -21,8 +21,16 @@ pub use reference::{DOCKER_HUB, check_image, registry, repository, with_tag};
 pub const IMAGE_MISSING: &str = "mesita.image-missing";
 /// Label of a task status. It means that the task did not start because the Docker engine of its machine does not run.
 pub const ENGINE_ABSENT: &str = "mesita.engine-absent";
+/// Words in the message of a task that did not start because another owner runs its compose service on the engine.
+pub const OTHER_OWNER: &str = "already exists on this Docker engine";
 /// Maximum length of the name of a network or volume, in bytes.
 const MAX_NAME_BYTES: usize = 128;
+
+/// Whether the message of a failed task says that another owner runs its service ([`OTHER_OWNER`]).
+#[must_use]
+pub fn has_other_owner(message: &str) -> bool {
+    message.contains(OTHER_OWNER)
+}
 
 /// Whether a text is a valid name of a network or volume (Docker's own rule).
 #[must_use]

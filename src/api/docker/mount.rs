@@ -1,12 +1,22 @@
 //! The parameters `volume` and `mount`.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use super::{is_name, is_own_label, pair, parts, size, switch};
 
 /// What the user should do instead of mounting a host path with a parameter. Only the volumes of the container tell
 /// the service framework which instances use the same data.
 const USE_VOLUMES: &str = "host paths belong into container.volumes";
+/// File systems of the kernel, which hold no data of apps.
+const KERNEL_PATHS: [&str; 3] = ["/proc", "/sys", "/dev"];
+
+/// Whether a path of the host may hold data. Containers share sockets and the kernel's file systems on purpose.
+#[must_use]
+pub fn is_data_path(path: &Path) -> bool {
+    let is_socket = path.extension().is_some_and(|extension| extension == "sock");
+    !is_socket && !KERNEL_PATHS.iter().any(|kernel| path.starts_with(kernel))
+}
 
 /// A volume or a temporary file system in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]

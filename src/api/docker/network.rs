@@ -22,6 +22,10 @@ pub struct NetworkEndpoint {
     pub ipv6: Option<Ipv6Addr>,
     /// Fixed hardware address.
     pub mac_address: Option<String>,
+    /// Additional link-local addresses.
+    pub link_local_ips: Vec<IpAddr>,
+    /// The network with the highest number has the container's default gateway (Docker 28 and newer).
+    pub gateway_priority: Option<i64>,
     /// Options for the driver of the network.
     pub driver_options: BTreeMap<String, String>,
 }
@@ -42,6 +46,11 @@ impl NetworkEndpoint {
                     "alias" => endpoint.aliases.push(text.to_owned()),
                     "ip" => endpoint.ipv4 = Some(text.parse().map_err(not_an_address)?),
                     "ip6" => endpoint.ipv6 = Some(text.parse().map_err(not_an_address)?),
+                    "link-local-ip" => endpoint.link_local_ips.push(text.parse().map_err(not_an_address)?),
+                    "gw-priority" => {
+                        let priority = text.parse().map_err(|_| wrong("gw-priority must be a whole number"));
+                        endpoint.gateway_priority = Some(priority?);
+                    }
                     "mac-address" => endpoint.mac_address = Some(mac_address(text)?),
                     "driver-opt" => {
                         let (name, value) = pair(text);

@@ -12,8 +12,8 @@ use crate::api::v1;
 const SUPPORTED_PARAMETERS: &str = "add-host, attach, blkio-weight, cap-add, cap-drop, cgroup-parent, \
      cpu-period, cpu-quota, cpu-shares, cpus, cpuset-cpus, device, device-cgroup-rule, dns, dns-option, \
      dns-search, domainname, entrypoint, env, gpus, group-add, hostname, init, interactive, ipc, label, \
-     log-driver, log-opt, mac-address, memory, memory-swap, mount, network, oom-score-adj, pid, pids-limit, publish, \
-     read-only, runtime, security-opt, shm-size, stop-signal, stop-timeout, sysctl, tmpfs, tty, ulimit, \
+     log-driver, log-opt, mac-address, memory, memory-swap, mount, network, oom-score-adj, pid, pids-limit, \
+     platform, publish, read-only, runtime, security-opt, shm-size, stop-signal, stop-timeout, sysctl, tmpfs, tty, ulimit, \
      user, userns, volume, workdir";
 /// Longest time that a container can have to end. Docker's "for ever" becomes this.
 const MAX_STOP_SECONDS: i64 = 365 * 24 * 3_600;
@@ -73,6 +73,8 @@ pub enum Parameter {
     Pid(String),
     /// 0 or -1 for no limit.
     PidsLimit(i64),
+    /// Such as `linux/arm64`.
+    Platform(String),
     Publish(PublishedPort),
     ReadOnly(bool),
     Runtime(String),
@@ -153,6 +155,8 @@ impl Parameter {
                 Some(_) => return Err(bad("service:NAME")),
                 None => Self::Network(NetworkEndpoint::parse(value)?),
             },
+            "platform" if is_platform(value) => Self::Platform(value.to_owned()),
+            "platform" => return Err(bad("SYSTEM[/PROCESSOR[/VARIANT]], such as linux/amd64")),
             "publish" | "p" => Self::Publish(PublishedPort::parse(value)?),
             "volume" | "v" => Self::Mount(Mount::parse_volume(value)?),
             "mount" => Self::Mount(Mount::parse(value)?),
@@ -257,6 +261,10 @@ fn word(key: &str) -> Option<(&'static [&'static str], Make<String>)> {
         "userns" => (&["host"], Parameter::Userns),
         _ => return None,
     })
+}
+
+fn is_platform(text: &str) -> bool {
+    text.split('/').count() <= 3 && text.split('/').all(is_name)
 }
 
 fn label(value: &str) -> Result<Parameter, String> {

@@ -66,6 +66,10 @@ pub struct ServiceNetwork {
     pub mac_address: Option<String>,
     /// Additional link-local addresses.
     pub link_local_ips: Vec<String>,
+    /// The network with the highest number has the default gateway.
+    pub gateway_priority: Option<i64>,
+    /// Name of the network device in the container.
+    pub interface_name: Option<String>,
     /// Options of the network's driver.
     pub driver_options: BTreeMap<String, String>,
 }

@@ -18,6 +18,8 @@ pub struct Service {
     pub image: Option<String>,
     /// How the image is built.
     pub build: Option<Build>,
+    /// The system and the processor of the image, such as `linux/arm64`. None for those of the engine.
+    pub platform: Option<String>,
     /// When the image is pulled.
     pub pull_policy: PullPolicy,
     /// Profiles that enable the service; empty if it is always enabled.

@@ -95,12 +95,8 @@ fn ranges(fields: &mut Fields<'_>) -> Vec<AddressRange> {
 }
 
 fn subnet(cursor: &Cursor<'_>) -> Option<String> {
-    cursor.parsed("a subnet such as 172.28.0.0/16", |text| {
-        let (address, length) = text.split_once('/')?;
-        let address: std::net::IpAddr = address.parse().ok()?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        length.parse::<u8>().ok().filter(|length| *length <= longest).map(|_| text.to_owned())
-    })
+    let valid = |text: &str| text.parse::<ipnet::IpNet>().ok().map(|_| text.to_owned());
+    cursor.parsed("a subnet such as 172.28.0.0/16", valid)
 }
 
 pub(super) fn volume(key: &str, project: &str, fields: &mut Fields<'_>) -> Volume {

@@ -110,6 +110,8 @@ fn plain(name: &str) -> ServiceNetwork {
         ipv6_address: None,
         mac_address: None,
         link_local_ips: Vec::new(),
+        gateway_priority: None,
+        interface_name: None,
         driver_options: BTreeMap::new(),
     }
 }
@@ -128,6 +130,8 @@ fn service_network(name: &str, fields: &mut Fields<'_>) -> (i64, ServiceNetwork)
             .and_then(|cursor| address::<std::net::Ipv6Addr>(&cursor, "an IPv6 address")),
         mac_address: fields.text("mac_address"),
         link_local_ips: fields.texts("link_local_ips"),
+        gateway_priority: fields.read("gw_priority", |cursor| cursor.integer("an integer")),
+        interface_name: fields.text("interface_name"),
         driver_options: fields.text_pairs("driver_opts"),
     };
     (priority, network)

@@ -42,6 +42,7 @@ pub(super) fn service(
         keys: key_positions(fields.cursor.node),
         image: fields.text("image"),
         build: fields.read("build", build::build),
+        platform: fields.text("platform").filter(|text| !text.is_empty()),
         pull_policy: fields.read("pull_policy", pull_policy).unwrap_or_default(),
         profiles: fields.texts("profiles"),
         container_name: fields.text("container_name"),

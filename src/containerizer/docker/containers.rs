@@ -15,6 +15,7 @@ use futures_util::StreamExt;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
+use super::claims::Claims;
 use super::commands::ContainerCommands;
 use super::engine_absence::ProcessWatch;
 use super::group_network::{GroupNetworks, JoinedNetworks};
@@ -84,6 +85,7 @@ pub(super) struct Shared {
     pub(super) pulls: Pulls,
     pub(super) networks: Networks,
     pub(super) groups: GroupNetworks,
+    pub(super) claims: Claims,
     pub(super) events: Events,
     /// The images and files that the masters keep. `None` if other machines cannot join the cluster.
     pub(super) archives: Option<Arc<dyn ArchiveSource>>,
@@ -112,11 +114,15 @@ pub(super) struct State {
 
 #[derive(Clone, Debug)]
 pub(super) struct Running {
-    spec: Arc<LaunchSpec>,
+    pub(super) spec: Arc<LaunchSpec>,
     probe_target: ProbeTarget,
     has_terminal: bool,
     /// The signal that asks the container to end, if it is not SIGTERM.
     stop_signal: Option<String>,
+    /// The container whose network this one uses, as the engine names it.
+    pub(super) network_owner: Option<String>,
+    /// The agent stops the container because its network is gone.
+    pub(super) is_cut_off: bool,
 }
 
 impl DockerContainerizer {
@@ -131,6 +137,7 @@ impl DockerContainerizer {
             config,
             networks,
             groups: GroupNetworks::default(),
+            claims: Claims::default(),
             engine: Engine::default(),
             pulls: Pulls::default(),
             events,
@@ -176,24 +183,28 @@ impl Shared {
             probe_target,
             has_terminal: found.config.as_ref().is_some_and(|config| config.tty == Some(true)),
             stop_signal: stop_signal.filter(|text| !text.is_empty()),
+            network_owner: mode.and_then(|mode| mode.strip_prefix("container:")).map(str::to_owned),
+            is_cut_off: false,
         };
+        networks.uses.iter_mut().for_each(|network| network.note_address(&spec, found));
         let log_config = found.host_config.as_ref().and_then(|host| host.log_config.as_ref());
         let driver = log_config.and_then(|config| config.typ.as_deref());
         let copier = Arc::new(Copier::new(self.target(&spec, account), driver));
         if let Err(problem) = &attached {
             tracing::warn!(%problem, container = %spec.container_id, "reading output from the engine's log");
         }
-        let shared = Arc::clone(&self);
+        let (shared, tracked) = (Arc::clone(&self), Arc::clone(&spec));
         let mut state = self.state();
         if !state.has_left {
             state.running.insert(spec.container_id.clone(), running);
             // Remove the tasks that have completed.
             while state.trackers.try_join_next().is_some() {}
             state.trackers.spawn(async move {
-                shared.copy_until_end(spec, copier, attached.ok(), networks).await;
+                shared.copy_until_end(tracked, copier, attached.ok(), networks).await;
             });
         }
         drop(state);
+        self.end_cut_off_containers(&spec);
         started
     }
 
@@ -246,10 +257,13 @@ impl Shared {
         });
         let (exit, out_of_memory, at) = self.wait_for_end(&spec.container_id, &name).await;
         drop(networks);
-        if self.state().running.remove(&spec.container_id).is_none() {
+        let Some(running) = self.state().running.remove(&spec.container_id) else {
             // The agent has cancelled the launch or is stopping, and expects no event.
             return;
-        }
+        };
+        // The program did not choose this end, so its service starts again whatever its restart policy is.
+        let exit = if running.is_cut_off { Exit::Lost } else { exit };
+        self.end_cut_off_containers(&spec);
         ended.send_replace(true);
         // All output must be in the sandbox before the agent learns of the end.
         if !copier.finish(async { drop(output.join_next().await) }).await {

@@ -84,9 +84,9 @@ impl GroupNetworks {
 
 /// The networks of a container. They are kept until this value is dropped.
 pub(super) struct JoinedNetworks {
-    pub(super) _uses: Vec<NetworkUse>,
+    pub(super) uses: Vec<NetworkUse>,
     pub(super) group: Option<GroupMember>,
-    /// What the node keeps for the container so that it finds other services.
+    /// What the node keeps for the container so that it finds other services, and the claims on its service.
     pub(super) services: Vec<ServiceGuard>,
 }
 
@@ -228,6 +228,12 @@ impl Shared {
         ContainerPlan { body, host, endpoints, name_servers, ..ContainerPlan::default() }
     }
 
+    /// Makes sure that the engine has the image of the holders.
+    pub(super) async fn ensure_holder_image(&self, client: &Docker) -> Result<(), String> {
+        let _importing = self.groups.importing.lock().await;
+        holder_image::ensure(client).await
+    }
+
     /// Starts a holder unless it runs.
     async fn ensure_holder(
         &self,
@@ -244,10 +250,7 @@ impl Shared {
             Err(error) if is_absent(&error) => {}
             Err(error) => return Err(explain(&error)),
         }
-        {
-            let _importing = self.groups.importing.lock().await;
-            holder_image::ensure(client).await?;
-        }
+        self.ensure_holder_image(client).await?;
         let started = async {
             let more_networks = start::create(client, name, plan).await?;
             start::start_created(client, name, more_networks).await

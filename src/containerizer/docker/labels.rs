@@ -21,6 +21,14 @@ pub(super) const AGENT: &str = "mesita.agent";
 pub(super) const FRAMEWORK: &str = "mesita.framework";
 /// Its task.
 pub(super) const TASK: &str = "mesita.task";
+/// The compose project of its task. Empty if the task belongs to none.
+pub(super) const PROJECT: &str = "mesita.project";
+/// The service in that project.
+pub(super) const SERVICE: &str = "mesita.service";
+/// Marks a task of `mesita run SERVICE`.
+pub(super) const ONE_OFF: &str = "mesita.one-off";
+/// Marks a container that only holds a name (`claims`). Its value lists the data of the service.
+pub(super) const CLAIM: &str = "mesita.claim";
 /// The data directory of its node. A file in it names the process that uses the directory.
 pub(super) const OWNER: &str = "mesita.owner";
 /// The machine, its boot and the container in which that path and the process id in the directory are valid.
@@ -31,6 +39,8 @@ pub(super) const TEMPORARY: &str = "mesita.temporary";
 pub(super) const NETWORK: &str = "mesita.network";
 /// Identifies the settings of a network.
 pub(super) const NETWORK_SETTINGS: &str = "mesita.network-settings";
+/// Marks a network whose subnet the engine has proposed, so that agents may choose any of its addresses.
+pub(super) const FREE_SUBNET: &str = "mesita.free-subnet";
 /// The test run that created the container.
 const RUN_ID: &str = "MESITA_RUN_ID";
 
@@ -38,7 +48,32 @@ const RUN_ID: &str = "MESITA_RUN_ID";
 pub(super) fn of(spec: &LaunchSpec, owner: &DataOwner, run_id: Option<&str>) -> HashMap<String, String> {
     let mut labels = of_group(spec, owner, run_id);
     labels.insert(TASK.to_owned(), spec.task_id.to_string());
+    labels.extend(of_service(spec));
+    if spec.service.as_ref().is_some_and(|service| service.is_one_off) {
+        labels.insert(ONE_OFF.to_owned(), "true".to_owned());
+    }
     labels
+}
+
+/// The labels of a container that holds a name for the service of a task. It belongs to no agent, because all agents
+/// of a cluster on one engine share it.
+pub(super) fn of_claim(
+    spec: &LaunchSpec,
+    owner: &DataOwner,
+    run_id: Option<&str>,
+    data: String,
+) -> HashMap<String, String> {
+    let mut labels = of_owner(owner, run_id);
+    labels.extend(of_service(spec));
+    labels.extend([(FRAMEWORK.to_owned(), spec.framework_id.to_string()), (CLAIM.to_owned(), data)]);
+    labels
+}
+
+fn of_service(spec: &LaunchSpec) -> [(String, String); 2] {
+    let names =
+        spec.service.as_ref().map(|service| (service.own.project.clone(), service.own.service.clone()));
+    let (project, service) = names.unwrap_or_default();
+    [(PROJECT.to_owned(), project), (SERVICE.to_owned(), service)]
 }
 
 /// The labels of a container that holds the network of a task's group, but runs no task.

@@ -2,8 +2,8 @@
 //!
 //! A launch (`start::launch`) plans the container (`options::plan`), pulls the image if the engine does not have it
 //! (`image`), and creates the networks that the task defines (`networks::join`). It checks what the operator allows
-//! (`policy::check`), creates a container named `mesos-<container id>` with the labels in [`labels`], connects it to
-//! its networks, starts it, and inspects it once.
+//! (`policy::check`) and that no other owner runs its service (`claims`), creates a container named
+//! `mesos-<container id>` with the labels in [`labels`], connects it to its networks, starts it, and inspects it once.
 //!
 //! Then one loop copies the container's output into the sandbox, and another waits for its end. After a restart of the
 //! agent both loops start again (`recovery`), and copying continues where the files in the sandbox end. The agent
@@ -12,12 +12,15 @@
 //!
 //! The containers of a task group share a network (`group_network`). Those of a compose project find its services on
 //! other machines (`services`, `later_services`), and can use the network of another service (`service_network`). Other
-//! containers ask the DNS server of the node (`name_servers`).
+//! containers ask the DNS server of the node (`name_servers`). A service keeps its address (`addresses`).
 //!
 //! An image that no registry has, and files of the machine from which an app was deployed, come from the masters
 //! (`archives`).
 
+mod addresses;
 mod archives;
+mod binds;
+mod claims;
 mod commands;
 mod containers;
 mod engine_absence;
@@ -31,6 +34,7 @@ mod mesos_image;
 mod name_servers;
 mod networks;
 mod options;
+mod ownership;
 mod parameters;
 mod policy;
 mod ports;
@@ -41,6 +45,7 @@ mod secrets;
 mod service_network;
 mod services;
 mod start;
+mod subnets;
 #[cfg(feature = "cli")]
 mod task_container;
 mod terminal_stream;
@@ -49,6 +54,7 @@ mod volumes;
 pub use containers::{DockerConfig, DockerContainerizer};
 pub use image::rebuilt;
 pub use labels::DataOwner;
+pub use ownership::{ContainerOwner, ProjectContainer};
 pub use reap::{Orphan, Reaped, Reaper};
 #[cfg(feature = "cli")]
 pub(super) use task_container::TaskContainer;

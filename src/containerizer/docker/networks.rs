@@ -10,20 +10,28 @@
 //! framework. The engine does not reserve the name of a network while it creates one, but it reserves the name of the
 //! bridge. So each bridge gets a name that follows from the network's name, and of two agents that create the same
 //! network at the same time, one gets an error, looks again, and finds the network of the other.
+//!
+//! If the settings of a network change, new tasks join a new one. If the engine cannot have both, because they have the
+//! same subnet, the new one replaces the old one with all its containers (`subnets::replace`).
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest};
+use bollard::models::{ContainerInspectResponse, Ipam, IpamConfig, Network, NetworkCreateRequest};
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 use tokio::task::JoinSet;
 
+use super::addresses::AddressBook;
 use super::labels::{self, DataOwner};
 use super::options::NAME_PREFIX;
 use super::reap::reap_networks;
+use super::services::describe as engine_network;
+use super::subnets::{self, subnets_of};
+use crate::agent::core::container::LaunchSpec;
+use crate::api::network_ranges;
 use crate::api::task_labels::NetworkSettings;
-use crate::base::address::Subnet;
 use crate::base::backoff::Backoff;
 use crate::base::clock::SystemClock;
 use crate::base::id::FrameworkId;
@@ -39,6 +47,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Shortest and longest pause between two attempts to find or create a network.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// How often a launch asks the engine for a free subnet, if others take it first. Then the engine chooses all addresses.
+const MAX_SUBNET_PROBES: u32 = 4;
 /// Option of the driver `bridge`: the name of the network device on the host.
 pub(super) const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 
@@ -105,12 +115,57 @@ struct Entry {
     unused_since: Mono,
     /// Held while the network is looked up, created or removed.
     changing: Arc<tokio::sync::Mutex<()>>,
+    addresses: AddressBook,
 }
 
 /// Keeps a network until the value is dropped.
 pub(super) struct NetworkUse {
     usage: Arc<Usage>,
     key: Key,
+    /// The address of the container, if its service keeps it.
+    address: Option<Ipv4Addr>,
+}
+
+impl NetworkUse {
+    /// Chooses the address of a new instance of a compose service. `None` leaves the choice to the engine.
+    ///
+    /// # Errors
+    /// The engine does not describe the network.
+    pub(super) async fn choose_address(
+        &mut self,
+        client: &bollard::Docker,
+        spec: &LaunchSpec,
+        name: &str,
+    ) -> Result<Option<Ipv4Addr>, String> {
+        let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else {
+            return Ok(None);
+        };
+        let found = client.inspect_network(name, None).await.map_err(|error| explain(&error))?;
+        let is_free = found.labels.as_ref().is_some_and(|labels| labels.contains_key(labels::FREE_SUBNET));
+        let is_given = spec.networks.get(&self.key.name).is_some_and(NetworkSettings::has_ipv4_subnet);
+        // Docker refuses a chosen address in other networks.
+        let Some(network) = engine_network(&found).filter(|_| is_free || is_given) else { return Ok(None) };
+        let range = is_free.then(|| network_ranges::of_instances(network.subnet));
+        let mut networks = self.usage.networks();
+        let Some(entry) = networks.get_mut(&self.key) else { return Ok(None) };
+        self.address = entry.addresses.choose(&service.own, network.subnet, range, &network.taken);
+        self.address.inspect(|address| entry.addresses.hold(&service.own, *address));
+        Ok(self.address)
+    }
+
+    /// Remembers the address that a running container has, for the next container of its service.
+    pub(super) fn note_address(&mut self, spec: &LaunchSpec, found: &ContainerInspectResponse) {
+        let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else { return };
+        let mut networks = self.usage.networks();
+        let Some(entry) = networks.get_mut(&self.key) else { return };
+        let joined = found.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
+        let endpoint = joined.zip(entry.name.as_ref()).and_then(|(joined, name)| joined.get(name));
+        let Some(address) = endpoint.and_then(|endpoint| endpoint.ip_address.as_ref()?.parse().ok()) else {
+            return;
+        };
+        self.address.replace(address).inspect(|chosen| entry.addresses.release(*chosen));
+        entry.addresses.hold(&service.own, address);
+    }
 }
 
 impl Drop for NetworkUse {
@@ -120,6 +175,7 @@ impl Drop for NetworkUse {
         if let Some(entry) = networks.get_mut(&self.key) {
             entry.users = entry.users.saturating_sub(1);
             entry.unused_since = now;
+            self.address.inspect(|address| entry.addresses.release(*address));
             if entry.users == 0 && entry.name.is_none() {
                 networks.remove(&self.key);
             }
@@ -136,7 +192,7 @@ impl Usage {
         let mut networks = self.networks();
         let entry = networks.entry(key.clone()).or_default();
         entry.users += 1;
-        (NetworkUse { usage: Arc::clone(self), key }, Arc::clone(&entry.changing))
+        (NetworkUse { usage: Arc::clone(self), key, address: None }, Arc::clone(&entry.changing))
     }
 
     /// Records that the engine has a network, or that it has it no more.
@@ -202,25 +258,31 @@ impl Networks {
     pub(super) async fn join(
         &self,
         client: &bollard::Docker,
-        framework: &FrameworkId,
+        spec: &LaunchSpec,
         name: &str,
         settings: &NetworkSettings,
     ) -> Result<(String, NetworkUse), String> {
         self.start_sweeper(client);
-        let key = Key::new(framework, name, settings)?;
+        let key = Key::new(&spec.framework_id, name, settings)?;
         let (network_use, changing) = self.usage.begin(key.clone());
         let _changing = changing.lock().await;
-        let name = self.find_or_create(client, &key, settings).await?;
+        let name = Box::pin(self.find_or_create(client, &key, settings, spec.service.is_some())).await?;
         self.usage.set_name(&key, Some(name.clone()));
         Ok((name, network_use))
     }
 
+    /// `chooses_addresses` says whether the agent wants to choose the addresses of containers there.
     async fn find_or_create(
         &self,
         client: &bollard::Docker,
         key: &Key,
         settings: &NetworkSettings,
+        chooses_addresses: bool,
     ) -> Result<String, String> {
+        let is_plain =
+            settings.driver.as_deref().is_none_or(|driver| driver == "bridge") && settings.subnet.is_none();
+        let mut probes_left =
+            if chooses_addresses && is_plain && !settings.enable_ipv6 { MAX_SUBNET_PROBES } else { 0 };
         let started = self.usage.clock.now().mono;
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         let mut has_cleaned_up = false;
@@ -228,6 +290,9 @@ impl Networks {
             let existing = list(client, "name", &key.name).await?;
             if let Some(found) = existing.iter().find(|network| Key::of(network).as_ref() == Some(key)) {
                 return Ok(found.name.clone().unwrap_or_default());
+            }
+            if let Some(name) = self.replace_earlier(client, key, settings, &existing).await? {
+                return Ok(name);
             }
             let is_taken = existing.iter().any(|network| network.name.as_ref() == Some(&key.name));
             if is_taken && !has_cleaned_up {
@@ -237,24 +302,72 @@ impl Networks {
                 continue;
             }
             let name = if is_taken { key.other_name() } else { key.name.clone() };
-            let Err(error) = client.create_network(self.request(key, &name, settings)).await else {
+            let has_probed = probes_left > 0;
+            probes_left = probes_left.saturating_sub(1);
+            let Err(problem) = self.create(client, self.request(key, &name, settings), has_probed).await
+            else {
                 if is_taken {
                     tracing::warn!(network = %key.name, engine_name = %name, "the name of a network is taken; using another name");
                 }
                 return Ok(name);
             };
-            let problem = explain(&error);
             if is_out_of_addresses(&problem) && !has_cleaned_up {
                 has_cleaned_up = true;
                 self.clean_up(client).await?;
                 continue;
             }
             let is_over = self.usage.clock.now().mono.since(started) >= CREATION_TIMEOUT;
-            if is_over || !may_be_created_by_another(&problem) {
+            if !has_probed && (is_over || !may_be_created_by_another(&problem)) {
                 return Err(describe(client, &key.name, settings, &problem).await);
             }
             tokio::time::sleep(backoff.next_delay()).await;
         }
+    }
+
+    /// Creates a network. With `probes`, it gets a free subnet as if the user had chosen that.
+    async fn create(
+        &self,
+        client: &bollard::Docker,
+        mut request: NetworkCreateRequest,
+        probes: bool,
+    ) -> Result<(), String> {
+        if probes {
+            request.ipam =
+                subnets::free_subnet(client, labels::of_owner(&self.owner, self.run_id.as_deref())).await?;
+            let label = request.ipam.is_some().then(|| (labels::FREE_SUBNET.to_owned(), "true".to_owned()));
+            request.labels.get_or_insert_default().extend(label);
+        }
+        client.create_network(request).await.map(drop).map_err(|error| explain(&error))
+    }
+
+    /// Replaces the network with earlier settings, if the engine cannot have the new one beside it. Returns its name.
+    async fn replace_earlier(
+        &self,
+        client: &bollard::Docker,
+        key: &Key,
+        settings: &NetworkSettings,
+        existing: &[Network],
+    ) -> Result<Option<String>, String> {
+        let wanted = self.request(key, &key.other_name(), settings);
+        let found =
+            existing.iter().filter(|network| subnets::excludes(network, &wanted)).find_map(|network| {
+                let earlier = Key::of(network)
+                    .filter(|other| other.framework == key.framework && other.name == key.name)?;
+                Some((network.clone(), network.name.clone()?, earlier))
+            });
+        let Some((old, name, earlier)) = found else { return Ok(None) };
+        tracing::info!(network = %name, "replacing a network whose settings have changed");
+        if let Err(problem) = subnets::replace(client, old, self.request(key, &name, settings)).await {
+            return Err(describe(client, &key.name, settings, &problem).await);
+        }
+        self.usage.set_name(&earlier, None);
+        let mut networks = self.usage.networks();
+        // The containers of the earlier settings keep their addresses, which the engine reports.
+        let addresses = networks.get(&earlier).map(|entry| entry.addresses.without_holders());
+        if let Some((entry, addresses)) = networks.get_mut(key).zip(addresses) {
+            entry.addresses = addresses;
+        }
+        Ok(Some(name))
     }
 
     fn request(&self, key: &Key, name: &str, settings: &NetworkSettings) -> NetworkCreateRequest {
@@ -415,7 +528,9 @@ fn is_out_of_addresses(problem: &str) -> bool {
 
 /// Whether the engine may have refused a network because another agent is creating it. Then the network is there soon.
 fn may_be_created_by_another(problem: &str) -> bool {
-    ["same bridge name", "already exists", "overlaps"].iter().any(|part| problem.contains(part))
+    ["same bridge name", "already exists", "overlaps", "already used"]
+        .iter()
+        .any(|part| problem.contains(part))
 }
 
 /// Explains why a network was not created.
@@ -433,22 +548,15 @@ async fn describe(client: &bollard::Docker, name: &str, settings: &NetworkSettin
         Ok(others) => others,
         Err(error) => return format!("{failed}: {problem}, and the others are unknown: {}", explain(&error)),
     };
-    let has_overlap = |network: &&Network| {
-        let ranges = network.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
-        ranges.filter_map(|range| range.subnet.as_deref()).any(|other| overlap(subnet, other))
-    };
+    let wanted = Vec::from_iter(subnet.parse());
+    let has_overlap = |network: &&Network| subnets::overlap(&wanted, &subnets_of(network.ipam.as_ref()));
     let names: Vec<String> =
         others.iter().filter(has_overlap).filter_map(|network| network.name.clone()).collect();
     if names.is_empty() {
-        // It overlaps with a route of the host, or it is an IPv6 subnet.
+        // It overlaps with a route of the host.
         return format!("{failed}: {problem}. Choose another subnet than {subnet}");
     }
     format!("{failed}: its subnet {subnet} overlaps with that of {}. Choose another one", names.join(", "))
-}
-
-/// Whether two IPv4 subnets, such as `10.0.0.0/8`, have common addresses.
-fn overlap(one: &str, other: &str) -> bool {
-    Subnet::parse(one).zip(Subnet::parse(other)).is_some_and(|(one, other)| one.overlaps(other))
 }
 
 #[cfg(test)]

@@ -44,13 +44,6 @@ fn frameworks_and_settings_have_networks_of_their_own() {
 }
 
 #[test]
-fn subnets_overlap() {
-    assert!(overlap("10.0.0.0/8", "10.9.0.0/16") && overlap("10.9.1.0/24", "10.9.0.0/16"));
-    assert!(overlap("0.0.0.0/0", "1.2.3.0/24"));
-    assert!(!overlap("10.8.0.0/16", "10.9.0.0/16") && !overlap("fd00::/64", "10.9.0.0/16"));
-}
-
-#[test]
 fn errors_of_the_engine() {
     let out = "could not find an available, non-overlapping IPv4 address pool among the defaults to assign to the network";
     assert!(is_out_of_addresses(out));

@@ -1,7 +1,6 @@
 //! Translates a launch into the engine's description of a container (Mesos docker executor, mapping to `docker run`).
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerCreateBody, HostConfig};
 
@@ -28,7 +27,7 @@ pub(super) fn name_of(container_id: &str) -> String {
 }
 
 /// A container to create.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ContainerPlan {
     /// The engine's description of the container, without its second half.
     pub(super) body: ContainerCreateBody,
@@ -44,6 +43,8 @@ pub(super) struct ContainerPlan {
     pub(super) name_servers: Option<Vec<String>>,
     /// Hardware address in the first network. `plan` moves it there.
     pub(super) mac_address: Option<String>,
+    /// The system and the processor of the image, such as `linux/arm64`, if not those of the engine.
+    pub(super) platform: Option<String>,
 }
 
 impl ContainerPlan {
@@ -88,7 +89,8 @@ pub(super) fn plan(
     let mut host = HostConfig {
         network_mode: Some(network_name.clone()),
         privileged: Some(privileged),
-        pids_limit: i64::try_from(MOST_PROCESSES).ok(),
+        // As with Docker Compose, a service has only the limit that its file names.
+        pids_limit: if spec.service.is_some() { Some(-1) } else { i64::try_from(MOST_PROCESSES).ok() },
         volume_driver: volume_driver(container)?,
         log_config: Some(logs::driver()),
         ..HostConfig::default()
@@ -151,65 +153,6 @@ fn network(docker: &DockerInfo, container: &v1::ContainerInfo) -> Result<(Networ
         },
     };
     Ok((network, name))
-}
-
-/// The mounts of the sandbox and the volumes, as `source:path:mode`. `resolve` gets a path on the host and its path
-/// in the container, and returns the host directory to mount.
-pub(super) fn binds(
-    container: &v1::ContainerInfo,
-    sandbox: &Path,
-    resolve: &mut dyn FnMut(&Path, &str) -> Result<PathBuf, String>,
-) -> Result<Vec<String>, String> {
-    let mut binds = vec![format!("{}:{SANDBOX_PATH}:rw", sandbox.display())];
-    for volume in &container.volumes {
-        if let Some(source) = source_of(volume, sandbox)? {
-            let inside = &volume.container_path;
-            let relative_host = volume.host_path.as_deref().is_some_and(|path| !path.starts_with('/'));
-            let inside = match inside.starts_with('/') {
-                true => inside.clone(),
-                false if relative_host => {
-                    return Err(format!(
-                        "the volume {inside:?} has two relative paths; one must be absolute"
-                    ));
-                }
-                false => format!("{SANDBOX_PATH}/{inside}"),
-            };
-            // A source that is not an absolute path is the name of a volume.
-            let source = match source.starts_with('/') {
-                true => resolve(Path::new(&source), &inside)?.display().to_string(),
-                false => source,
-            };
-            if source.contains(':') || inside.contains(':') {
-                return Err(format!("the paths of the volume {inside:?} must not contain a colon"));
-            }
-            let mode = if volume.mode == i32::from(v1::volume::Mode::Ro) { "ro" } else { "rw" };
-            binds.push(format!("{source}:{inside}:{mode}"));
-        }
-    }
-    Ok(binds)
-}
-
-/// The host path or the name of a volume. None for kinds of volumes that docker tasks do not support.
-fn source_of(volume: &v1::Volume, sandbox: &Path) -> Result<Option<String>, String> {
-    if let Some(path) = &volume.host_path {
-        let below_sandbox = Path::new(path);
-        let plain = below_sandbox.components().all(|part| !matches!(part, std::path::Component::ParentDir));
-        if !plain {
-            return Err(format!("the host path {path:?} of a volume must not contain '..'"));
-        }
-        return Ok(Some(if below_sandbox.is_absolute() {
-            path.clone()
-        } else {
-            sandbox.join(below_sandbox).display().to_string()
-        }));
-    }
-    let docker = volume.source.as_ref().and_then(|source| source.docker_volume.as_ref());
-    match (docker, &volume.source) {
-        (Some(docker), _) if is_name(&docker.name) => Ok(Some(docker.name.clone())),
-        (Some(docker), _) => Err(format!("{:?} is not a valid name of a volume", docker.name)),
-        (None, Some(_)) => Ok(None),
-        (None, None) => Err(format!("the volume {:?} has no source", volume.container_path)),
-    }
 }
 
 /// The driver of the docker volumes. The engine's API has a single one for all volumes of a container.

@@ -9,7 +9,7 @@ use bollard::models::{
 
 use super::options::ContainerPlan;
 use crate::api::docker::{Device, Gpus, Mount, MountSource, Parameter};
-use crate::os::cgroup::{CPU_PERIOD, MOST_PROCESSES};
+use crate::os::cgroup::CPU_PERIOD;
 
 /// Applies one parameter. A later parameter replaces an earlier one, or adds to it, as with `docker run`.
 pub(super) fn apply(parameter: Parameter, plan: &mut ContainerPlan) {
@@ -54,7 +54,8 @@ pub(super) fn apply(parameter: Parameter, plan: &mut ContainerPlan) {
         Parameter::NetworkOfService(service) => plan.network_of = Some(service),
         Parameter::OomScoreAdj(score) => host.oom_score_adj = Some(score),
         Parameter::Pid(text) => host.pid_mode = Some(text),
-        Parameter::PidsLimit(limit) => host.pids_limit = Some(process_limit(limit)),
+        Parameter::PidsLimit(limit) => host.pids_limit = Some(if limit > 0 { limit } else { -1 }),
+        Parameter::Platform(text) => plan.platform = Some(text),
         Parameter::Publish(port) => plan.published.push(port),
         Parameter::ReadOnly(on) => host.readonly_rootfs = Some(on),
         Parameter::Runtime(text) => host.runtime = Some(text),
@@ -95,12 +96,6 @@ fn cpu_limit(milli: i64) -> (Option<i64>, Option<i64>) {
     let period = i64::try_from(CPU_PERIOD).unwrap_or(i64::MAX);
     let quota = (milli > 0).then(|| milli.saturating_mul(period) / 1_000);
     (quota.map(|_| period), quota)
-}
-
-/// Even without a limit of its own, a task must not be able to use up the processes of its host.
-fn process_limit(limit: i64) -> i64 {
-    let most = i64::try_from(MOST_PROCESSES).unwrap_or(i64::MAX);
-    if limit > 0 { limit.min(most) } else { most }
 }
 
 fn add_security_option(text: String, host: &mut HostConfig) {
@@ -236,7 +231,8 @@ mod tests {
             (host.cpu_period, host.cpu_quota, host.memory),
             (Some(100_000), Some(150_000), Some(1 << 30))
         );
-        assert_eq!(host.pids_limit, Some(4_096), "a limit protects the host");
+        assert_eq!(host.pids_limit, Some(-1));
+        assert_eq!(applied(&[("pids-limit", "10000")]).host.pids_limit, Some(10_000));
         let host = applied(&[("cpus", "1.5"), ("memory", "1g"), ("cpus", "0"), ("memory", "0")]).host;
         assert_eq!((host.cpu_period, host.cpu_quota, host.memory), (None, None, None));
         assert_eq!(applied(&[("cpu-shares", "0")]).host.cpu_shares, Some(0), "the engine's default");

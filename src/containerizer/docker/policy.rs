@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 
 use bollard::models::ContainerInspectResponse;
 
-use super::options::{SANDBOX_PATH, binds, docker_info};
-use super::{DockerConfig, secrets};
+use super::DockerConfig;
+use super::binds::{self, Bind};
+use super::options::{SANDBOX_PATH, docker_info};
 use crate::agent::core::container::{LaunchSpec, SharedDirectory};
 use crate::api::docker::{Parameter, Permission};
 use crate::api::v1;
@@ -26,11 +27,11 @@ type FileId = (u64, u64);
 pub(super) struct Mounts(Vec<(String, FileId)>);
 
 /// Refuses paths and privileges that the node does not allow. Returns the checked mounts of the sandbox and the
-/// volumes, as `source:path:mode`.
+/// volumes.
 ///
 /// # Errors
 /// The container is refused; the text names the configuration key that would allow it.
-pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(Vec<String>, Mounts), String> {
+pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(Vec<Bind>, Mounts), String> {
     let (spec, config) = (spec.clone(), config.clone());
     // Looking up a path can block, for example on a network file system.
     let checking = tokio::task::spawn_blocking(move || {
@@ -58,7 +59,7 @@ pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(V
             }
         }
         let container = spec.container.as_ref().ok_or("the task has no container")?;
-        let mut binds = binds(container, &spec.sandbox, &mut |path, inside| {
+        let mut binds = binds::of_volumes(container, &spec.sandbox, &mut |path, inside| {
             let real = if let Some((path, volume)) = in_own_volume(path, &spec.sandbox, &spec.mounts)? {
                 resolve_below(&path, volume)?
             } else if path.starts_with(&spec.sandbox) {
@@ -77,10 +78,11 @@ pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(V
         for shared in &spec.mounts {
             let (real, inside) = shared_directory(shared, &spec.sandbox, &config)?;
             note(&real, &inside);
-            let mode = if shared.is_read_only { "ro" } else { "rw" };
-            binds.push(format!("{}:{inside}:{mode}", real.display()));
+            binds.push(Bind::new(&real, &inside, shared.is_read_only));
         }
-        binds.extend(secrets::binds(&spec.secrets.files)?);
+        binds.iter().try_for_each(Bind::create_source)?;
+        let secrets = spec.secrets.files.iter();
+        binds.extend(secrets.map(|file| Bind::new(&file.host_path, &file.container_path, true)));
         Ok((binds, Mounts(mounts)))
     });
     checking.await.map_err(|error| error.to_string())?
@@ -197,14 +199,7 @@ fn shared_directory(
     } else {
         host_path(&shared.host_path, &config.allowed.host_paths, &config.owner.directory)?
     };
-    let inside = match shared.container_path.starts_with('/') {
-        true => shared.container_path.clone(),
-        false => format!("{SANDBOX_PATH}/{}", shared.container_path),
-    };
-    if inside.contains(':') || real.to_string_lossy().contains(':') {
-        return Err(format!("the paths of the volume {inside:?} must not contain a colon"));
-    }
-    Ok((real, inside))
+    Ok((real, binds::absolute(&shared.container_path)))
 }
 
 /// Where a path in the sandbox leads if the container has a persistent volume there: the path on the host, and the
@@ -400,7 +395,7 @@ mod tests {
         };
         let data = sandbox.join("data").canonicalize().expect("there");
         assert_eq!(shared(&data, "here", None), Ok((data.clone(), format!("{SANDBOX_PATH}/here"))));
-        assert!(shared(&sandbox.join("config"), "/e", None).is_err() && shared(&data, "a:b", None).is_err());
+        assert!(shared(&sandbox.join("config"), "/e", None).is_err());
         let volume = folder.path().join("volume");
         std::fs::create_dir(&volume).expect("made");
         symlink("/etc", volume.join("out")).expect("linked");

@@ -77,6 +77,9 @@ impl Reaper {
                     _ => {}
                 }
             }
+            if labels.contains_key(labels::CLAIM) {
+                continue;
+            }
             let task = labels.get(labels::TASK).cloned().unwrap_or_default();
             reaped.orphans.push(Orphan { container: name, task });
         }

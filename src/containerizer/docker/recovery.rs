@@ -9,9 +9,9 @@ use tokio::sync::watch;
 use super::containers::{RETRY_DELAYS, Shared};
 use super::engine_absence::RECOVERY_PATIENCE;
 use super::group_network::{JoinedNetworks, is_holder};
-use super::labels;
 use super::logs::{self, Copier};
 use super::options::name_of;
+use super::{binds, labels};
 use crate::agent::core::container::{Exit, LaunchSpec, Survivor, SurvivorState};
 use crate::base::backoff::Backoff;
 use crate::base::id::AgentId;
@@ -69,6 +69,7 @@ impl Shared {
         for holder in listed.iter().filter(|name| is_holder(name) && !self.groups.need(name)) {
             self.remove(holder).await?;
         }
+        self.release_unused_claims().await?;
         Ok(survivors)
     }
 
@@ -97,7 +98,10 @@ impl Shared {
             let mut services = Box::pin(self.find_services_again(client, &spec, &found)).await;
             services.extend(self.reserve_ports(&spec, found.host_config.as_ref()).await);
             services.extend(Box::pin(self.keep_name_servers(client, &spec, settings)).await);
-            let networks = JoinedNetworks { _uses: uses, group, services };
+            services.extend(
+                found.host_config.as_ref().and_then(|host| self.keep_claims(&spec, binds::data_of(host))),
+            );
+            let networks = JoinedNetworks { uses, group, services };
             let started = Arc::clone(&self).track(spec, account, &found, attached, networks);
             return Ok(SurvivorState::Running(started));
         }
@@ -136,6 +140,8 @@ impl Shared {
         loop {
             let left = self.list(&agent_id).await?;
             if left.is_empty() {
+                self.forget_claim_users();
+                self.release_unused_claims().await?;
                 return self.networks.remove_all(self.engine.client().await?).await;
             }
             for name in left {

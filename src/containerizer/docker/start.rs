@@ -1,7 +1,9 @@
 //! Starts the container of a task.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, EndpointIpamConfig, EndpointSettings, HostConfig,
@@ -16,7 +18,7 @@ use super::group_network::JoinedNetworks;
 use super::logs;
 use super::networks::NetworkUse;
 use super::options::{self, ContainerPlan, name_of};
-use super::{mesos_image, policy, ports};
+use super::{binds, mesos_image, policy, ports};
 use crate::agent::core::container::{LaunchFailure, LaunchSpec, Started};
 use crate::api::docker::NetworkEndpoint;
 use crate::api::task_labels::NETWORKS;
@@ -24,12 +26,19 @@ use crate::containerizer::{TerminalControl as _, sandbox};
 use crate::engine::{explain, sets_mac_addresses};
 use crate::os::users::{self, Account};
 
+/// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
+/// from the previous container. After the last pause, the engine chooses the address.
+const ADDRESS_DELAYS: [Duration; 3] =
+    [Duration::from_millis(200), Duration::from_millis(800), Duration::ZERO];
+
 /// A container whose image and networks are there.
 struct Prepared {
     spec: LaunchSpec,
     account: Option<Account>,
     plan: ContainerPlan,
     networks: JoinedNetworks,
+    /// The addresses in the plan that the agent has chosen.
+    chosen: Vec<Ipv4Addr>,
 }
 
 impl Shared {
@@ -53,7 +62,8 @@ impl Shared {
             mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::Prepare)?;
         }
         let defined: Vec<String> = plan.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
-        let uses = self.join_networks(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?;
+        let (uses, chosen) =
+            self.join_networks(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?;
         let mut services = Box::pin(self.find_services(client, &spec, &defined, &mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
         services.extend(Box::pin(self.add_name_servers(client, &spec, &mut plan)).await);
@@ -62,14 +72,14 @@ impl Shared {
             Some(member) => Some(member),
             None => self.join_group(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?,
         };
-        let networks = JoinedNetworks { _uses: uses, group, services };
+        let networks = JoinedNetworks { uses, group, services };
         // The engine completes a start even if the caller drops this future. So a separate task waits for it.
         let (cancel, cancelled) = watch::channel(false);
         self.state().starting.insert(spec.container_id.clone(), Arc::new(cancel));
         let shared = Arc::clone(&self);
         let starting = tokio::spawn(async move {
             let container_id = spec.container_id.clone();
-            let prepared = Prepared { spec, account, plan, networks };
+            let prepared = Prepared { spec, account, plan, networks, chosen };
             let outcome = Box::pin(Arc::clone(&shared).start(prepared, cancelled.clone())).await;
             // Use one lock for both steps, so that a later `cancel_launch` finds the container in `running`.
             let is_unwanted = {
@@ -85,22 +95,26 @@ impl Shared {
         starting.await.unwrap_or_else(|error| Err(LaunchFailure::Prepare(error.to_string())))
     }
 
-    /// Creates the networks that the task defines, and replaces the names in the plan by those in the engine.
+    /// Creates the networks that the task defines, and replaces the names in the plan by those in the engine. Also
+    /// returns the addresses that it has chosen for the container.
     async fn join_networks(
         &self,
         client: &bollard::Docker,
         spec: &LaunchSpec,
         plan: &mut ContainerPlan,
-    ) -> Result<Vec<NetworkUse>, String> {
-        let mut uses = Vec::new();
+    ) -> Result<(Vec<NetworkUse>, Vec<Ipv4Addr>), String> {
+        let (mut uses, mut chosen) = (Vec::new(), Vec::new());
         for endpoint in &mut plan.endpoints {
-            if let Some(settings) = spec.networks.get(&endpoint.name) {
-                let joined = self.networks.join(client, &spec.framework_id, &endpoint.name, settings).await?;
-                endpoint.name = joined.0;
-                uses.push(joined.1);
+            let Some(settings) = spec.networks.get(&endpoint.name) else { continue };
+            let (name, mut network) = self.networks.join(client, spec, &endpoint.name, settings).await?;
+            if endpoint.ipv4.is_none() {
+                endpoint.ipv4 = network.choose_address(client, spec, &name).await?;
+                chosen.extend(endpoint.ipv4);
             }
+            endpoint.name = name;
+            uses.push(network);
         }
-        Ok(uses)
+        Ok((uses, chosen))
     }
 
     async fn start(
@@ -108,31 +122,24 @@ impl Shared {
         prepared: Prepared,
         mut cancelled: watch::Receiver<bool>,
     ) -> Result<Started, LaunchFailure> {
-        let Prepared { spec, account, mut plan, networks } = prepared;
+        let Prepared { spec, account, mut plan, mut networks, chosen } = prepared;
         // A stopping agent waits for all permits and closes the semaphore, so that no other start begins.
         let stopping = |_| LaunchFailure::Prepare("the agent is stopping".to_owned());
-        let cancellation = || LaunchFailure::Prepare("the launch was cancelled".to_owned());
         let _permit = tokio::select! {
             permit = self.starts.acquire() => permit.map_err(stopping)?,
             Ok(_) = cancelled.wait_for(|cancelled| *cancelled) => return Err(cancellation()),
         };
         let client = self.engine.client().await.map_err(LaunchFailure::Prepare)?;
         let (binds, mounts) = policy::check(&spec, &self.config).await.map_err(LaunchFailure::Start)?;
-        plan.host.binds = Some(binds);
+        let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
+        binds::add(binds, &selinux, &mut plan.host).map_err(LaunchFailure::Start)?;
+        let claims = Box::pin(self.claim(client, &spec, binds::data_of(&plan.host))).await;
+        networks.services.extend(claims.map_err(LaunchFailure::Prepare)?);
         let name = name_of(spec.container_id.as_str());
-        let refused =
-            |problem: String| LaunchFailure::Start(format!("Failed to run the container: {problem}"));
-        let has_terminal = plan.body.tty == Some(true);
-        let more_networks = create(client, &name, plan).await.map_err(refused)?;
-        if *cancelled.borrow() {
-            self.end(&name).await;
-            return Err(cancellation());
-        }
-        // Attach before the start, so that no output is missed.
-        let attached = logs::attach(client, &name, true, has_terminal).await;
-        let started = start_created(client, &name, more_networks).await.map_err(refused);
-        match started.and_then(|found| mounts.check(&found).map(|()| found).map_err(LaunchFailure::Start)) {
-            Ok(found) => {
+        let started = Box::pin(self.run_container(client, &name, plan, &chosen, &cancelled)).await;
+        let check = |found: &ContainerInspectResponse| mounts.check(found).map_err(LaunchFailure::Start);
+        match started.and_then(|(found, attached)| check(&found).map(|()| (found, attached))) {
+            Ok((found, attached)) => {
                 if let Some(size) = spec.terminal {
                     let engine_id = found.id.clone().unwrap_or_default();
                     let container = ContainerCommands { client: client.clone(), name, engine_id };
@@ -148,32 +155,81 @@ impl Shared {
             }
         }
     }
+
+    /// Creates a container, attaches to its output and starts it. Gives up the `chosen` addresses if they stay in use.
+    async fn run_container(
+        &self,
+        client: &bollard::Docker,
+        name: &str,
+        mut plan: ContainerPlan,
+        chosen: &[Ipv4Addr],
+        cancelled: &watch::Receiver<bool>,
+    ) -> Result<(ContainerInspectResponse, Result<logs::Attached, String>), LaunchFailure> {
+        let refused =
+            |problem: String| LaunchFailure::Start(format!("Failed to run the container: {problem}"));
+        let mut delays = ADDRESS_DELAYS.into_iter().filter(|_| !chosen.is_empty());
+        loop {
+            let more_networks = create(client, name, plan.clone()).await.map_err(refused)?;
+            if *cancelled.borrow() {
+                return Err(cancellation());
+            }
+            // Attach before the start, so that no output is missed.
+            let attached = logs::attach(client, name, true, plan.body.tty == Some(true)).await;
+            let problem = match start_created(client, name, more_networks).await {
+                Ok(found) => return Ok((found, attached)),
+                Err(problem) => problem,
+            };
+            let Some(delay) = delays.next().filter(|_| is_address_taken(&problem)) else {
+                return Err(refused(problem));
+            };
+            self.end(name).await;
+            tokio::time::sleep(delay).await;
+            if delay.is_zero() {
+                tracing::warn!(%problem, container = %name, "a service gets another address");
+                for endpoint in &mut plan.endpoints {
+                    endpoint.ipv4.take_if(|address| chosen.contains(address));
+                }
+            }
+        }
+    }
+}
+
+fn cancellation() -> LaunchFailure {
+    LaunchFailure::Prepare("the launch was cancelled".to_owned())
+}
+
+/// Whether Docker or Podman says that another container has an address. A port that is taken has a lower-case "address".
+fn is_address_taken(problem: &str) -> bool {
+    problem.contains("Address already in use") || problem.contains("is already allocated to container")
 }
 
 /// Networks of the engine, and its descriptions of a container in them.
 pub(super) type Endpoints = Vec<(String, EndpointSettings)>;
 
-/// Creates a container in its first network. Returns its other networks.
+/// Creates a container. Returns the networks to which it must still be connected.
 pub(super) async fn create(
     client: &bollard::Docker,
     name: &str,
     plan: ContainerPlan,
 ) -> Result<Endpoints, String> {
-    let ContainerPlan { mut body, mut host, endpoints, name_servers, .. } = plan;
+    let ContainerPlan { mut body, mut host, endpoints, name_servers, platform, .. } = plan;
     host.dns = host.dns.or(name_servers);
-    if endpoints.iter().any(|endpoint| endpoint.mac_address.is_some()) && !sets_mac_addresses(client).await? {
+    let has_mac_address = endpoints.iter().any(|endpoint| endpoint.mac_address.is_some());
+    // Engines before API 1.44 accept only one network here. Later ones lose settings of those that are connected later.
+    let takes_all = (has_mac_address || endpoints.len() > 1) && sets_mac_addresses(client).await?;
+    if has_mac_address && !takes_all {
         return Err("this Docker engine cannot set the hardware address of a container; upgrade it to version 25 or newer".to_owned());
     }
-    let mut endpoints = endpoints.into_iter().map(settings);
-    // Engines before API 1.44 accept only one network here.
-    if let Some((network, settings)) = endpoints.next() {
+    let mut first: Endpoints = endpoints.into_iter().map(settings).collect();
+    let others = if takes_all || first.is_empty() { Vec::new() } else { first.split_off(1) };
+    if let Some((network, _)) = first.first() {
         host.network_mode = Some(network.clone());
-        let endpoints_config = Some(HashMap::from([(network, settings)]));
-        body.networking_config = Some(NetworkingConfig { endpoints_config });
+        body.networking_config =
+            Some(NetworkingConfig { endpoints_config: Some(first.into_iter().collect()) });
     }
-    let others = endpoints.collect();
     body.host_config = Some(host);
-    let options = CreateContainerOptionsBuilder::new().name(name).build();
+    let options =
+        CreateContainerOptionsBuilder::new().name(name).platform(&platform.unwrap_or_default()).build();
     let created = match client.create_container(Some(options.clone()), body.clone()).await {
         Err(error) if explain(&error).contains("log driver") => {
             tracing::warn!(
@@ -200,15 +256,17 @@ fn with_advice(problem: String) -> String {
 
 /// The name of a network, and the engine's description of a container in it.
 fn settings(endpoint: NetworkEndpoint) -> (String, EndpointSettings) {
-    let has_address = endpoint.ipv4.is_some() || endpoint.ipv6.is_some();
+    let has_address =
+        endpoint.ipv4.is_some() || endpoint.ipv6.is_some() || !endpoint.link_local_ips.is_empty();
     let settings = EndpointSettings {
         aliases: Some(endpoint.aliases).filter(|aliases| !aliases.is_empty()),
         ipam_config: has_address.then(|| EndpointIpamConfig {
             ipv4_address: endpoint.ipv4.map(|address| address.to_string()),
             ipv6_address: endpoint.ipv6.map(|address| address.to_string()),
-            ..EndpointIpamConfig::default()
+            link_local_ips: Some(endpoint.link_local_ips.iter().map(ToString::to_string).collect()),
         }),
         mac_address: endpoint.mac_address,
+        gw_priority: endpoint.gateway_priority,
         driver_opts: Some(endpoint.driver_options.into_iter().collect())
             .filter(|options: &HashMap<_, _>| !options.is_empty()),
         ..EndpointSettings::default()

@@ -5,6 +5,8 @@
 //! old instance first if
 //!
 //! - old and new use the same host path and one of them writes there ([`shared_data`]),
+//! - they have the same fixed address ([`shared_address`]),
+//! - other services of a compose project may have resolved the name of the old one, so that the new one needs its address,
 //! - they use an external volume that only one machine can attach at a time, or
 //! - no offer has room beside the old instance, but one would have room without it: the old instance holds the host
 //!   port or the resources that the new one needs.
@@ -28,7 +30,8 @@ use crate::base::rng::Rng;
 use crate::base::time::Mono;
 use crate::resources::Resources;
 use crate::service::model::{
-    AppSpec, HostPort, Instance, State, commonly_used_data, ids, shared_data, uses_host_paths, writes_to_host,
+    AppSpec, HostPort, Instance, State, commonly_used_data, ids, shared_address, shared_data,
+    uses_host_paths, writes_to_host,
 };
 
 /// How long an upgrade waits for an offer with room beside the old instances before it ends one of them. Another
@@ -108,6 +111,11 @@ impl OldInstances {
     fn note_data(&mut self, instance: &Instance, old: &AppSpec, new: &AppSpec) {
         let has_records = !instance.volumes.is_empty();
         let path = if has_records { commonly_used_data(old, new) } else { shared_data(old, new) };
+        self.note_use(instance, path.or_else(|| shared_address(old, new)));
+    }
+
+    /// Notes an old instance that has something that new ones on its machine need.
+    fn note_use(&mut self, instance: &Instance, path: Option<&str>) {
         if let Some(path) = path {
             let (instance_id, task_id) = (instance.instance_id.clone(), instance.task_id.clone());
             let user = DataUser { instance_id, task_id, path: path.to_owned() };
@@ -185,7 +193,9 @@ impl Services {
         self.old_instances(id, target.replace_before_ns).any(|(instance, status)| {
             // The new instance may start on another machine than the old one if only its volume must be free.
             let is_sure = |old: &Arc<AppSpec>| {
-                shared_data(old, &target.app).is_some()
+                let is_needed = || self.is_known_by_address(&target.app);
+                (shared_data(old, &target.app).or_else(|| shared_address(old, &target.app)).is_some()
+                    || is_needed())
                     && (target.app.has_exclusive_volume() || target.app.fits_in_place_of(old))
             };
             makes_room(instance, status) || status.app.as_ref().is_some_and(is_sure)
@@ -226,6 +236,10 @@ impl Services {
         for (instance, status) in self.old_instances(id, target.new_instances_config_ns) {
             let Some(old) = &status.app else { continue };
             found.note_data(instance, old, &target.app);
+            // Otherwise `replaces_in_place` replaces the instances one after another.
+            if !target.app.fits_in_place_of(old) && self.is_known_by_address(&target.app) {
+                found.note_use(instance, Some("the address of the service"));
+            }
             if !status.killing && status.unreachable.is_none() {
                 let is_managed = |port: &u32| self.offered_ports.has(&instance.agent_id, *port);
                 let held = old.resources_with(instance.ports.iter().copied().filter(is_managed));
@@ -269,11 +283,14 @@ impl Services {
     /// Why old instances of an app end before new ones start, if they do.
     pub(super) fn replacement_reason(&self, id: &str) -> Option<String> {
         let target = self.target_version(id).filter(|target| self.replaces_in_place(id, target))?;
-        let shared =
-            |status: &InstanceStatus| shared_data(status.app.as_ref()?, &target.app).map(str::to_owned);
+        let shared = |status: &InstanceStatus| {
+            let old = status.app.as_ref()?;
+            shared_data(old, &target.app).or_else(|| shared_address(old, &target.app)).map(str::to_owned)
+        };
         let path = self.old_instances(id, target.replace_before_ns).find_map(|(_, status)| shared(status));
         let why = match path {
             Some(path) => format!("both use {path}"),
+            None if self.is_known_by_address(&target.app) => "other services know their addresses".to_owned(),
             None => "no machine has room for both".to_owned(),
         };
         Some(format!("its old instances end before new ones start: {why}"))

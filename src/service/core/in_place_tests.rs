@@ -45,6 +45,37 @@ fn a_database_ends_before_its_successor_starts() {
     }
 }
 
+/// A service of a compose project in a network.
+fn service(name: &str, instances: u32, version: u32, endpoint: &str) -> Value {
+    let parameters = json!([{ "key": "network", "value": format!("name=shop,alias={name}{endpoint}") }]);
+    let more = json!({
+        "container": { "type": "DOCKER", "docker": { "image": "x", "parameters": parameters } },
+        "labels": { "mesita/project": "shop", "mesita/service": name }, "env": { "V": version.to_string() },
+    });
+    app(&format!("/shop/{name}"), instances, more)
+}
+
+#[test]
+fn an_instance_with_a_fixed_address_ends_before_its_successor_starts() {
+    let (mut script, old) = Script::running(&[service("web", 1, 1, ",ip=10.0.0.9")]);
+    script.put(&[service("web", 1, 2, ",ip=10.0.0.9")]);
+    assert_eq!(script.take_kills(), old);
+    assert_eq!(launch_and_run(&mut script), [""; 0], "the old instance has not ended");
+}
+
+#[test]
+fn on_one_node_a_service_with_clients_is_replaced_one_instance_after_another() {
+    for (nodes, has_client, kills) in [(1, true, 1), (1, false, 0), (2, true, 0)] {
+        let mut apps = vec![service("api", 2, 1, "")];
+        apps.extend(has_client.then(|| service("front", 1, 1, "")));
+        let (mut script, _) = Script::running(&apps);
+        script.core.set_nodes((1..=nodes).map(crate::base::id::NodeId::new));
+        apps[0] = service("api", 2, 2, "");
+        script.put(&apps);
+        assert_eq!(script.take_kills().len(), kills, "{nodes} nodes, a client: {has_client}");
+    }
+}
+
 #[test]
 fn an_explicit_strategy_is_followed() {
     let (mut script, old) = Script::running(&[database(1, 1, strategy(1.0, 0.5))]);

@@ -9,9 +9,14 @@ use super::state::Services;
 use super::task_group::InstanceLaunch;
 use crate::api::marathon::App;
 use crate::api::service_names::{NetworkNames, names_of_others, network_names};
-use crate::api::task_labels::{PROJECT, SERVICE, SERVICE_NAMES, ServiceNames};
+use crate::api::task_labels::{ONE_OFF, PROJECT, SERVICE, SERVICE_NAMES, ServiceNames};
 use crate::api::v1;
-use crate::service::model::ids;
+use crate::base::id::NodeId;
+use crate::service::model::{AppSpec, ids};
+
+/// If so many agents belong to one node, the others count as its agents, too. The cost of a change must not grow with
+/// the cluster.
+const MAX_COMPARED_AGENTS: usize = 64;
 
 impl Services {
     /// Adds the names of the other services of its project to a task.
@@ -25,6 +30,21 @@ impl Services {
             labels.push(v1::Label { key: SERVICE_NAMES.to_owned(), value });
         }
         launch
+    }
+
+    /// Tells the framework to which nodes the agents belong. `None` is the only node of a cluster that others cannot join.
+    pub fn set_nodes(&mut self, nodes: impl Iterator<Item = Option<NodeId>>) {
+        let mut nodes = nodes.take(MAX_COMPARED_AGENTS);
+        let first = nodes.next();
+        self.has_one_node = nodes.all(|node| Some(node) == first);
+    }
+
+    /// Whether other services may know the addresses of the containers of an app. On several nodes they know an address
+    /// of their node instead, which leads to any instance.
+    pub(super) fn is_known_by_address(&self, app: &AppSpec) -> bool {
+        self.has_one_node
+            && !app.definition.labels.contains_key(ONE_OFF)
+            && !self.service_names(app.id()).is_empty()
     }
 
     fn service_names(&self, app_id: &str) -> ServiceNames {

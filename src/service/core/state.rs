@@ -70,6 +70,8 @@ pub struct Services {
     pub(super) has_extended_records: bool,
     /// Whether every master understands groups, pods, secrets and reserved resources.
     pub(super) has_complete_records: bool,
+    /// Whether all agents belong to one node. Then containers reach each other by their own addresses.
+    pub(super) has_one_node: bool,
     /// The cluster stops, so all tasks end.
     pub(super) ends_all: bool,
     next_seq: u64,
@@ -103,6 +105,7 @@ impl Services {
             events: EventOutbox::default(),
             has_extended_records: false,
             has_complete_records: false,
+            has_one_node: false,
             ends_all: false,
             next_seq: 0,
         };

@@ -8,9 +8,6 @@ use crate::api::archives::SnapshotPath;
 use crate::api::docker::{self, MountSource};
 use crate::api::marathon::{App, Parameter};
 
-/// File systems of the kernel, which hold no data of apps.
-const KERNEL_PATHS: [&str; 3] = ["/proc", "/sys", "/dev"];
-
 /// Data on a machine that the instances of an app use.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataMount {
@@ -111,6 +108,43 @@ pub fn commonly_used_data<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str
     Some(&common.name)
 }
 
+/// An address that only one container in a network can have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FixedAddress {
+    /// `None` for the first network, whatever its name is.
+    network: Option<String>,
+    /// An IP address or a hardware address.
+    address: String,
+}
+
+/// The addresses in the parameters of an app.
+pub(super) fn fixed_addresses_of(app: &App) -> Vec<FixedAddress> {
+    let docker = app.container.iter().filter_map(|container| container.docker.as_ref());
+    let mut found = Vec::new();
+    for parameter in docker.flat_map(|docker| &docker.parameters) {
+        match docker::Parameter::parse(&parameter.key, &parameter.value) {
+            Ok(docker::Parameter::MacAddress(address)) => found.push(FixedAddress { network: None, address }),
+            Ok(docker::Parameter::Network(endpoint)) => {
+                let (ipv4, ipv6) =
+                    (endpoint.ipv4.map(|ip| ip.to_string()), endpoint.ipv6.map(|ip| ip.to_string()));
+                let addresses = [ipv4, ipv6, endpoint.mac_address].into_iter().flatten();
+                found.extend(
+                    addresses.map(|address| FixedAddress { network: Some(endpoint.name.clone()), address }),
+                );
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
+/// An address that instances of both definitions have, so that they cannot run on one machine at the same time.
+#[must_use]
+pub fn shared_address<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
+    let shared = new.fixed_addresses.iter().find(|address| old.fixed_addresses.contains(address))?;
+    Some(&shared.address)
+}
+
 /// Whether the instances of an app write to data on the machine that they run on.
 #[must_use]
 pub fn writes_to_host(app: &AppSpec) -> bool {
@@ -130,16 +164,11 @@ pub fn uses_host_paths(app: &AppSpec) -> bool {
     app.data.iter().any(|data| matches!(data.source, DataSource::HostPath(_)))
 }
 
-/// Whether a host path holds data. Apps share sockets and the kernel's file systems on purpose, and every machine has
-/// the same files of an archive. A relative path is in the sandbox or in a persistent volume of one instance.
+/// Whether a host path holds data. Every machine has the same files of an archive. A relative path is in the sandbox or
+/// in a persistent volume of one instance.
 fn holds_data(path: &str) -> bool {
     let is_of_instance = !path.starts_with('/');
-    if is_of_instance || SnapshotPath::parse(path).is_some() {
-        return false;
-    }
-    let path = Path::new(path);
-    let is_socket = path.extension().is_some_and(|extension| extension == "sock");
-    !is_socket && !KERNEL_PATHS.iter().any(|kernel| path.starts_with(kernel))
+    !is_of_instance && SnapshotPath::parse(path).is_none() && docker::is_data_path(Path::new(path))
 }
 
 /// Removes `.` and repeated slashes from a path.

@@ -145,13 +145,13 @@ fn check_volume(app: &App, volume: &Volume, path: &str, wrong: Wrong<'_>) {
                          path would be a new empty folder at each launch";
             wrong(&format!("{path}/hostPath"), error.to_owned());
         }
-        (Some(host), None) if host.contains(':') || host.split('/').any(|part| part == "..") => {
-            wrong(&format!("{path}/hostPath"), "must not contain a colon or '..'".to_owned());
+        (Some(host), None) if host.split('/').any(|part| part == "..") => {
+            wrong(&format!("{path}/hostPath"), "must not contain '..'".to_owned());
         }
         (Some(_), None) => {}
     }
-    if volume.container_path.is_empty() || volume.container_path.contains(':') {
-        wrong(&format!("{path}/containerPath"), "must be a path without a colon".to_owned());
+    if volume.container_path.is_empty() {
+        wrong(&format!("{path}/containerPath"), "must be a path".to_owned());
     }
     if !matches!(volume.mode.as_str(), "RO" | "RW") {
         wrong(&format!("{path}/mode"), "must be RO or RW".to_owned());

@@ -4,8 +4,8 @@
 use super::ids;
 use crate::api::marathon::App;
 use crate::api::task_labels::{
-    DEPENDS_ON, FORWARD_LOGS, HEALTH, HOST_IP, HealthSettings, NETWORKS, RESTART, WITH_RESTART, forward_logs,
-    health, host_address, networks,
+    DEPENDS_ON, FORWARD_LOGS, HEALTH, HOST_IP, HealthSettings, NETWORKS, RESTART, SELINUX_LABELS,
+    WITH_RESTART, forward_logs, health, host_address, networks, selinux_labels,
 };
 
 /// When the framework starts an ended task again. A lost machine is not an end: the task always starts elsewhere.
@@ -84,6 +84,7 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
         (DEPENDS_ON, value(DEPENDS_ON).and_then(|text| dependencies(text, &app.id).err())),
         (HEALTH, value(HEALTH).and_then(|text| health(text).err())),
         (NETWORKS, value(NETWORKS).and_then(|text| networks(text).err())),
+        (SELINUX_LABELS, value(SELINUX_LABELS).and_then(|text| selinux_labels(text).err())),
         (FORWARD_LOGS, value(FORWARD_LOGS).and_then(|text| forward_logs(text).err())),
     ] {
         if let Some(problem) = problem {

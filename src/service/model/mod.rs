@@ -40,8 +40,8 @@ pub use apps::Apps;
 pub use canonical::{ReadError, UnknownKeys, read};
 pub use check::check;
 pub use coexist::{
-    DataMount, commonly_used_data, data_on_host, overlap_warning, shared_data, uses_host_paths,
-    writes_to_host,
+    DataMount, commonly_used_data, data_on_host, overlap_warning, shared_address, shared_data,
+    uses_host_paths, writes_to_host,
 };
 pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};

@@ -186,8 +186,8 @@ fn check_file(app: &App, volume: &Volume, path: &str, wrong: &mut dyn FnMut(&str
         wrong(path, "give only one of hostPath, external and secret".to_owned());
     }
     let inside = volume.container_path.as_str();
-    if inside.is_empty() || inside.contains(':') || inside.split('/').any(|part| part == "..") {
-        wrong(&format!("{path}/containerPath"), "must be a path without a colon or '..'".to_owned());
+    if inside.is_empty() || inside.split('/').any(|part| part == "..") {
+        wrong(&format!("{path}/containerPath"), "must be a path without '..'".to_owned());
     } else if inside.starts_with('/') && !app.has_image() {
         // Without an image, the task sees the host's files directly.
         let error = "must be relative, because the task has no image: the file appears in its sandbox";

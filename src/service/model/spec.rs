@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::coexist::{self, DataMount};
+use super::coexist::{self, DataMount, FixedAddress};
 use super::constraints::Constraint;
 use super::health_checks::HealthCheckSpec;
 use super::labels::{AppLabels, Dependency, RestartPolicy};
@@ -55,6 +55,8 @@ pub struct AppSpec {
     pub depends_on: Vec<Dependency>,
     /// The data on its machine that a task uses.
     pub data: Vec<DataMount>,
+    /// The addresses that each instance has in networks of its machine.
+    pub(super) fixed_addresses: Vec<FixedAddress>,
     /// The persistent volumes of each instance.
     pub persistent_volumes: Vec<PersistentVolumeSpec>,
 }
@@ -136,6 +138,7 @@ impl AppSpec {
             restart,
             depends_on,
             data: coexist::data_of(&app),
+            fixed_addresses: coexist::fixed_addresses_of(&app),
             persistent_volumes: PersistentVolumeSpec::all(&app),
             definition: app,
         }

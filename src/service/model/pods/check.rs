@@ -200,8 +200,8 @@ fn check_volumes(pod: &Pod, wrong: Wrong<'_>) {
         let host = volume.host.as_deref().unwrap_or("/");
         if !host.starts_with('/') {
             wrong(&format!("{path}/host"), "must be absolute; leave it out for an empty directory");
-        } else if host.contains(':') || host.split('/').any(|part| part == "..") {
-            wrong(&format!("{path}/host"), "must not contain a colon or '..'");
+        } else if host.split('/').any(|part| part == "..") {
+            wrong(&format!("{path}/host"), "must not contain '..'");
         }
     }
 }
@@ -309,9 +309,9 @@ fn check_mounts(pod: &Pod, container: &PodContainer, wrong: Wrong<'_>) {
             wrong(&format!("{path}/name"), &format!("the pod has no volume {:?}", mount.name));
         }
         let place = mount.mount_path.as_str();
-        let is_plain = !place.is_empty() && !place.contains(':') && place.split('/').all(|part| part != "..");
+        let is_plain = !place.is_empty() && place.split('/').all(|part| part != "..");
         if !is_plain {
-            wrong(&format!("{path}/mountPath"), "must be a path without a colon or '..'");
+            wrong(&format!("{path}/mountPath"), "must be a path without '..'");
         }
         if container.image.is_none() && place.starts_with('/') {
             let error = "must be relative to the sandbox, because the container has no image";

@@ -1,0 +1,182 @@
+//! Finds a free subnet for a new network, and replaces a network whose successor needs its subnet.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+
+use bollard::Docker;
+use bollard::models::{
+    EndpointIpamConfig, EndpointSettings, Ipam, Network, NetworkConnectRequest, NetworkCreateRequest,
+    NetworkDisconnectRequest,
+};
+use ipnet::IpNet;
+
+use super::networks::{BRIDGE_NAME, remove};
+use crate::engine::{explain, is_absent};
+
+/// The subnets in the description of a network.
+pub(super) fn subnets_of(ipam: Option<&Ipam>) -> Vec<IpNet> {
+    let ranges = ipam.into_iter().flat_map(|ipam| ipam.config.iter().flatten());
+    ranges.filter_map(|range| range.subnet.as_deref()?.parse().ok()).collect()
+}
+
+/// Whether two lists of subnets have common addresses.
+pub(super) fn overlap(one: &[IpNet], other: &[IpNet]) -> bool {
+    let have_common =
+        |one: &IpNet, other: &IpNet| one.contains(&other.network()) || other.contains(&one.network());
+    one.iter().any(|one| other.iter().any(|other| have_common(one, other)))
+}
+
+/// Whether the engine cannot have the new network beside the old one.
+pub(super) fn excludes(old: &Network, new: &NetworkCreateRequest) -> bool {
+    let bridge = |options: &Option<HashMap<String, String>>| options.as_ref()?.get(BRIDGE_NAME).cloned();
+    let has_same_bridge = bridge(&old.options).is_some() && bridge(&old.options) == bridge(&new.options);
+    has_same_bridge || overlap(&subnets_of(old.ipam.as_ref()), &subnets_of(new.ipam.as_ref()))
+}
+
+/// Asks the engine which addresses it would give to a new network. Docker lets a container choose its address only in a
+/// network that was created with a subnet, and only the engine knows its pools and the routes of its machine.
+///
+/// # Errors
+/// The engine has no subnet left, or does not answer.
+pub(super) async fn free_subnet(
+    client: &Docker,
+    labels: HashMap<String, String>,
+) -> Result<Option<Ipam>, String> {
+    let name = format!("mesita-probe-{:016x}", rand::random::<u64>());
+    // An internal network needs fewer rules in the firewall, and so less time.
+    let request = NetworkCreateRequest {
+        name: name.clone(),
+        internal: Some(true),
+        labels: Some(labels),
+        ..NetworkCreateRequest::default()
+    };
+    let client = client.clone();
+    // A separate task removes the network even if the launch is cancelled.
+    let probing = tokio::spawn(async move {
+        client.create_network(request).await.map_err(|error| explain(&error))?;
+        let found = client.inspect_network(&name, None).await;
+        remove(&client, &name).await?;
+        let config = found.map_err(|error| explain(&error))?.ipam.and_then(|ipam| ipam.config);
+        Ok(config.map(|config| Ipam { config: Some(config), ..Ipam::default() }))
+    });
+    probing.await.map_err(|error| error.to_string())?
+}
+
+/// Replaces a network by one with other settings. Its containers keep running, and keep their names and addresses there.
+///
+/// # Errors
+/// The engine refuses the new network. Then the containers are in a network with the old settings again.
+pub(super) async fn replace(client: &Docker, old: Network, new: NetworkCreateRequest) -> Result<(), String> {
+    let client = client.clone();
+    // A separate task connects the containers again even if the launch is cancelled.
+    let replacing = tokio::spawn(async move {
+        let name = new.name.clone();
+        let members = members(&client, &name).await?;
+        let mut outcome = vacate(&client, &name, &members).await;
+        let mut subnets = subnets_of(old.ipam.as_ref());
+        if outcome.is_ok() {
+            let wanted = subnets_of(new.ipam.as_ref());
+            outcome = client.create_network(new).await.map(drop).map_err(|error| explain(&error));
+            match outcome {
+                Ok(()) => subnets = wanted,
+                Err(_) => {
+                    drop(client.create_network(request_of(old)).await.map_err(|error| explain(&error))?)
+                }
+            }
+        }
+        for (container, settings) in members {
+            let endpoint_config = Some(settings_in(&subnets, settings));
+            let request = NetworkConnectRequest { container: container.clone(), endpoint_config };
+            match client.connect_network(&name, request).await {
+                Err(error) if !is_absent(&error) => {
+                    tracing::warn!(problem = %explain(&error), %container, network = %name, "cannot connect a container to its network again");
+                }
+                _ => {}
+            }
+        }
+        outcome
+    });
+    replacing.await.map_err(|error| error.to_string())?
+}
+
+/// The ids of the containers in a network, with their settings there.
+async fn members(client: &Docker, network: &str) -> Result<Vec<(String, EndpointSettings)>, String> {
+    let found = client.inspect_network(network, None).await.map_err(|error| explain(&error))?;
+    let mut members = Vec::new();
+    for id in found.containers.unwrap_or_default().into_keys() {
+        match client.inspect_container(&id, None).await {
+            Ok(found) => {
+                let settings = found.network_settings.and_then(|settings| settings.networks?.remove(network));
+                members.extend(settings.map(|settings| (id, settings)));
+            }
+            Err(error) if is_absent(&error) => {}
+            Err(error) => return Err(explain(&error)),
+        }
+    }
+    Ok(members)
+}
+
+/// Disconnects containers from a network, and removes it.
+async fn vacate(
+    client: &Docker,
+    network: &str,
+    members: &[(String, EndpointSettings)],
+) -> Result<(), String> {
+    for (container, _) in members {
+        let request = NetworkDisconnectRequest { container: container.clone(), force: Some(true) };
+        // The container may just have ended. If it is still connected, the removal fails.
+        if let Err(error) = client.disconnect_network(network, request).await {
+            tracing::debug!(problem = %explain(&error), %container, "cannot disconnect a container");
+        }
+    }
+    remove(client, network).await
+}
+
+/// The settings of a container for a network with these subnets.
+fn settings_in(subnets: &[IpNet], old: EndpointSettings) -> EndpointSettings {
+    let is_inside = |text: &String| {
+        text.parse::<IpAddr>().is_ok_and(|address| subnets.iter().any(|subnet| subnet.contains(&address)))
+    };
+    let ipam_config = EndpointIpamConfig {
+        ipv4_address: old.ip_address.filter(is_inside),
+        ipv6_address: old.global_ipv6_address.filter(is_inside),
+        ..old.ipam_config.unwrap_or_default()
+    };
+    EndpointSettings {
+        ipam_config: Some(ipam_config),
+        aliases: old.aliases,
+        mac_address: old.mac_address,
+        driver_opts: old.driver_opts,
+        gw_priority: old.gw_priority,
+        ..EndpointSettings::default()
+    }
+}
+
+/// The request that creates a network like this one.
+fn request_of(network: Network) -> NetworkCreateRequest {
+    NetworkCreateRequest {
+        name: network.name.unwrap_or_default(),
+        driver: network.driver,
+        internal: network.internal,
+        enable_ipv6: network.enable_ipv6,
+        ipam: network.ipam,
+        options: network.options,
+        labels: network.labels,
+        ..NetworkCreateRequest::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn subnets_of_both_kinds_overlap() {
+        let overlaps = |one: &str, other: &str| {
+            overlap(&[one.parse().expect("a subnet")], &[other.parse().expect("a subnet")])
+        };
+        assert!(overlaps("10.0.0.0/8", "10.9.0.0/24") && overlaps("10.9.0.7/24", "10.0.0.0/8"));
+        assert!(overlaps("fd00::/48", "fd00:0:0:1::/64"));
+        assert!(!overlaps("10.9.0.0/24", "10.9.1.0/24") && !overlaps("0.0.0.0/0", "fd00::/64"));
+    }
+}
