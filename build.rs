@@ -99,7 +99,7 @@ fn write_wire() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// The messages and stubs of the services that BuildKit uses during a build, in a file for each package.
+/// The messages and stubs of BuildKit's services, and of those that it uses during a build, in a file for each package.
 fn write_buildkit() -> Result<(), Box<dyn Error>> {
     let files =
         ["session.proto", "health.proto"].map(|name| Path::new(PROTO_ROOT).join("buildkit").join(name));
@@ -108,6 +108,13 @@ fn write_buildkit() -> Result<(), Box<dyn Error>> {
         .build_client(false)
         .bytes(".")
         .compile_fds(protox::compile(files, [PROTO_ROOT])?)?;
+    let control = Path::new(PROTO_ROOT).join("buildkit/control.proto");
+    tonic_prost_build::configure()
+        .build_transport(false)
+        .build_server(false)
+        .bytes(".")
+        .btree_map(".")
+        .compile_fds(protox::compile([control], [PROTO_ROOT])?)?;
     Ok(())
 }
 

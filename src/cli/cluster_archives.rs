@@ -5,7 +5,7 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::cluster::{checked, read};
 use super::output::ProgressDisplay;
@@ -54,6 +54,18 @@ impl ClusterArchives {
     pub(super) fn image_with_alias(&self, image: &str) -> Option<&ImageStatus> {
         let alias = with_tag(image);
         self.status.images.iter().find(|kept| kept.aliases.contains(&alias))
+    }
+
+    /// Whether a task of an app runs an image under this very name.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub(super) async fn runs_image(&self, image: &str) -> Result<bool, CliError> {
+        let listed: Value = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
+        let apps = listed["apps"].as_array().into_iter().flatten();
+        let running = apps.filter(|app| app["tasksRunning"].as_u64() > Some(0));
+        let mut names = running.filter_map(|app| app.pointer("/container/docker/image")?.as_str());
+        Ok(names.any(|name| with_tag(name) == with_tag(image)))
     }
 
     /// Gives the masters an image of the local engine, unless they have it. Returns the name under which every machine has

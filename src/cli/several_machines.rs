@@ -7,7 +7,7 @@
 //! So each change of an image or a file is a change of the app. [`prepare_secrets`] puts the secrets of the project into
 //! the store of the cluster, which is encrypted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ use crate::api::task_labels::{PROJECT, SERVICE};
 use crate::compose::Project;
 use crate::compose::model::FileContent;
 use crate::containerizer::pack_reproducibly;
-use crate::engine::{Engine, find_image};
+use crate::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
 use crate::project::{HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images};
 
 /// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
@@ -69,6 +69,8 @@ pub(super) struct Shipment<'a> {
     display: Option<ProgressDisplay>,
     /// The pinned names of images that no registry has. `None` for those that were not looked up yet.
     pins: BTreeMap<String, Option<String>>,
+    /// The images that the machines pull.
+    pulled: BTreeSet<String>,
     /// What works differently than the user may expect.
     warnings: Vec<String>,
 }
@@ -102,7 +104,16 @@ impl<'a> Shipment<'a> {
             pins = unpublished_images(project).into_iter().map(|image| (image, None)).collect();
         }
         let (engine, warnings) = (Engine::default(), Vec::new());
-        Ok(Self { archives, project, folders, engine, display: None, pins, warnings })
+        Ok(Self {
+            archives,
+            project,
+            folders,
+            engine,
+            display: None,
+            pins,
+            pulled: BTreeSet::new(),
+            warnings,
+        })
     }
 
     /// Ends the display of the progress. Returns what works differently than the user may expect.
@@ -163,7 +174,8 @@ impl<'a> Shipment<'a> {
                 if let Some(kept) = self.archives.image_with_alias(image) {
                     return Ok(Some(kept.name.clone()));
                 }
-                if self.project.is_none() || !is_only_here(&self.engine, image).await {
+                if self.project.is_none() || self.pulled.contains(&name) || !self.is_only_here(image).await? {
+                    self.pulled.insert(name);
                     return Ok(None);
                 }
             }
@@ -179,6 +191,30 @@ impl<'a> Shipment<'a> {
         };
         self.pins.insert(name, pinned.clone());
         Ok(pinned)
+    }
+
+    /// Whether the user built or loaded an image, so that other machines would look for it in a registry in vain.
+    async fn is_only_here(&mut self, image: &str) -> Result<bool, CliError> {
+        let origin =
+            async { origin_of(self.engine.client().await?, image, &RegistryLogins::of_user()).await };
+        let problem = match origin.await {
+            Ok(ImageOrigin::Registry) => return Ok(false),
+            Ok(ImageOrigin::Local) => return Ok(true),
+            Ok(ImageOrigin::Unknown(problem)) => problem,
+            // The machines try to pull the image.
+            Err(problem) => {
+                tracing::debug!(%problem, image, "the image cannot be inspected");
+                return Ok(false);
+            }
+        };
+        // Another name would restart the services, and an outage of the registry is no reason for that.
+        let runs = self.archives.runs_image(image).await?;
+        if runs {
+            self.warnings.push(format!(
+                "the machines keep their own {image}, because its registry does not say whether the image of this machine is the same ({problem}); `mesita image load {image}` sends this one"
+            ));
+        }
+        Ok(!runs)
     }
 
     async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<(), CliError> {
@@ -235,23 +271,6 @@ impl<'a> Shipment<'a> {
             self.archives.send(archive, &mut file, &mut show).await?;
         }
         Ok(SnapshotPath { archive, name })
-    }
-}
-
-/// Whether the engine of this machine has an image that it neither pulled nor pushed: the user built or loaded it, so other
-/// machines would look for it in a registry in vain. Engines that give every image a digest of its own cannot tell.
-async fn is_only_here(engine: &Engine, image: &str) -> bool {
-    let found = match engine.client().await {
-        Ok(client) => find_image(client, image).await,
-        Err(problem) => Err(problem),
-    };
-    match found {
-        Ok(found) => found.is_some_and(|found| found.repo_digests.unwrap_or_default().is_empty()),
-        // The machines try to pull the image.
-        Err(problem) => {
-            tracing::debug!(%problem, image, "the image cannot be inspected");
-            false
-        }
     }
 }
 

@@ -8,44 +8,25 @@ use tokio::net::TcpStream;
 
 use super::sandbox::OpenSandbox;
 use crate::agent::core::container::{LaunchSpec, Probe, ProbeResult};
+use crate::base::future::BoxFuture;
 use crate::base::http_check;
+use crate::client::ByteStream;
 use crate::os::users;
 
 /// Number of HTTP redirects that a check follows.
 const MAX_REDIRECTS: usize = 5;
-/// Time limit for a connection when the probe itself has none.
-#[cfg(feature = "docker")]
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Where a probe connects from, and to which address.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Network {
-    /// From the host's network to its loopback address.
-    Host,
-    /// From the network namespace of this process, which belongs to the container, to its loopback address.
-    #[cfg(feature = "docker")]
-    Namespace(u32),
-    /// From the host's network to this address of the container.
-    #[cfg(feature = "docker")]
-    Address(std::net::IpAddr),
+/// Where a probe connects from.
+pub(super) trait Network: Sync {
+    /// Connects to an address as the task would see it.
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>>;
 }
 
-impl Network {
-    async fn connect(self, address: SocketAddr) -> io::Result<TcpStream> {
-        match self {
-            Self::Host => TcpStream::connect(address).await,
-            #[cfg(feature = "docker")]
-            Self::Address(ip) => TcpStream::connect((ip, address.port())).await,
-            #[cfg(feature = "docker")]
-            Self::Namespace(pid) => {
-                let connecting = tokio::task::spawn_blocking(move || {
-                    crate::os::netns::connect(pid, address, CONNECT_TIMEOUT)
-                });
-                let stream = connecting.await.map_err(io::Error::other)??;
-                stream.set_nonblocking(true)?;
-                TcpStream::from_std(stream)
-            }
-        }
+/// The network of this machine.
+struct HostNetwork;
+
+impl Network for HostNetwork {
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move { Ok(Box::new(TcpStream::connect(address).await?) as _) })
     }
 }
 
@@ -54,7 +35,7 @@ pub(super) async fn run(spec: &LaunchSpec, probe: &Probe, timeout: Duration) -> 
     let work = async {
         match probe {
             Probe::Command(command) => command_probe(spec, command).await,
-            over_network => connect(Network::Host, over_network).await,
+            over_network => connect(&HostNetwork, over_network).await,
         }
     };
     with_timeout(timeout, work).await
@@ -72,7 +53,7 @@ pub(super) async fn with_timeout(timeout: Duration, work: impl Future<Output = P
 }
 
 /// Runs an HTTP or TCP probe.
-pub(super) async fn connect(network: Network, probe: &Probe) -> ProbeResult {
+pub(super) async fn connect(network: &dyn Network, probe: &Probe) -> ProbeResult {
     match probe {
         Probe::Tcp { port, ipv6 } => ProbeResult::Tcp(network.connect(loopback(*port, *ipv6)).await.is_ok()),
         Probe::Http { scheme, port, path, ipv6 } => {
@@ -92,7 +73,7 @@ fn loopback(port: u16, ipv6: bool) -> SocketAddr {
 }
 
 /// Sends a GET request and returns the status. Follows redirects to paths of the same address.
-async fn http(network: Network, address: SocketAddr, uses_tls: bool, path: &str) -> Result<u16, String> {
+async fn http(network: &dyn Network, address: SocketAddr, uses_tls: bool, path: &str) -> Result<u16, String> {
     let mut path = path.to_owned();
     for _ in 0..=MAX_REDIRECTS {
         let stream = network.connect(address).await.map_err(|error| format!("{address}: {error}"))?;

@@ -1,23 +1,17 @@
 //! Connects to the Docker engine when it is first needed, and explains its errors.
 
+use std::collections::BTreeMap;
+
 use bollard::errors::Error;
 use bollard::models::ImageInspect;
-use hyper::header::{HeaderMap, HeaderValue};
 use tokio::sync::OnceCell;
 
-use crate::base::text::root_cause;
-
-/// The oldest supported version of the engine's API.
-const OLDEST_API_VERSION: (u32, u32) = (1, 24);
-
-/// The oldest version of the API with which mesita was tested.
-const OLDEST_TESTED_API_VERSION: (u32, u32) = (1, 41);
+use super::config::{ConfigFile, folder_of_user};
+use super::transport::Transport;
+use super::version::ApiVersion;
 
 /// The first version of the API with a hardware address for each network of a container.
-const MAC_ADDRESS_VERSION: (u32, u32) = (1, 44);
-
-/// Header with the credentials for a registry.
-const REGISTRY_AUTH: &str = "x-registry-auth";
+const MAC_ADDRESS_VERSION: ApiVersion = ApiVersion(1, 44);
 
 /// A Docker engine, which may not run yet.
 #[derive(Debug, Default)]
@@ -26,7 +20,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Returns the engine's client. The first successful call connects and checks the engine's version.
+    /// Returns the engine's client. The first successful call connects and agrees on a version of the API.
     ///
     /// # Errors
     /// No engine answers, or it is too old; the text says what to do.
@@ -48,53 +42,44 @@ impl Engine {
         if !self.has_answered() {
             return self.client().await.map(drop);
         }
-        self.client().await?.ping().await.map(drop).map_err(|error| absent(&error))
+        match self.client().await?.ping().await {
+            Ok(_) => Ok(()),
+            // The transport has explained it.
+            Err(Error::IOError { err }) => Err(err.to_string()),
+            Err(error) => Err(Transport::of_process()?.absent(&std::io::Error::other(explain(&error)))),
+        }
     }
-}
-
-/// The error for an engine that does not answer.
-fn absent(error: &Error) -> String {
-    let reason = explain(error);
-    if reason.contains("Permission denied") {
-        return format!("the Docker engine is only for root and the group `docker`: {reason}");
-    }
-    format!(
-        "no Docker engine answers: {reason}. Start one (systemctl start docker), or name one in DOCKER_HOST"
-    )
 }
 
 async fn connect() -> Result<bollard::Docker, String> {
-    let client = bollard::Docker::connect_with_defaults().map_err(|error| absent(&error))?;
-    let client = client.with_request_modifier(|mut request| {
-        make_url_safe(request.headers_mut());
-        request
-    });
-    let version = client.version().await.map_err(|error| absent(&error))?;
-    let text = version.api_version.unwrap_or_default();
-    match parse(&text) {
-        Some(api) if api < OLDEST_API_VERSION => Err(format!(
-            "the Docker engine speaks API {text}, older than {}.{}; upgrade it",
-            OLDEST_API_VERSION.0, OLDEST_API_VERSION.1
-        )),
-        Some(api) => {
-            if api < OLDEST_TESTED_API_VERSION {
-                tracing::warn!(api = %text, "this Docker engine is older than any that was tested");
-            }
-            Ok(client)
-        }
-        None => Err(format!("the Docker engine reports no valid API version: {text:?}")),
-    }
+    let transport = Transport::of_process()?;
+    Box::pin(transport.negotiate()).await?;
+    transport.client()
 }
 
-/// Replaces the two characters of standard Base64 that the engine does not accept in credentials. The client library
-/// encodes them so, and a password with `~` would then be invalid.
-fn make_url_safe(headers: &mut HeaderMap) {
-    let Some(encoded) = headers.get(REGISTRY_AUTH).and_then(|value| value.to_str().ok()) else { return };
-    let safe = encoded.replace('+', "-").replace('/', "_");
-    if let Ok(mut value) = HeaderValue::from_str(&safe) {
-        value.set_sensitive(true);
-        headers.insert(REGISTRY_AUTH, value);
-    }
+/// The address of the engine that this process uses, such as `unix:///var/run/docker.sock`, `tcp://host:2376` or
+/// `ssh://user@host`. It has no password. This function does not connect.
+///
+/// # Errors
+/// `DOCKER_HOST` is not valid, or the chosen context does not exist; the text says what to do.
+pub fn address() -> Result<String, String> {
+    Ok(Transport::of_process()?.endpoint.address.clone())
+}
+
+/// The variables, such as `http_proxy`, that `proxies` in the user's `config.json` gives to builds and containers.
+#[must_use]
+pub fn proxy_variables() -> BTreeMap<String, String> {
+    // Without an address, no build or container can start.
+    let Ok(address) = address() else { return BTreeMap::new() };
+    ConfigFile::read_or_warn(folder_of_user().as_deref()).proxy_variables(&address)
+}
+
+/// Whether the engine is Podman.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn is_podman() -> Result<bool, String> {
+    Ok(Transport::of_process()?.agreement().await?.is_podman)
 }
 
 /// Returns the engine's description of an image. None if the engine does not have the image.
@@ -114,13 +99,9 @@ pub async fn find_image(client: &bollard::Docker, name: &str) -> Result<Option<I
 /// # Errors
 /// The engine does not answer.
 pub async fn sets_mac_addresses(client: &bollard::Docker) -> Result<bool, String> {
-    let version = client.version().await.map_err(|error| explain(&error))?;
-    Ok(version.api_version.as_deref().and_then(parse) >= Some(MAC_ADDRESS_VERSION))
-}
-
-fn parse(version: &str) -> Option<(u32, u32)> {
-    let (major, minor) = version.split_once('.')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
+    // The answer reveals an engine that was upgraded since the last request.
+    client.ping().await.map_err(|error| explain(&error))?;
+    Ok(Transport::of_process()?.agreement().await?.version >= MAC_ADDRESS_VERSION)
 }
 
 /// The engine's error message, in one line.
@@ -130,8 +111,6 @@ pub fn explain(error: &Error) -> String {
         Error::DockerResponseServerError { message, .. } => message.clone(),
         Error::DockerStreamError { error } => error.clone(),
         Error::RequestTimeoutError => "it did not answer in time".to_owned(),
-        // Its own text names only the HTTP client. The cause says, for example, that the user may not use the socket.
-        Error::HyperLegacyError { err } => root_cause(err).to_string(),
         other => other.to_string(),
     };
     text.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -153,40 +132,5 @@ fn status(error: &Error) -> Option<u16> {
     match error {
         Error::DockerResponseServerError { status_code, .. } => Some(*status_code),
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::base::inherited_files::InheritedFiles;
-
-    #[test]
-    fn versions() {
-        assert_eq!(parse("1.41"), Some((1, 41)));
-        assert!(parse("1.9") < Some(OLDEST_API_VERSION));
-        assert_eq!((parse(""), parse("one.two")), (None, None));
-    }
-
-    #[tokio::test]
-    async fn an_engine_that_cannot_be_reached_has_a_reason() {
-        let inherited = InheritedFiles::watch();
-        let folder = tempfile::tempdir().expect("a directory");
-        let socket = folder.path().join("docker.sock");
-        let listener = std::os::unix::net::UnixListener::bind(&socket).expect("a socket");
-        drop(listener);
-        inherited.wait_until_closed();
-        let client =
-            bollard::Docker::connect_with_unix(&socket.to_string_lossy(), 10, bollard::API_DEFAULT_VERSION);
-        let error = client.expect("a client").ping().await.expect_err("nobody listens");
-        assert_eq!(explain(&error), "Connection refused (os error 111)");
-    }
-
-    #[test]
-    fn credentials_have_only_characters_that_the_engine_accepts() {
-        let mut headers = HeaderMap::new();
-        headers.insert(REGISTRY_AUTH, HeaderValue::from_static("fn5+Pz8/"));
-        make_url_safe(&mut headers);
-        assert_eq!(headers[REGISTRY_AUTH], "fn5-Pz8_");
     }
 }

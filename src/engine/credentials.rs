@@ -1,7 +1,11 @@
 //! Finds the credentials for a registry, as `docker login` stored them: in `config.json`, or in the store of a
 //! credential helper (a program named `docker-credential-…`).
+//!
+//! The crate `docker_credential` decodes the logins in the file. This module chooses between the file and a helper, and
+//! runs the helper: unlike Docker, the crate prefers an outdated login in the file to `credsStore`, and it cannot end a
+//! helper that hangs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,12 +13,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bollard::auth::DockerCredentials;
+use docker_credential::{CredentialRetrievalError, DockerCredential, get_credential_from_reader};
 use serde::Deserialize;
+use serde_json::json;
 use tokio::io::AsyncWriteExt;
 
+use super::config::{CONFIG_FILE, ConfigFile, folder_of_user};
 use crate::api::docker::DOCKER_HUB;
 
 /// The name under which Docker stores the credentials for Docker Hub.
@@ -102,42 +107,11 @@ pub struct RegistryLogins {
     first: Option<Arc<ConfigFile>>,
 }
 
-/// The parts of `config.json` that hold credentials.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct ConfigFile {
-    auths: BTreeMap<String, StoredLogin>,
-    /// Helpers for some registries.
-    cred_helpers: BTreeMap<String, String>,
-    /// The helper for all others.
-    creds_store: String,
-}
-
-/// Shows nothing, because logs must not contain secrets.
-impl fmt::Debug for ConfigFile {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("ConfigFile")
-    }
-}
-
-/// An entry of `auths`. It is empty if a helper has the credentials.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct StoredLogin {
-    /// `user:password` in Base64.
-    auth: String,
-    username: String,
-    password: String,
-    identitytoken: String,
-}
-
 impl RegistryLogins {
     /// The logins of the user who runs this process: in `$DOCKER_CONFIG`, or in `~/.docker`.
     #[must_use]
     pub fn of_user() -> Self {
-        let named = std::env::var_os("DOCKER_CONFIG").filter(|folder| !folder.is_empty());
-        let folder = named.map(PathBuf::from);
-        Self { folder: folder.or_else(|| Some(std::env::home_dir()?.join(".docker"))), first: None }
+        Self { folder: folder_of_user(), first: None }
     }
 
     /// The logins in the `config.json` of a folder.
@@ -152,7 +126,7 @@ impl RegistryLogins {
     /// # Errors
     /// `config` has another form. The text does not repeat it.
     pub fn after(self, config: &[u8]) -> Result<Self, String> {
-        let config = serde_json::from_slice(config)
+        let config = ConfigFile::parse(config)
             .map_err(|_| "the login for the registry does not have the form of Docker's config.json")?;
         Ok(Self { first: Some(Arc::new(config)), ..self })
     }
@@ -169,20 +143,30 @@ impl RegistryLogins {
             return Ok(Some(credentials));
         }
         let Some(folder) = &self.folder else { return Ok(None) };
-        let file = folder.join("config.json");
-        let unreadable = |problem: String| LoginError::Configuration { file: file.clone(), problem };
-        let text = match tokio::fs::read(&file).await {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(unreadable(error.to_string())),
-        };
-        let config: ConfigFile =
-            serde_json::from_slice(&text).map_err(|error| unreadable(error.to_string()))?;
+        let unreadable =
+            |problem: String| LoginError::Configuration { file: folder.join(CONFIG_FILE), problem };
+        let config = ConfigFile::read(folder).map_err(unreadable)?;
         let key = key(registry);
         match config.helper(key) {
             Some(helper) => ask_helper(&format!("docker-credential-{helper}"), key).await,
             None => config.stored(key).map_err(unreadable),
         }
+    }
+
+    /// Returns the credentials for all registries in the configuration, as the engine's API takes them. Most images need
+    /// none, so credentials that cannot be read only lead to a warning.
+    pub async fn all(&self) -> BTreeMap<String, DockerCredentials> {
+        let config = ConfigFile::read_or_warn(self.folder.as_deref());
+        let registries: BTreeSet<&str> =
+            config.auths.keys().chain(config.cred_helpers.keys()).map(|name| key(name)).collect();
+        let mut all = BTreeMap::new();
+        for registry in registries {
+            match self.find(registry).await {
+                Ok(found) => all.extend(found.map(|found| (registry.to_owned(), found.for_engine(registry)))),
+                Err(error) => tracing::warn!(%error, registry, "continuing without credentials"),
+            }
+        }
+        all
     }
 }
 
@@ -201,18 +185,21 @@ impl ConfigFile {
         // Old versions of Docker wrote addresses such as `https://registry.example.com/v1/`.
         let old = || self.auths.iter().find(|(address, _)| key(address) == wanted).map(|(_, login)| login);
         let Some(login) = self.auths.get(wanted).or_else(old) else { return Ok(None) };
-        if !login.identitytoken.is_empty() {
-            return Ok(Some(Credentials::IdentityToken(login.identitytoken.clone())));
+        // Docker ignores empty values, and prefers `auth` to a separate user name.
+        let mut login = login.clone();
+        login.retain(|_, value| value != "");
+        if login.contains_key("auth") {
+            login.remove("username");
         }
-        if login.auth.is_empty() {
-            let (username, password) = (login.username.clone(), login.password.clone());
-            return Ok((!username.is_empty()).then_some(Credentials::Password { username, password }));
+        let file = json!({ "auths": { wanted: login } }).to_string();
+        match get_credential_from_reader(file.as_bytes(), wanted) {
+            Ok(DockerCredential::IdentityToken(token)) => Ok(Some(Credentials::IdentityToken(token))),
+            Ok(DockerCredential::UsernamePassword(username, password)) => {
+                Ok(Some(Credentials::Password { username, password }))
+            }
+            Err(CredentialRetrievalError::NoCredentialConfigured) => Ok(None),
+            Err(_) => Err(format!("`auth` of {wanted} is not `user:password` in Base64")),
         }
-        let invalid = || format!("`auth` of {wanted} is not `user:password` in Base64");
-        let decoded = STANDARD.decode(&login.auth).map_err(|_| invalid())?;
-        let decoded = String::from_utf8(decoded).map_err(|_| invalid())?;
-        let (username, password) = decoded.split_once(':').ok_or_else(invalid)?;
-        Ok(Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() }))
     }
 }
 
@@ -273,6 +260,9 @@ fn read_answer(text: &str) -> Result<Option<Credentials>, String> {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     fn password(username: &str, password: &str) -> Option<Credentials> {
@@ -287,6 +277,7 @@ mod tests {
                 "https://old.example.com/v1/": { "username": "old", "password": "secret" },
                 "token.example.com:5000": { "auth": STANDARD.encode("x:"), "identitytoken": "abc" },
                 "helped.example.com": {},
+                "edited.example.com": { "auth": "YTpiYw", "username": "x", "password": "y", "identitytoken": "" },
                 "broken.example.com": { "auth": "~" },
             },
             "psFormat": "ignored",
@@ -299,6 +290,7 @@ mod tests {
         assert_eq!(stored("token.example.com:5000"), Ok(Some(Credentials::IdentityToken("abc".to_owned()))));
         assert_eq!(stored("token.example.com"), Ok(None));
         assert_eq!(stored("helped.example.com"), Ok(None));
+        assert_eq!(stored("edited.example.com"), Ok(password("a", "bc")));
         assert!(stored("broken.example.com").is_err());
         assert_eq!(config.helper("old.example.com"), None);
     }

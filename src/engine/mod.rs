@@ -1,21 +1,49 @@
-//! What agents and the command line both need of the Docker engine that `DOCKER_HOST` names, or of the local one.
+//! What agents and the command line both need of the Docker engine, or of Podman.
 //!
-//! [`Engine::client`] connects, and [`explain`] turns the engine's errors into one line. [`pull()`] gets an image from
-//! its registry, with the credentials that [`RegistryLogins`] finds in the configuration of Docker. `RawConnection`
-//! sends the few requests that the client library does not support.
+//! One request takes this way:
+//!
+//! 1. `endpoint::Endpoint::find` chooses the engine as the `docker` command does, once for each process.
+//! 2. [`Engine::client`] asks the engine for its versions, and `version::Agreement::new` chooses one.
+//! 3. `transport::Transport` puts that version into the path of the request, and `dial::Dialer` opens a connection:
+//!    through a socket, over TCP, or through `ssh`. [`RawConnection`] takes the same way for the few requests that the
+//!    client library does not support.
+//! 4. [`explain`] turns the engine's errors into one line.
+//!
+//! [`pull()`] gets an image from its registry, with the credentials that [`RegistryLogins`] finds in the configuration of
+//! Docker.
 
+mod config;
 mod connection;
 mod credentials;
+mod dial;
+mod endpoint;
+mod events;
 #[cfg(feature = "cli")]
 mod existing;
+mod origin;
+pub mod owners;
+mod platform;
+mod port_tunnel;
 mod pull;
 mod raw_connection;
+mod ssh;
+mod tls;
+mod transport;
+mod version;
+pub mod volumes;
 mod whole_images;
 
-pub use connection::{Engine, explain, find_image, is_absent, is_conflict, sets_mac_addresses};
+pub use connection::{
+    Engine, address, explain, find_image, is_absent, is_conflict, is_podman, proxy_variables,
+    sets_mac_addresses,
+};
 pub use credentials::{Credentials, LoginError, RegistryLogins};
+pub use events::{PastEvent, past_events};
 #[cfg(feature = "cli")]
 pub use existing::{has_network, has_volume};
+pub use origin::{ImageOrigin, origin_of};
+pub use platform::{find_image_for, platform_of};
+pub use port_tunnel::connect_inside;
 pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull};
 pub use raw_connection::RawConnection;
 #[cfg(feature = "cli")]

@@ -8,7 +8,7 @@ use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
 use futures_util::StreamExt;
 
-use super::connection::{explain, find_image, is_absent};
+use super::connection::{explain, find_image, is_absent, is_podman};
 use super::credentials::{LoginError, RegistryLogins};
 use crate::api::docker::{DOCKER_HUB, registry, with_tag};
 
@@ -102,8 +102,8 @@ fn remedy(image: &str, problem: &str) -> String {
         if registry == DOCKER_HUB { "docker login".to_owned() } else { format!("docker login {registry}") };
     if says(&["toomanyrequests", "rate limit"]) {
         format!("Wait, or log in with `{login}` for a higher limit")
-    } else if says(&["no matching manifest", "does not match the specified platform"]) {
-        "Choose a tag that exists for this kind of processor".to_owned()
+    } else if says(&["no matching manifest", "does not match the specified platform", "no image found in"]) {
+        "Choose a tag that exists for this kind of processor, or set the `platform` of the service to one that the image has".to_owned()
     } else if says(&["denied", "unauthorized", "authentication required", "no basic auth"]) {
         format!("Check its name. If it is private, log in with `{login}`")
     } else if says(&["manifest unknown", "not found"]) {
@@ -116,7 +116,7 @@ fn remedy(image: &str, problem: &str) -> String {
 
 /// The credentials for a registry. Most images need none, so a broken configuration matters only if the registry
 /// refuses.
-async fn credentials_for(
+pub(super) async fn credentials_for(
     registry: &str,
     logins: &RegistryLogins,
 ) -> (Option<DockerCredentials>, Option<LoginError>) {
@@ -143,26 +143,28 @@ pub async fn check_source(
     let (credentials, _) = credentials_for(registry(image), logins).await;
     match client.inspect_registry_image(&with_tag(image), credentials).await {
         Ok(_) => Ok(()),
-        // Podman does not know this request. A registry would give a reason.
-        Err(error) if is_absent(&error) && explain(&error).eq_ignore_ascii_case("not found") => Ok(()),
+        // Podman does not know this request.
+        Err(error) if is_absent(&error) && is_podman().await == Ok(true) => Ok(()),
         Err(error) => Err(PullError::new(image, explain(&error))),
     }
 }
 
-/// Pulls an image, also if the engine already has it. Passes the progress on whenever it changes. If this future is
-/// dropped, the engine stops the download.
+/// Pulls an image, also if the engine already has it: for `platform`, such as `linux/arm64`, or else for that of the
+/// engine. Passes the progress on whenever it changes. If this future is dropped, the engine stops the download.
 ///
 /// # Errors
 /// The registry does not give the image, or the engine reports no progress for ten minutes.
 pub async fn pull(
     client: &bollard::Docker,
     image: &str,
+    platform: Option<&str>,
     logins: &RegistryLogins,
     mut on_progress: impl FnMut(&PullProgress) + Send,
 ) -> Result<(), PullError> {
     let (credentials, login_problem) = credentials_for(registry(image), logins).await;
     // For a name without a tag, the engine would pull every tag.
-    let options = CreateImageOptionsBuilder::new().from_image(&with_tag(image)).build();
+    let options = CreateImageOptionsBuilder::new().from_image(&with_tag(image));
+    let options = options.platform(platform.unwrap_or_default()).build();
     let mut messages = Box::pin(client.create_image(Some(options), None, credentials));
     let mut progress = PullProgress::default();
     let problem = loop {

@@ -1,47 +1,54 @@
-//! Sends the requests to the engine that the client library does not support: a session of BuildKit and a build in it,
-//! unless a feature adds 16 further crates, and a terminal.
+//! Sends the requests to the engine that the client library does not support: those of a build, unless a feature adds
+//! 16 further crates, those of a terminal, and those whose answers differ between Docker and Podman.
 
-use std::path::PathBuf;
+use std::io;
+use std::sync::Arc;
 
-use http_body_util::Full;
-use hyper::body::{Bytes, Incoming};
+use futures_util::TryStreamExt as _;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::{Bytes, Frame, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 
-/// Where the engine listens if `DOCKER_HOST` does not say otherwise.
-const DEFAULT_SOCKET: &str = "/var/run/docker.sock";
+use super::dial::{Dialer, cause};
+use super::transport::Transport;
+use super::whole_images::chunks;
+
+type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// A connection to the engine. When it is dropped, the engine cancels what it does for it. A connection that was
 /// upgraded to another protocol continues.
 pub struct RawConnection {
-    requests: SendRequest<Full<Bytes>>,
-    /// Moves the bytes.
-    _driver: JoinSet<()>,
+    http: HttpConnection,
+    transport: Arc<Transport>,
+    /// What precedes each path: the version of the API.
+    prefix: String,
 }
 
 impl RawConnection {
     /// Connects to the engine.
     ///
     /// # Errors
-    /// No engine answers. The text names the socket.
+    /// No engine answers. The text names its address.
     pub async fn open() -> Result<Self, String> {
-        let path = socket_path();
-        let failed = |error: &dyn std::fmt::Display| {
-            format!("no Docker engine answers at {}: {error}", path.display())
-        };
-        let stream = UnixStream::connect(&path).await.map_err(|error| failed(&error))?;
-        let (requests, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| failed(&error))?;
-        let mut driver = JoinSet::new();
-        driver.spawn(async move {
-            if let Err(error) = connection.with_upgrades().await {
-                tracing::debug!(%error, "a connection to the Docker engine ended");
-            }
-        });
-        Ok(Self { requests, _driver: driver })
+        let transport = Transport::of_process()?;
+        let prefix = transport.prefix(transport.agreement().await?);
+        let http = Box::pin(HttpConnection::open(&transport.dialer)).await;
+        Ok(Self { http: http.map_err(|error| transport.absent(&error))?, transport, prefix })
+    }
+
+    /// Sends a GET request. `path` also has the parameters of the query.
+    ///
+    /// # Errors
+    /// The path is not valid, or the engine does not answer.
+    pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>, String> {
+        self.http
+            .get(self.transport.host(), &format!("{}{path}", self.prefix))
+            .await
+            .map_err(|error| silent(&error))
     }
 
     /// Sends a POST request. `path` also has the parameters of the query.
@@ -54,21 +61,76 @@ impl RawConnection {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Response<Incoming>, String> {
-        let mut request = Request::post(path).header("host", "docker");
+        self.post_body(path, headers, whole(body)).await
+    }
+
+    /// Sends a POST request whose body is the rest of a file.
+    ///
+    /// # Errors
+    /// Those of [`RawConnection::post`], or the file cannot be read.
+    pub async fn post_file(
+        &mut self,
+        path: &str,
+        headers: &[(&str, &str)],
+        file: std::fs::File,
+    ) -> Result<Response<Incoming>, String> {
+        self.post_body(path, headers, Body::new(StreamBody::new(chunks(file).map_ok(Frame::data)))).await
+    }
+
+    async fn post_body(
+        &mut self,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: Body,
+    ) -> Result<Response<Incoming>, String> {
+        let mut request =
+            Request::post(format!("{}{path}", self.prefix)).header("host", self.transport.host());
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let request = request.body(Full::new(body)).map_err(|error| error.to_string())?;
-        self.requests
-            .send_request(request)
-            .await
-            .map_err(|error| format!("the Docker engine gave no answer: {error}"))
+        let request = request.body(body).map_err(|error| error.to_string())?;
+        self.http.send(request).await.map_err(|error| silent(&error))
     }
 }
 
-/// The path of the engine's socket.
-fn socket_path() -> PathBuf {
-    // The client library supports no other kind of address in this build.
-    let host = std::env::var("DOCKER_HOST").unwrap_or_default();
-    PathBuf::from(host.strip_prefix("unix://").unwrap_or(DEFAULT_SOCKET))
+/// A connection that speaks HTTP/1.1.
+pub(super) struct HttpConnection {
+    requests: SendRequest<Body>,
+    /// Moves the bytes.
+    driver: JoinSet<Result<(), hyper::Error>>,
+}
+
+impl HttpConnection {
+    pub(super) async fn open(dialer: &Dialer) -> io::Result<Self> {
+        let stream = TokioIo::new(dialer.dial().await?);
+        let (requests, connection) = http1::handshake(stream).await.map_err(|error| cause(&error))?;
+        let mut driver = JoinSet::new();
+        driver.spawn(connection.with_upgrades());
+        Ok(Self { requests, driver })
+    }
+
+    pub(super) async fn get(&mut self, host: &str, path: &str) -> io::Result<Response<Incoming>> {
+        let request = Request::get(path).header("host", host).body(whole(Bytes::new()));
+        self.send(request.map_err(io::Error::other)?).await
+    }
+
+    async fn send(&mut self, request: Request<Body>) -> io::Result<Response<Incoming>> {
+        match self.requests.send_request(request).await {
+            Ok(response) => Ok(response),
+            // The connection broke before the request was sent, so only the connection knows why.
+            Err(error) if error.is_canceled() => match self.driver.try_join_next() {
+                Some(Ok(Err(reason))) => Err(cause(&reason)),
+                _ => Err(cause(&error)),
+            },
+            Err(error) => Err(cause(&error)),
+        }
+    }
+}
+
+fn whole(bytes: Bytes) -> Body {
+    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
+}
+
+fn silent(error: &io::Error) -> String {
+    format!("the Docker engine gave no answer: {error}")
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bollard::query_parameters::{
     ImportImageOptionsBuilder, ListImagesOptionsBuilder, RemoveImageOptions, TagImageOptionsBuilder,
 };
-use futures_util::{StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use hyper::body::Bytes;
 use tokio::io::AsyncReadExt as _;
 #[cfg(feature = "cli")]
@@ -28,18 +28,22 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// # Errors
 /// The engine does not answer, or the archive contains no image.
 pub async fn load_image(client: &bollard::Docker, archive: File) -> Result<(), String> {
-    let content = stream::try_unfold(tokio::fs::File::from_std(archive), |mut file| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let length = file.read_buf(&mut chunk).await?;
-        Ok::<_, io::Error>((length > 0).then(|| (Bytes::from(chunk), file)))
-    });
     let client = client.clone().with_timeout(ANSWER_TIMEOUT);
     let options = ImportImageOptionsBuilder::new().build();
-    let mut messages = Box::pin(client.import_image_stream(options, content, None));
+    let mut messages = Box::pin(client.import_image_stream(options, chunks(archive), None));
     while let Some(message) = messages.next().await {
         message.map_err(|error| explain(&error))?;
     }
     Ok(())
+}
+
+/// The rest of a file, in pieces.
+pub(super) fn chunks(file: File) -> impl Stream<Item = io::Result<Bytes>> + Send + 'static {
+    stream::try_unfold(tokio::fs::File::from_std(file), |mut file| async move {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let length = file.read_buf(&mut chunk).await?;
+        Ok((length > 0).then(|| (Bytes::from(chunk), file)))
+    })
 }
 
 /// Writes an image to a file, as an archive. In the archive, the image has this name only.
@@ -110,9 +114,21 @@ pub fn has_same_content(name: &str, pinned: &str) -> bool {
     pin_of(name).is_some_and(|pin| pin_of(pinned) == Some(pin))
 }
 
+/// Whether two names of images differ at most in their tags or digests. Docker reports names without the usual
+/// registry, and Podman with it.
+pub(super) fn is_same_repository(one: &str, other: &str) -> bool {
+    fn short(name: &str) -> &str {
+        let name = repository(name);
+        let name =
+            ["docker.io/", "index.docker.io/"].iter().find_map(|hub| name.strip_prefix(hub)).unwrap_or(name);
+        name.strip_prefix("library/").unwrap_or(name)
+    }
+    short(one) == short(other)
+}
+
 /// Whether a name belongs to another version of a pinned image.
 fn is_older_pin(name: &str, image: &str) -> bool {
-    repository(name) == repository(image) && pin_of(name).is_some_and(|pin| pin_of(image) != Some(pin))
+    is_same_repository(name, image) && pin_of(name).is_some_and(|pin| pin_of(image) != Some(pin))
 }
 
 #[cfg(test)]
@@ -135,6 +151,7 @@ mod tests {
         let image = "team/web:mesita-0123456789abcdef";
         for (name, is_older) in [
             ("team/web:mesita-00000000000000ff", true),
+            ("docker.io/team/web:mesita-00000000000000ff", true),
             (image, false),
             ("team/web:latest", false),
             ("web:mesita-00000000000000ff", false),

@@ -24,6 +24,20 @@ pub enum PrepareError {
         /// The services that need it, with commas.
         services: String,
     },
+    /// The engine has an image only for another platform, and it cannot or must not be pulled.
+    #[error("{services}: the engine has the image {image:?} for {found}, not for {wanted}, and {obstacle}")]
+    OtherPlatform {
+        /// The image.
+        image: String,
+        /// The services that need it, with commas.
+        services: String,
+        /// The platform of the engine's image.
+        found: String,
+        /// The platform of the services.
+        wanted: String,
+        /// Why the right image is not pulled.
+        obstacle: Box<str>,
+    },
     /// Services build different images with one name.
     #[error("{services} build different images with the same name {image:?}")]
     SameName {
@@ -86,6 +100,9 @@ impl PrepareError {
             Self::Missing { image, .. } => {
                 Some(format!("Bring it to this machine with `docker pull {image}`"))
             }
+            Self::OtherPlatform { image, wanted, .. } => Some(format!(
+                "Bring it to this machine with `docker pull --platform {wanted} {image}`, or change `platform`"
+            )),
             Self::SameName { .. } => Some("Give each of them an `image` of its own".to_owned()),
             Self::Build { failure, .. } => failure.remedy(),
             Self::Engine { .. } => None,

@@ -1,20 +1,21 @@
-//! Builds, pulls and inspects the images of a compose project with the local Docker engine.
+//! Builds, pulls and inspects the images of a compose project with the user's engine.
 //!
 //! [`prepare`] does all of it:
 //!
 //! 1. `plan::plan` decides which images are built and which are pulled, each once, however many services use it.
 //! 2. Images are prepared at the same time, a few at once. `engine::pull` pulls one, with the user's credentials.
-//! 3. `build::build` asks the engine to build one. `session::Session::serve` then answers the engine, which asks for
-//!    credentials and for files: `context::describe_files` describes the build context without what `.dockerignore`
-//!    excludes, and `transfer::send` sends the files that changed since the last build. `output::BuildOutput` turns the
-//!    engine's reports into lines.
+//! 3. `build::build` asks the engine to build one. With Docker, `buildkit::build` does so, and `session::Session::serve`
+//!    answers the engine, which asks for credentials and for files: `context::describe_files` describes the build context
+//!    without what `.dockerignore` excludes, and `transfer::send` sends the files that changed since the last build.
+//!    `output::BuildOutput` turns the engine's reports into lines. Podman has no BuildKit, so `podman::build` sends it the
+//!    whole context as the archive of `archive::pack`.
 //! 4. `facts::facts` reads what the service inherits from its image.
 //!
 //! The caller sees the progress as [`ImageEvent`]s. If it drops the future of [`prepare`], the engine stops its work.
-//!
-//! Podman and engines before Docker 18.09 have no BuildKit, so they pull images but do not build them.
 
+mod archive;
 mod build;
+mod buildkit;
 mod context;
 mod error;
 mod facts;
@@ -22,6 +23,7 @@ mod links;
 mod output;
 mod patterns;
 mod plan;
+mod podman;
 mod proto;
 mod session;
 mod transfer;
@@ -38,7 +40,9 @@ pub use patterns::Patterns;
 use self::plan::{Job, Origin};
 use crate::api::docker::check_image;
 use crate::compose::model::{Build, PullPolicy, Service};
-use crate::engine::{Engine, PullError, PullProgress, RegistryLogins, find_image, pull};
+use crate::engine::{
+    Engine, PullError, PullProgress, RegistryLogins, find_image, find_image_for, platform_of, pull,
+};
 use crate::project::{ImageFacts, image_name};
 
 /// Images that are prepared at the same time. Docker itself downloads three layers of each at once.
@@ -124,7 +128,7 @@ pub async fn known(project: &str, services: &BTreeMap<String, Service>) -> BTree
         for (name, service) in services {
             let image = image_name(project, name, service.image.as_deref());
             check_image(&image)?;
-            if let Some(image) = find_image(client, &image).await? {
+            if let Some(image) = find_image_for(client, &image, service.platform.as_deref()).await? {
                 found.insert(name.clone(), facts::facts(image));
             }
         }
@@ -168,20 +172,25 @@ impl Preparation<'_> {
         }
         let mut found = Vec::new();
         for (service, name) in &job.images {
-            let image = self.find(name).await?;
+            let image = match self.find(&job, name).await? {
+                Some(image) => Some(image),
+                // The classic image store keeps one platform for each name, and another service may need another one.
+                None => find_image(self.client, name).await.map_err(engine_error)?,
+            };
             let image = image.ok_or_else(|| engine_error(format!("the image {name:?} has vanished")))?;
             found.push((service.clone(), facts::facts(image)));
         }
         Ok(found)
     }
 
-    async fn find(&self, name: &str) -> Result<Option<ImageInspect>, PrepareError> {
-        find_image(self.client, name).await.map_err(engine_error)
+    /// The image with this name for the platform of a job.
+    async fn find(&self, job: &Job, name: &str) -> Result<Option<ImageInspect>, PrepareError> {
+        find_image_for(self.client, name, job.platform.as_deref()).await.map_err(engine_error)
     }
 
     async fn has_all(&self, job: &Job) -> Result<bool, PrepareError> {
         for name in job.names() {
-            if self.find(&name).await?.is_none() {
+            if self.find(job, &name).await?.is_none() {
                 return Ok(false);
             }
         }
@@ -191,21 +200,36 @@ impl Preparation<'_> {
     async fn pull_if_needed(&self, job: &Job, policy: PullPolicy) -> Result<(), PrepareError> {
         // All names mean the same image, with or without `latest`.
         let image = job.names().pop_first().unwrap_or_default();
-        if policy != PullPolicy::Always && self.find(&image).await?.is_some() {
+        if policy != PullPolicy::Always && self.find(job, &image).await?.is_some() {
             return Ok(());
         }
-        if policy == PullPolicy::Never {
-            return Err(PrepareError::Missing { image, services: job.services() });
+        let failure = match policy {
+            PullPolicy::Never => None,
+            _ => match self.pull(job, &image).await {
+                Ok(()) => return Ok(()),
+                Err(error) => Some(error),
+            },
+        };
+        let services = job.services();
+        if let (Some(wanted), None) = (job.platform.clone(), self.find(job, &image).await?)
+            && let Some(other) = find_image(self.client, &image).await.map_err(engine_error)?
+        {
+            let obstacle = failure.map_or_else(
+                || "its pull_policy is never".to_owned(),
+                |error| format!("the pull failed: {}", error.problem),
+            );
+            let (found, obstacle) = (platform_of(&other), obstacle.into());
+            return Err(PrepareError::OtherPlatform { image, services, found, wanted, obstacle });
         }
-        Ok(self.pull(&image).await?)
+        Err(failure.map_or(PrepareError::Missing { image, services }, PrepareError::Pull))
     }
 
-    async fn pull(&self, image: &str) -> Result<(), PullError> {
+    async fn pull(&self, job: &Job, image: &str) -> Result<(), PullError> {
         let report = |progress: &PullProgress| {
             (self.events)(ImageEvent::Pulling { image: image.to_owned(), progress: progress.clone() });
         };
         report(&PullProgress::default());
-        pull(self.client, image, self.logins, report).await?;
+        pull(self.client, image, job.platform.as_deref(), self.logins, report).await?;
         (self.events)(ImageEvent::Pulled { image: image.to_owned() });
         Ok(())
     }
@@ -213,7 +237,7 @@ impl Preparation<'_> {
     /// Pulls an image that could also be built. Returns whether that was successful.
     async fn prefer_registry(&self, job: &Job) -> bool {
         for image in job.images.values().collect::<BTreeSet<_>>() {
-            if let Err(error) = self.pull(image).await {
+            if let Err(error) = self.pull(job, image).await {
                 let line = format!("{error}. Continuing without the registry");
                 (self.events)(ImageEvent::BuildOutput { services: job.services(), line });
                 return false;
@@ -226,7 +250,7 @@ impl Preparation<'_> {
         let services = job.services();
         (self.events)(ImageEvent::BuildStarted { services: services.clone() });
         let mut show = |line| (self.events)(ImageEvent::BuildOutput { services: services.clone(), line });
-        let built = build::build(build, &job.names(), self.logins, &mut show).await;
+        let built = build::build(build, job.names(), job.platform.as_deref(), self.logins, &mut show).await;
         built.map_err(|failure| PrepareError::Build { services: services.clone(), failure })?;
         (self.events)(ImageEvent::Built { services });
         Ok(())

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::proto::{BuildLog, BuildStatus, BuildStep};
+use super::proto::control::{BuildLog, BuildStatus, BuildStep};
 
 /// Number of a step's last lines that an error shows.
-const ERROR_LINES: usize = 20;
+pub(super) const ERROR_LINES: usize = 20;
 /// Longest line in bytes. Longer ones are divided.
 const LINE_BYTES: usize = 64 << 10;
 /// How BuildKit names its own steps, which are not in the Dockerfile.
@@ -120,7 +120,7 @@ impl BuildOutput {
 
 #[cfg(test)]
 mod tests {
-    use super::super::proto::Time;
+    use super::super::proto::control::Time;
     use super::*;
 
     fn step(digest: &str, name: &str) -> BuildStep {

@@ -13,6 +13,8 @@ pub(super) struct Job {
     /// The services, each with the name of its image. A built image can have several names.
     pub(super) images: BTreeMap<String, String>,
     pub(super) origin: Origin,
+    /// Such as `linux/arm64`. `None` for that of the engine.
+    pub(super) platform: Option<String>,
 }
 
 /// Where an image comes from.
@@ -82,7 +84,10 @@ pub(super) fn plan(
     }
     for (name, service) in services.iter().filter(|(_, service)| service.build.is_none()) {
         let image = image_name(project, name, service.image.as_deref());
-        match jobs.iter_mut().find(|job| job.has_name(&image)) {
+        // A registry can have one image for each platform.
+        let is_suitable =
+            |job: &Job| job.platform == service.platform || matches!(job.origin, Origin::Build { .. });
+        match jobs.iter_mut().find(|job| job.has_name(&image) && is_suitable(job)) {
             Some(job) => {
                 job.images.insert(name.clone(), image);
                 if let Origin::Registry(policy) = &mut job.origin {
@@ -92,6 +97,7 @@ pub(super) fn plan(
             None => jobs.push(Job {
                 images: BTreeMap::from([(name.clone(), image)]),
                 origin: Origin::Registry(stronger(PullPolicy::Never, service.pull_policy)),
+                platform: service.platform.clone(),
             }),
         }
     }
@@ -114,6 +120,7 @@ fn add_build(
     for job in &mut *jobs {
         if let Origin::Build { build: other, is_forced, is_pulled_first } = &mut job.origin
             && is_equal(other)
+            && job.platform == service.platform
             && *is_pulled_first == is_pulled
         {
             other.tags.extend(build.tags.iter().cloned());
@@ -124,7 +131,11 @@ fn add_build(
     }
     let build = Box::new(build.clone());
     let origin = Origin::Build { build, is_forced: is_built, is_pulled_first: is_pulled };
-    jobs.push(Job { images: BTreeMap::from([(name.to_owned(), image)]), origin });
+    jobs.push(Job {
+        images: BTreeMap::from([(name.to_owned(), image)]),
+        origin,
+        platform: service.platform.clone(),
+    });
 }
 
 /// The policy for an image that two services use. For an image that is not built, `Build` means the same as `Missing`.

@@ -84,3 +84,20 @@ fn two_builds_cannot_have_one_name() {
     let error = planned(compose, false).expect_err("a conflict");
     assert_eq!(error.to_string(), "a, b build different images with the same name \"x:latest\"");
 }
+
+#[test]
+fn each_platform_has_its_own_job() {
+    let compose = "services:
+  a: { build: ., platform: linux/arm64 }
+  b: { build: . }
+  c: { image: redis, platform: linux/arm64 }
+  d: { image: redis }
+  e: { image: shop-a }";
+    let expected = [
+        "build if missing shop-a for a, e",
+        "build if missing shop-b for b",
+        "Missing redis for c",
+        "Missing redis for d",
+    ];
+    assert_eq!(planned(compose, false).expect("valid"), expected);
+}

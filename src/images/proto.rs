@@ -1,4 +1,4 @@
-//! The messages and stubs of `buildkit/session.proto` and `buildkit/health.proto`.
+//! The messages and stubs of `buildkit/control.proto`, `buildkit/session.proto` and `buildkit/health.proto`.
 
 #[expect(
     unreachable_pub,
@@ -17,6 +17,15 @@ mod generated {
 )]
 pub(super) mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
+}
+
+#[expect(
+    unreachable_pub,
+    clippy::allow_attributes,
+    reason = "generated from the .proto file, whose comments are the documentation"
+)]
+pub(super) mod control {
+    include!(concat!(env!("OUT_DIR"), "/moby.buildkit.v1.rs"));
 }
 
 pub(super) use generated::*;

@@ -3,10 +3,21 @@
 use std::fs::File;
 use std::io;
 use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, setns, unshare};
+use nix::errno::Errno;
+use nix::libc;
+use nix::sched::{CloneFlags, clone, setns, unshare};
+use nix::sys::socket::{AddressFamily, SockFlag, SockType, socket};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+
+/// The `ioctl` that opens the user namespace to which a namespace belongs (`ioctl_nsfs(2)`).
+const NS_GET_USERNS: u16 = 0xb701;
+/// Stack of a process that makes a few system calls.
+const HELPER_STACK_BYTES: usize = 256 << 10;
 
 /// A network namespace. It exists as long as one of these values, a process in it, or a socket that was opened in it.
 #[derive(Clone, Debug)]
@@ -53,6 +64,66 @@ impl Namespace {
     }
 }
 
+/// A network namespace that belongs to a user namespace below that of this process, as with rootless Docker and Podman.
+/// The user who created the user namespace may enter both.
+#[derive(Debug)]
+pub struct RootlessNamespace {
+    network: File,
+    users: File,
+}
+
+impl RootlessNamespace {
+    /// The namespace of a process. `None` if it is an ordinary one, or if this user may not look at it.
+    #[must_use]
+    #[expect(unsafe_code, reason = "a system call without a safe wrapper")]
+    pub fn of_process(pid: u32) -> Option<Self> {
+        let network = File::open(format!("/proc/{pid}/ns/net")).ok()?;
+        // SAFETY: the call takes no pointer.
+        let users = Errno::result(unsafe { libc::ioctl(network.as_raw_fd(), NS_GET_USERNS.into()) }).ok()?;
+        // SAFETY: the call has returned a new descriptor, which nothing else owns.
+        let users = unsafe { File::from_raw_fd(users) };
+        let is_own = users.metadata().ok()?.ino() == std::fs::metadata("/proc/self/ns/user").ok()?.ino();
+        (!is_own).then_some(Self { network, users })
+    }
+
+    /// Opens a TCP socket in the namespace. It is not connected, and does not block. This function blocks briefly.
+    ///
+    /// # Errors
+    /// The namespace belongs to another user.
+    #[expect(unsafe_code, reason = "code in a copy of a process with threads")]
+    pub fn tcp_socket(&self, is_ipv6: bool) -> io::Result<OwnedFd> {
+        // A process with threads cannot enter a user namespace, so a child does. It shares the descriptors of this
+        // process, and puts the socket in the place of this file.
+        let place = OwnedFd::from(File::open("/dev/null")?);
+        let open = || {
+            setns(&self.users, CloneFlags::CLONE_NEWUSER)?;
+            setns(&self.network, CloneFlags::CLONE_NEWNET)?;
+            let family = if is_ipv6 { AddressFamily::Inet6 } else { AddressFamily::Inet };
+            let opened =
+                socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
+            // SAFETY: both descriptors are open, and `place` still owns its number afterwards.
+            Errno::result(unsafe { libc::dup3(opened.as_raw_fd(), place.as_raw_fd(), libc::O_CLOEXEC) })
+        };
+        let run = Box::new(|| open().map_or_else(|error: Errno| error as isize, |_| 0));
+        let mut stack = vec![0; HELPER_STACK_BYTES];
+        // SAFETY: the child has its own copy of the memory. It makes a few system calls and allocates nothing, whatever
+        // locks other threads hold. It ends without a signal, so other calls of `wait` in this process do not take it.
+        let child = unsafe { clone(run, &mut stack, CloneFlags::CLONE_FILES, None) }?;
+        loop {
+            match waitpid(child, Some(WaitPidFlag::__WCLONE)) {
+                Err(Errno::EINTR) => {}
+                Ok(WaitStatus::Exited(_, 0)) => return Ok(place),
+                Ok(WaitStatus::Exited(_, error)) => return Err(io::Error::from_raw_os_error(error)),
+                other => {
+                    return Err(io::Error::other(format!(
+                        "the process in the namespace ended with {other:?}"
+                    )));
+                }
+            }
+        }
+    }
+}
+
 /// Runs `work` in a thread of its own, because a thread can only enter a namespace, and not go back.
 fn in_thread<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     let thread = std::thread::Builder::new().name("netns".to_owned()).spawn(work)?;
@@ -84,5 +155,31 @@ mod tests {
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}"),
         }
         assert!(connect(u32::MAX, address, timeout).is_err());
+    }
+
+    #[test]
+    fn a_socket_can_be_opened_in_a_rootless_namespace() {
+        use std::io::Read as _;
+        use std::process::{Command, Stdio};
+
+        assert!(RootlessNamespace::of_process(std::process::id()).is_none());
+        let mut command = Command::new("unshare");
+        command
+            .args(["--user", "--net", "sh", "-c", "echo; exec cat"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut child = command.spawn().expect("unshare runs");
+        let is_ready = child.stdout.take().expect("piped").read_exact(&mut [0]).is_ok();
+        let socket = RootlessNamespace::of_process(child.id()).map(|namespace| namespace.tcp_socket(false));
+        child.wait().expect("it ends with its input");
+        if !is_ready {
+            eprintln!("SKIPPED: this machine allows no user namespaces");
+            return;
+        }
+        // The new namespace has no route, not even to a port on which this process listens.
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = nix::sys::socket::SockaddrStorage::from(listener.local_addr().expect("an address"));
+        let socket = socket.expect("a rootless namespace").expect("a socket");
+        assert_eq!(nix::sys::socket::connect(socket.as_raw_fd(), &address), Err(Errno::ENETUNREACH));
     }
 }

@@ -15,9 +15,7 @@ use std::time::Duration;
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::{ContainerInspectResponse, EventMessage};
-use bollard::query_parameters::EventsOptionsBuilder;
-use futures_util::TryStreamExt;
+use bollard::models::ContainerInspectResponse;
 
 use super::containers::{RETRY_DELAYS, Shared, end_of};
 use super::probe::ProbeTarget;
@@ -25,6 +23,7 @@ use crate::agent::core::container::{Exit, LaunchFailure, LaunchSpec, Started};
 use crate::base::backoff::Backoff;
 use crate::base::id::ContainerId;
 use crate::base::time::{Clock as _, Mono};
+use crate::engine::{PastEvent, is_podman, past_events};
 
 /// How long a launch waits for an engine that has run before. Most engines restart within this time.
 const LAUNCH_PATIENCE: Duration = Duration::from_secs(10);
@@ -93,13 +92,36 @@ impl Shared {
         found: &ContainerInspectResponse,
     ) -> Result<Option<(Exit, bool)>, Error> {
         let Some(end) = end_of(found) else { return Ok(None) };
+        let ended_with_engine = match self.has_ended_with_engine(found).await {
+            Ok(answer) => answer,
+            Err(problem) => {
+                // The caller asks again if the engine has gone away once more.
+                client.ping().await?;
+                tracing::warn!(%problem, "the events of the engine are unknown; relying on the exit status of a container");
+                false
+            }
+        };
+        Ok(Some(if ended_with_engine { (Exit::Lost, false) } else { end }))
+    }
+
+    /// Whether the engine may have ended a container by stopping.
+    async fn has_ended_with_engine(&self, found: &ContainerInspectResponse) -> Result<bool, String> {
+        if is_podman().await? {
+            // Podman's containers outlive its service, and only end with the machine. Podman reports `refresh` when it
+            // first runs after a boot. With `until`, it may end its answer before it has read its log.
+            let started = found.state.as_ref().and_then(|state| state.started_at.as_deref());
+            let query = form_urlencoded::Serializer::new(String::new())
+                .append_pair("since", started.unwrap_or("0"))
+                .append_pair("stream", "false")
+                .append_pair("filters", r#"{"type":["system"]}"#)
+                .finish();
+            return Ok(past_events(&query).await?.iter().any(|event| event.action == "refresh"));
+        }
         let now = self.clock.now().wall.nanos();
         // Without an end, the engine would keep sending new events.
-        let until = format!("{}.{:09}", now / 1_000_000_000, now % 1_000_000_000);
-        let options = EventsOptionsBuilder::new().since("0").until(&until).build();
-        let events: Vec<EventMessage> = client.events(Some(options)).try_collect().await?;
-        let ended_with_engine = has_stopped_since(&events, found.id.as_deref().unwrap_or_default());
-        Ok(Some(if ended_with_engine { (Exit::Lost, false) } else { end }))
+        let events =
+            past_events(&format!("since=0&until={}.{:09}", now / 1_000_000_000, now % 1_000_000_000)).await?;
+        Ok(has_stopped_since(&events, found.id.as_deref().unwrap_or_default()))
     }
 
     /// Watches the first process of a running container.
@@ -111,11 +133,8 @@ impl Shared {
 }
 
 /// Whether the engine has stopped since a container ended, or ended it by stopping. `events` is all that it remembers.
-fn has_stopped_since(events: &[EventMessage], engine_id: &str) -> bool {
-    let is_end = |event: &EventMessage| {
-        let id = event.actor.as_ref().and_then(|actor| actor.id.as_deref());
-        event.action.as_deref() == Some("die") && id == Some(engine_id)
-    };
+fn has_stopped_since(events: &[PastEvent], engine_id: &str) -> bool {
+    let is_end = |event: &PastEvent| event.action == "die" && event.actor == engine_id;
     // With a full memory, the engine may have forgotten the end although it never stopped.
     events.len() < REMEMBERED_EVENTS && !events.iter().any(is_end)
 }
@@ -149,17 +168,11 @@ fn note_absence(gone_since: &mut Option<Mono>, is_gone: bool, now: Mono) -> bool
 
 #[cfg(test)]
 mod tests {
-    use bollard::models::EventActor;
-
     use super::*;
 
     #[test]
     fn an_engine_that_stopped_does_not_remember_the_end_of_a_container() {
-        let event = |action: &str, id: &str| EventMessage {
-            action: Some(action.to_owned()),
-            actor: Some(EventActor { id: Some(id.to_owned()), ..Default::default() }),
-            ..Default::default()
-        };
+        let event = |action: &str, id: &str| PastEvent { action: action.to_owned(), actor: id.to_owned() };
         assert!(has_stopped_since(&[], "db"));
         assert!(has_stopped_since(&[event("die", "web"), event("destroy", "db")], "db"));
         assert!(!has_stopped_since(&[event("start", "web"), event("die", "db")], "db"), "it ended by itself");

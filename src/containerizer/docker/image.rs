@@ -14,13 +14,16 @@ use crate::agent::core::container::{LaunchFailure, LaunchSpec};
 use crate::api::secrets::{SecretValue, registry_login, value_of};
 use crate::base::time::{Clock, Mono};
 use crate::containerizer::sandbox::OpenSandbox;
-use crate::engine::{Engine, RegistryLogins, explain, find_image, pull};
+use crate::engine::{Engine, RegistryLogins, explain, find_image, find_image_for, pull};
 use crate::os::beneath;
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
 const PULL_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// How long the search for rebuilt images may take.
 const REBUILT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The docker parameter that chooses the platform of the image.
+const PLATFORM_PARAMETER: &str = "platform";
 
 /// The file in the sandbox with the logins of a task (Mesos docker containerizer). Frameworks fetch it in an archive.
 const LOGIN_FILE: &str = ".docker/config.json";
@@ -46,7 +49,9 @@ impl Pulls {
         let clock = &shared.clock;
         let docker = options::docker_info(spec).map_err(LaunchFailure::Prepare)?;
         let (name, is_forced) = (docker.image.as_str(), docker.force_pull_image.unwrap_or(false));
-        if !is_forced && is_there(client, name).await? {
+        let platform = docker.parameters.iter().rfind(|parameter| parameter.key == PLATFORM_PARAMETER);
+        let platform = platform.map(|parameter| parameter.value.as_str());
+        if !is_forced && is_there_for(client, name, platform).await? {
             return Ok(());
         }
         let pulls = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -57,15 +62,12 @@ impl Pulls {
                 || failure.try_lock().is_ok_and(|failure| failure.as_ref().is_some_and(is_recent))
         });
         let login = login_of(spec).await?;
-        // A task with a wrong login must not keep others from the image.
-        let key = login.as_ref().map_or_else(
-            || name.to_owned(),
-            |login| format!("{name} with the login {:08x}", crc32c::crc32c(login)),
-        );
+        // A task with a wrong login or platform must not keep others from the image.
+        let key = format!("{name} {platform:?} {:?}", login.as_deref().map(crc32c::crc32c));
         let pull_of_name = Arc::clone(pulls().entry(key.clone()).or_default());
         let mut last_failure = pull_of_name.lock().await;
         // The image may have been pulled for another task in the meantime.
-        if !is_forced && is_there(client, name).await? {
+        if !is_forced && is_there_for(client, name, platform).await? {
             return Ok(());
         }
         if shared.load_from_masters(client, spec, name).await? {
@@ -74,7 +76,7 @@ impl Pulls {
         let recent = last_failure.as_ref().filter(|failure| is_recent(failure));
         let problem = match recent {
             Some((_, problem)) => problem.clone(),
-            None => match pull(client, name, &logins(login.as_deref())?, |_| {}).await {
+            None => match pull(client, name, platform, &logins(login.as_deref())?, |_| {}).await {
                 Ok(()) => {
                     pulls().remove(&key);
                     return Ok(());
@@ -120,6 +122,15 @@ async fn login_of(spec: &LaunchSpec) -> Result<Option<Vec<u8>>, LaunchFailure> {
 /// Whether the engine has an image.
 pub(super) async fn is_there(client: &bollard::Docker, name: &str) -> Result<bool, LaunchFailure> {
     Ok(find_image(client, name).await.map_err(LaunchFailure::Prepare)?.is_some())
+}
+
+/// Whether the engine has an image for a platform. Without one, any platform is right.
+async fn is_there_for(
+    client: &bollard::Docker,
+    name: &str,
+    platform: Option<&str>,
+) -> Result<bool, LaunchFailure> {
+    Ok(find_image_for(client, name, platform).await.map_err(LaunchFailure::Prepare)?.is_some())
 }
 
 /// Finds running tasks of the local engine whose image was rebuilt since they started, so that its name now means

@@ -1,18 +1,36 @@
 //! Runs health checks of docker tasks: HTTP and TCP in the container's network, commands as with `docker exec`.
+//!
+//! This machine has no route to the address of a container if the engine runs without root, in a virtual machine or on
+//! another machine, and the same address may then belong to a container of another engine. So [`Entrance`] chooses a way
+//! into the container's own network, and [`ContainerPorts`] lets the checks of the service framework take it, too.
 
-use std::net::IpAddr;
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bollard::exec::{CreateExecOptions, StartExecResults};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::StreamExt;
 use nix::sys::signal::Signal;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::super::probe::{Network, connect, with_timeout};
+use super::labels;
 use crate::agent::core::container::{Probe, ProbeResult};
+use crate::api::discovery::TaskPort;
 use crate::api::v1::CommandInfo;
-use crate::engine::explain;
+use crate::base::future::BoxFuture;
+use crate::client::{ByteStream, TaskConnection, TaskNetwork};
+use crate::engine::{Engine, connect_inside, explain};
+use crate::os::netns::{self, RootlessNamespace};
 use crate::os::{processes, users};
 
+/// Time limit for a connection when the probe itself has none.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the engine may take to find the container of a task.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Length of the output of a check that the agent keeps for messages, in bytes.
 const MAX_OUTPUT_BYTES: usize = 500;
 
@@ -36,18 +54,144 @@ impl ProbeTarget {
         processes::is_in_cgroup(pid, &self.engine_id).then_some(pid)
     }
 
-    /// The network from which its ports are probed.
-    fn network(&self) -> Result<Network, String> {
-        if self.host_network {
-            return Ok(Network::Host);
+    /// Chooses the way to its ports.
+    fn entrance(&self) -> Entrance {
+        // A rootless engine may have no cgroups. But every engine mounts files from a folder with the container's id.
+        let has_mounts = |pid: u32| {
+            let mounts = std::fs::read_to_string(format!("/proc/{pid}/mountinfo"));
+            !self.engine_id.is_empty() && mounts.is_ok_and(|mounts| mounts.contains(&self.engine_id))
+        };
+        let Some(pid) = self.pid else { return Entrance::Command };
+        let is_in_cgroup = self.own(pid).is_some();
+        match RootlessNamespace::of_process(pid) {
+            Some(namespace) if is_in_cgroup || has_mounts(pid) => Entrance::Rootless(namespace),
+            _ if !is_in_cgroup => Entrance::Command,
+            _ if self.host_network => Entrance::Host,
+            _ if users::own().uid == 0 => Entrance::Namespace(pid),
+            _ => Entrance::Address,
         }
-        // Only root may enter the container's network, where a probe also reaches ports that listen only on loopback.
-        let enter = self.pid.and_then(|pid| self.own(pid)).filter(|_| users::own().uid == 0);
-        match (enter, self.address) {
-            (Some(pid), _) => Ok(Network::Namespace(pid)),
-            (None, Some(address)) => Ok(Network::Address(address)),
-            (None, None) => Err("the container has no network that a check could reach".to_owned()),
+    }
+}
+
+/// A way to the ports of a container.
+#[derive(Debug)]
+enum Entrance {
+    /// The container shares the network of this machine.
+    Host,
+    /// Root enters the network of this process, where a probe also reaches ports that listen only on loopback.
+    Namespace(u32),
+    /// The user of a rootless engine may enter the network, too.
+    Rootless(RootlessNamespace),
+    /// Other users connect to the container's address, to which the engine of this machine has added a route.
+    Address,
+    /// This machine does not see the processes of the container, so a command in the container connects.
+    Command,
+}
+
+/// The network of a running container.
+struct ContainerNetwork<'a> {
+    client: &'a bollard::Docker,
+    target: &'a ProbeTarget,
+}
+
+impl ContainerNetwork<'_> {
+    async fn connect_through(
+        &self,
+        entrance: Entrance,
+        address: SocketAddr,
+    ) -> io::Result<Box<dyn ByteStream>> {
+        match entrance {
+            Entrance::Host => Ok(Box::new(TcpStream::connect(address).await?)),
+            Entrance::Namespace(pid) => {
+                let connecting =
+                    tokio::task::spawn_blocking(move || netns::connect(pid, address, CONNECT_TIMEOUT));
+                let stream = connecting.await.map_err(io::Error::other)??;
+                stream.set_nonblocking(true)?;
+                Ok(Box::new(TcpStream::from_std(stream)?))
+            }
+            Entrance::Rootless(namespace) => {
+                let opening = tokio::task::spawn_blocking(move || namespace.tcp_socket(address.is_ipv6()));
+                let socket = TcpSocket::from_std_stream(opening.await.map_err(io::Error::other)??.into());
+                Ok(Box::new(socket.connect(address).await?))
+            }
+            Entrance::Address => self.connect_from_outside(address).await,
+            Entrance::Command => match connect_inside(self.client, &self.target.engine_id, address).await? {
+                Some(stream) => Ok(Box::new(stream)),
+                // There may be a route, for example if this process runs in a container of the same engine.
+                None => self.connect_from_outside(address).await.map_err(|error| {
+                    io::Error::new(
+                        error.kind(),
+                        format!("{error}; to check it from within, the image needs sh with bash or nc"),
+                    )
+                }),
+            },
         }
+    }
+
+    async fn connect_from_outside(&self, address: SocketAddr) -> io::Result<Box<dyn ByteStream>> {
+        let ip = if self.target.host_network { Some(address.ip()) } else { self.target.address };
+        let ip =
+            ip.ok_or_else(|| io::Error::other("the container has no network that a check could reach"))?;
+        Ok(Box::new(TcpStream::connect((ip, address.port())).await?))
+    }
+}
+
+impl Network for ContainerNetwork<'_> {
+    fn connect(&self, address: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(self.connect_through(self.target.entrance(), address))
+    }
+}
+
+/// Connects the checks of the service framework to containers of this node's engine to whose addresses this machine has
+/// no route. It knows no way to other tasks, and none to ports of the host.
+#[derive(Debug, Default)]
+pub struct ContainerPorts {
+    engine: Engine,
+}
+
+impl ContainerPorts {
+    /// The running container of a task. `None` if the engine does not have it, or if there is no engine.
+    async fn find(&self, port: &TaskPort) -> Option<(&bollard::Docker, ProbeTarget)> {
+        let client = self.engine.client().await.ok()?;
+        let (framework, task) = &port.task;
+        let wanted = vec![format!("{}={framework}", labels::FRAMEWORK), format!("{}={task}", labels::TASK)];
+        let options =
+            ListContainersOptionsBuilder::new().filters(&HashMap::from([("label", wanted)])).build();
+        let engine_id = client.list_containers(Some(options)).await.ok()?.pop()?.id?;
+        let found = client.inspect_container(&engine_id, None).await.ok()?;
+        let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+        let target = ProbeTarget {
+            engine_id,
+            pid: found.state.and_then(|state| u32::try_from(state.pid?).ok()),
+            host_network: found.host_config.is_some_and(|host| host.network_mode.as_deref() == Some("host")),
+            address: networks.values().filter_map(|network| network.ip_address.as_ref()?.parse().ok()).min(),
+        };
+        Some((client, target))
+    }
+}
+
+#[async_trait]
+impl TaskNetwork for ContainerPorts {
+    async fn connect_to_task(&self, port: &TaskPort) -> Option<io::Result<TaskConnection>> {
+        if port.is_host_port {
+            return None;
+        }
+        let (client, target) = tokio::time::timeout(LOOKUP_TIMEOUT, self.find(port)).await.ok()??;
+        // As from outside, a program that listens only on loopback does not count. The container of a task group has no
+        // address of its own.
+        let address =
+            SocketAddr::new(target.address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()), port.number);
+        let connected = match target.entrance() {
+            Entrance::Host | Entrance::Namespace(_) | Entrance::Address => return None,
+            Entrance::Command => connect_inside(client, &target.engine_id, address)
+                .await
+                .transpose()?
+                .map(|stream| Box::new(stream) as _),
+            rootless @ Entrance::Rootless(_) => {
+                ContainerNetwork { client, target: &target }.connect_through(rootless, address).await
+            }
+        };
+        Some(connected.map(|stream| TaskConnection { stream, is_own_machine: true }))
     }
 }
 
@@ -62,10 +206,7 @@ pub(super) async fn run(
     if let Probe::Command(command) = probe {
         return exec(client, name, target, command, timeout).await;
     }
-    match target.network() {
-        Ok(network) => with_timeout(timeout, connect(network, probe)).await,
-        Err(problem) => ProbeResult::Failed(problem),
-    }
+    with_timeout(timeout, connect(&ContainerNetwork { client, target }, probe)).await
 }
 
 async fn exec(

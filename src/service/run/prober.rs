@@ -2,8 +2,10 @@
 //!
 //! The connections to tasks on other nodes go through the links between the nodes, so that the ports of the tasks need
 //! not be open between the machines. Only tasks on agents without such a link are contacted at their addresses.
+//! Likewise, a container of this node is entered if its address cannot be reached, as with a rootless engine.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +45,17 @@ impl Prober {
     /// Creates a prober that contacts the tasks. `tasks` connects it to those on other nodes, if there can be any.
     #[must_use]
     pub fn network(tasks: Option<Arc<dyn TaskNetwork>>) -> Self {
-        Self::Network(NetworkProber { permits: Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES)), tasks })
+        let permits = Arc::new(Semaphore::new(MAX_CONCURRENT_PROBES));
+        Self::Network(NetworkProber { permits, tasks, containers: None })
+    }
+
+    /// Adds a way to the ports of those containers on this node whose addresses this machine cannot reach.
+    #[must_use]
+    pub fn with_containers(mut self, containers: Arc<dyn TaskNetwork>) -> Self {
+        if let Self::Network(prober) = &mut self {
+            prober.containers = Some(containers);
+        }
+        self
     }
 
     /// Runs one health check. `port` is the port behind the address of the target, if it is known. Returns `None` if
@@ -61,7 +73,7 @@ impl Prober {
                 ProbeTarget::Tcp { address, container } => {
                     let connection = prober.connect(address, port).await?;
                     if let Some(container) = container {
-                        check_mapped(connection, address, container).await?;
+                        prober.check_mapped(connection, address, container, port).await?;
                     }
                     Ok(Some(()))
                 }
@@ -107,16 +119,19 @@ pub struct NetworkProber {
     /// Limits how many checks run at the same time.
     permits: Arc<Semaphore>,
     tasks: Option<Arc<dyn TaskNetwork>>,
+    containers: Option<Arc<dyn TaskNetwork>>,
 }
 
 impl NetworkProber {
     /// Connects to a port of a task, which has this address.
     async fn connect(&self, address: &str, port: Option<&TaskPort>) -> Result<TaskConnection, String> {
         let failed = |error: io::Error| format!("{address}: {error}");
-        if let (Some(tasks), Some(port)) = (&self.tasks, port)
-            && let Some(connected) = tasks.connect_to_task(port).await
-        {
-            return connected.map_err(failed);
+        for network in [&self.containers, &self.tasks] {
+            if let (Some(network), Some(port)) = (network, port)
+                && let Some(connected) = network.connect_to_task(port).await
+            {
+                return connected.map_err(failed);
+            }
         }
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         let is_own_machine = matches!(
@@ -124,6 +139,49 @@ impl NetworkProber {
             (Ok(local), Ok(peer)) if local.ip().to_canonical() == peer.ip().to_canonical()
         );
         Ok(TaskConnection { stream: Box::new(stream), is_own_machine })
+    }
+
+    /// Detects whether only Docker's port proxy answered at a mapped port of a container. On the container's machine, this
+    /// function also connects to the container's own port. On other machines, it relies on the proxy to close a
+    /// connection that it cannot forward.
+    async fn check_mapped(
+        &self,
+        mut connection: TaskConnection,
+        address: &str,
+        container: &str,
+        port: Option<&TaskPort>,
+    ) -> Result<(), String> {
+        let silent = || {
+            format!(
+                "{address}: the port is mapped, but nothing listens in the container; is the containerPort right, and does the program listen on 0.0.0.0?"
+            )
+        };
+        if connection.is_own_machine {
+            match self.connect_to_container(container, port).await {
+                Ok(()) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Err(silent()),
+                // This process cannot reach the container.
+                Err(_) => {}
+            }
+        }
+        match tokio::time::timeout(PROXY_CLOSE_TIMEOUT, connection.stream.read(&mut [0])).await {
+            Ok(Ok(0) | Err(_)) => Err(silent()),
+            // The task has sent something, or it waits for the client.
+            Ok(Ok(_)) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Connects to the address of a container on this machine. `mapped` is the port of the host that leads there.
+    async fn connect_to_container(&self, address: &str, mapped: Option<&TaskPort>) -> io::Result<()> {
+        if let (Some(containers), Some(mapped), Ok(own)) =
+            (&self.containers, mapped, address.parse::<SocketAddr>())
+        {
+            let port = TaskPort { task: mapped.task.clone(), number: own.port(), is_host_port: false };
+            if let Some(connected) = containers.connect_to_task(&port).await {
+                return connected.map(drop);
+            }
+        }
+        tokio::time::timeout(CONTAINER_CONNECT_TIMEOUT, TcpStream::connect(address)).await?.map(drop)
     }
 
     async fn get(&self, request: &HttpRequest, port: Option<&TaskPort>) -> Result<CheckResponse, String> {
@@ -139,30 +197,6 @@ async fn in_time<T>(timeout: Duration, work: impl Future<Output = Result<T, Stri
     tokio::time::timeout(timeout, work)
         .await
         .unwrap_or_else(|_| Err(format!("no answer within {} s", timeout.as_secs_f64())))
-}
-
-/// Detects whether only Docker's port proxy answered at a mapped port of a container. On the container's machine, this
-/// function also connects to the container's own address. On other machines, it relies on the proxy to close a
-/// connection that it cannot forward.
-async fn check_mapped(mut connection: TaskConnection, address: &str, container: &str) -> Result<(), String> {
-    let silent = || {
-        format!(
-            "{address}: the port is mapped, but nothing listens in the container; is the containerPort right, and does the program listen on 0.0.0.0?"
-        )
-    };
-    if connection.is_own_machine {
-        match tokio::time::timeout(CONTAINER_CONNECT_TIMEOUT, TcpStream::connect(container)).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => return Err(silent()),
-            // This process cannot reach Docker's networks, because Docker runs in a virtual machine or without root.
-            _ => {}
-        }
-    }
-    match tokio::time::timeout(PROXY_CLOSE_TIMEOUT, connection.stream.read(&mut [0])).await {
-        Ok(Ok(0) | Err(_)) => Err(silent()),
-        // The task has sent something, or it waits for the client.
-        Ok(Ok(_)) | Err(_) => Ok(()),
-    }
 }
 
 fn url(request: &HttpRequest) -> String {

@@ -1,0 +1,66 @@
+//! Reads the events that the engine remembers. The client library fails on kinds of events that only Podman has.
+
+use std::time::Duration;
+
+use http_body_util::{BodyExt as _, Limited};
+use serde_json::Value;
+
+use super::raw_connection::RawConnection;
+
+/// How long the engine may take to list its events.
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of the list. Docker remembers 256 events.
+const MAX_EVENTS_BYTES: usize = 16 << 20;
+
+/// Something that happened in the engine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PastEvent {
+    /// Such as `die`.
+    pub action: String,
+    /// The id of the container, image or other object. Empty for the engine itself.
+    pub actor: String,
+}
+
+/// Lists the events that a query of `GET /events` selects. The query must make the engine end its answer.
+///
+/// # Errors
+/// The engine does not answer, or refuses.
+pub async fn past_events(query: &str) -> Result<Vec<PastEvent>, String> {
+    let reading = async {
+        let mut connection = RawConnection::open().await?;
+        let response = connection.get(&format!("/events?{query}")).await?;
+        if !response.status().is_success() {
+            return Err(format!("the engine answered {}", response.status()));
+        }
+        let body = Limited::new(response.into_body(), MAX_EVENTS_BYTES).collect().await;
+        Ok(read(&body.map_err(|error| error.to_string())?.to_bytes()))
+    };
+    let late = |_| format!("the engine did not list its events within {} s", EVENTS_TIMEOUT.as_secs());
+    tokio::time::timeout(EVENTS_TIMEOUT, reading).await.map_err(late)?
+}
+
+/// Reads one event from each line. A line in an unknown form still counts as an event.
+fn read(lines: &[u8]) -> Vec<PastEvent> {
+    let event = |line: &[u8]| {
+        let event: Value = serde_json::from_slice(line).unwrap_or_default();
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        PastEvent { action: text(&event["Action"]), actor: text(&event["Actor"]["ID"]) }
+    };
+    lines.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).map(event).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_of_event_can_be_read() {
+        let lines = br#"{"Type":"system","Action":"refresh","Actor":null,"scope":"elsewhere"}
+            no JSON
+            {"Type":"container","Action":"die","Actor":{"ID":"db"}}
+        "#;
+        let event =
+            |action: &str, actor: &str| PastEvent { action: action.to_owned(), actor: actor.to_owned() };
+        assert_eq!(read(lines), [event("refresh", ""), event("", ""), event("die", "db")]);
+    }
+}

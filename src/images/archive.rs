@@ -1,0 +1,159 @@
+//! Packs a build context into a tar archive, for a builder that does not ask for single files.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read as _, Seek as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use tar::{Builder, EntryType, Header};
+
+use super::context::{Selection, SendError, describe_files};
+use super::proto::FileDescription;
+
+/// The name of the Dockerfile in the archive. The real one may be outside of the context, or excluded from it.
+pub(super) const DOCKERFILE: &str = ".mesita.Dockerfile";
+/// The names of files with excluded paths, in Podman's order.
+const IGNORE_FILES: [&str; 2] = [".containerignore", ".dockerignore"];
+
+/// Packs the files of a context that are not excluded, and the Dockerfile. Returns a temporary file. Blocks.
+///
+/// # Errors
+/// A file cannot be read, a pattern is not valid, or the disk is full.
+pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, String> {
+    let unwritable =
+        |error: io::Error| format!("the build context cannot be packed into a temporary file: {error}");
+    let selection = Selection::new(context, Vec::new(), &[], &excluded(context, dockerfile)?)?;
+    let mut archive = Builder::new(BufWriter::new(tempfile::tempfile().map_err(unwritable)?));
+    let mut files = Vec::new();
+    let mut note = |file| {
+        files.push(file);
+        Ok(())
+    };
+    describe_files(context, &selection, &mut note).map_err(|error| error.to_string())?;
+    for file in files {
+        let unreadable = |error| SendError::Unreadable { path: file.path.clone(), error }.to_string();
+        append(&mut archive, context, &file).map_err(|error| {
+            if error.kind() == io::ErrorKind::StorageFull { unwritable(error) } else { unreadable(error) }
+        })?;
+    }
+    let instructions = fs::read(dockerfile).map_err(|error| format!("{}: {error}", dockerfile.display()))?;
+    // The builder prefers this file to those of the context. It keeps `COPY . .` from copying both additions.
+    let (own_ignore_file, own_patterns) = (format!("{DOCKERFILE}.dockerignore"), format!("{DOCKERFILE}*\n"));
+    for (name, content) in
+        [(DOCKERFILE, instructions.as_slice()), (&own_ignore_file, own_patterns.as_bytes())]
+    {
+        let mut header = header(0o644, 0);
+        header.set_size(content.len() as u64);
+        archive.append_data(&mut header, name, content).map_err(unwritable)?;
+    }
+    let written = archive.into_inner().map_err(unwritable)?;
+    let mut file = written.into_inner().map_err(|error| unwritable(error.into_error()))?;
+    file.rewind().map_err(unwritable)?;
+    Ok(file)
+}
+
+/// The patterns of the first file that excludes paths: one that belongs to the Dockerfile, or one of the context.
+fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>, String> {
+    let of_dockerfile = IGNORE_FILES.map(|ending| {
+        let mut path = dockerfile.as_os_str().to_owned();
+        path.push(ending);
+        path.into()
+    });
+    for path in of_dockerfile.into_iter().chain(IGNORE_FILES.map(|name| context.join(name))) {
+        match fs::read(&path) {
+            Ok(text) => return Ok(patterns(&String::from_utf8_lossy(&text))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(format!("{} cannot be read: {error}", path.display())),
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// Reads a `.dockerignore`: leaves out comments, and resolves `.` and `..` in paths.
+fn patterns(text: &str) -> Vec<String> {
+    let clean = |line: &str| {
+        let (mark, path) = line.trim().strip_prefix('!').map_or(("", line), |path| ("!", path));
+        let mut parts = Vec::new();
+        for part in path.trim().split('/') {
+            match part {
+                "" | "." => {}
+                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+                _ => parts.push(part),
+            }
+        }
+        (!parts.is_empty()).then(|| format!("{mark}{}", parts.join("/")))
+    };
+    text.trim_start_matches('\u{feff}')
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(clean)
+        .collect()
+}
+
+/// The header of an empty file that belongs to root.
+fn header(mode: u32, modified_nanos: i64) -> Header {
+    let mut header = Header::new_gnu();
+    header.set_mode(mode);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_size(0);
+    header.set_mtime(u64::try_from(modified_nanos / 1_000_000_000).unwrap_or_default());
+    header
+}
+
+fn append(archive: &mut Builder<impl io::Write>, context: &Path, file: &FileDescription) -> io::Result<()> {
+    let path = context.join(&file.path);
+    let metadata = fs::symlink_metadata(&path)?;
+    let mut header = header(metadata.permissions().mode() & 0o7777, file.modified_nanos);
+    if metadata.is_dir() {
+        header.set_entry_type(EntryType::Directory);
+        return archive.append_data(&mut header, &file.path, io::empty());
+    }
+    if !file.link.is_empty() {
+        header.set_entry_type(if metadata.is_symlink() { EntryType::Symlink } else { EntryType::Link });
+        return archive.append_link(&mut header, &file.path, &file.link);
+    }
+    header.set_size(metadata.len());
+    let mut content = File::open(&path)?.take(metadata.len());
+    archive.append_data(&mut header, &file.path, &mut content)?;
+    if content.limit() > 0 { Err(io::Error::other("it became shorter while it was read")) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_archive_has_the_dockerfile_and_nothing_that_is_excluded() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let at = |path: &str| folder.path().join(path);
+        fs::create_dir_all(at("app/keys")).expect("created");
+        let ignored = "\u{feff}# run\n./keys/\n ! x/../keys/public\n.dockerignore\n";
+        for (path, text) in [
+            ("Recipe", "FROM a"),
+            ("app/.dockerignore", ignored),
+            ("app/run", "code"),
+            ("app/keys/private", ""),
+            ("app/keys/public", ""),
+        ] {
+            fs::write(at(path), text).expect("written");
+        }
+        std::os::unix::fs::symlink("./run", at("app/start")).expect("linked");
+        let packed = || {
+            let mut archive = tar::Archive::new(pack(&at("app"), &at("Recipe")).expect("packed"));
+            let describe = |entry: io::Result<tar::Entry<'_, File>>| {
+                let entry = entry.expect("valid");
+                let link = entry.link_name().expect("valid").map(|link| link.display().to_string());
+                let path = entry.path().expect("valid").display().to_string();
+                format!("{path} {}", link.unwrap_or_else(|| io::read_to_string(entry).expect("text")))
+                    .trim()
+                    .to_owned()
+            };
+            archive.entries().expect("valid").map(describe).collect::<Vec<_>>()
+        };
+        let own = [".mesita.Dockerfile FROM a", ".mesita.Dockerfile.dockerignore .mesita.Dockerfile*"];
+        assert_eq!(packed(), ["keys", "keys/public", "run code", "start ./run", own[0], own[1]]);
+        fs::write(at("Recipe.dockerignore"), "*\n!run").expect("written");
+        assert_eq!(packed(), ["run code", own[0], own[1]]);
+    }
+}
