@@ -25,6 +25,7 @@ pub fn read_document(name: &Path, text: &str) -> Result<Value, Vec<Problem>> {
     }
     match serde_json::from_str(text) {
         Ok(value) => Ok(value),
+        Err(_) if yaml::has_lookalike(text) => read_yaml(name, text),
         Err(error) => read_yaml(name, text).map_err(|_| vec![json_problem(name, &error)]),
     }
 }

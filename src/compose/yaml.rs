@@ -2,11 +2,14 @@
 //!
 //! Aliases can make a document exponentially larger than its text, so each copy is charged to [`Diagnostics`].
 
+mod lookalikes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, ScanError, Tag};
 
+use self::lookalikes::Lookalike;
 use super::node::{Content, Entry, Location, MergeTag, Node, Scalar, ScalarKind, Source};
 use super::problem::{Diagnostics, ProblemKind};
 use super::spacing::{self, MovedLines};
@@ -26,6 +29,11 @@ pub(super) fn parse(text: &str, source: &Arc<Source>, diagnostics: &Diagnostics)
         diagnostics.problem(&start, "", ProblemKind::TooLarge { limit: "the file has more than 4 MiB" });
         return None;
     }
+    if let Some(Lookalike { place: (line, column), message }) = lookalike(text) {
+        let at = location(source, &moved, &Marker::new(0, line, column));
+        diagnostics.problem(&at, "", ProblemKind::Syntax { message });
+        return None;
+    }
     let mut result = build(text, source, &moved, diagnostics);
     if let Err(error) = &result
         && let Some((spaced, lines)) = spacing::add_missing(text, error)
@@ -38,6 +46,15 @@ pub(super) fn parse(text: &str, source: &Arc<Source>, diagnostics: &Diagnostics)
         diagnostics.problem(&at, "", ProblemKind::Syntax { message: explain(&error) });
         None
     })
+}
+
+/// Whether [`parse`] refuses a text because of something that only looks like white space, a quote or a comment.
+pub(super) fn has_lookalike(text: &str) -> bool {
+    text.len() <= MAX_FILE_BYTES && lookalike(text).is_some()
+}
+
+fn lookalike(text: &str) -> Option<Lookalike> {
+    lookalikes::in_json(text).or_else(|| lookalikes::unusual_space(text))
 }
 
 /// Builds the documents of a text. The result is None if `diagnostics` has a reason to read no further.

@@ -38,6 +38,16 @@ fn content_type(headers: &HeaderMap) -> Result<Encoding, Box<Response<Body>>> {
     })
 }
 
+/// A JSON body as UTF-8. Clients send files as editors and shells on Windows save them: with a byte order mark, as UTF-8
+/// or UTF-16. Other bodies, and those that cannot be decoded, stay as they are.
+pub(super) fn without_byte_order_mark(body: &[u8]) -> std::borrow::Cow<'_, [u8]> {
+    let has_mark = matches!(body, [0xEF | 0xFE | 0xFF, ..]);
+    match has_mark.then(|| crate::base::text::decode(body)) {
+        Some(Ok(text)) => text.into_bytes().into(),
+        _ => body.into(),
+    }
+}
+
 /// Reads a call in the encoding that its header names.
 pub(super) async fn read_call<M>(headers: &HeaderMap, body: Body) -> Result<M, Box<Response<Body>>>
 where
@@ -49,7 +59,9 @@ where
     let bad =
         |problem: String| Box::new(text(StatusCode::BAD_REQUEST, format!("Failed to parse body: {problem}")));
     match encoding {
-        Encoding::Json => json::from_slice(&body).map_err(|error| bad(error.to_string())),
+        Encoding::Json => {
+            json::from_slice(&without_byte_order_mark(&body)).map_err(|error| bad(error.to_string()))
+        }
         Encoding::Protobuf => binary::from_slice(&body).map_err(|error| bad(error.to_string())),
     }
 }

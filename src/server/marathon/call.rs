@@ -14,6 +14,7 @@ use crate::api::negotiate::{self, Encoding};
 use crate::client::{MarathonApi, Origin, Principal};
 use crate::server::access::{Caller, address_of};
 use crate::server::body::whole_body;
+use crate::server::messages::without_byte_order_mark;
 
 /// The outcome of a handler.
 pub(super) type Answer = Result<Success, Refused>;
@@ -37,7 +38,8 @@ impl Call {
         if self.body.is_empty() {
             return Err(MarathonError::BadJson("the body is empty; send JSON".to_owned()));
         }
-        serde_json::from_slice(&self.body).map_err(|error| MarathonError::BadJson(error.to_string()))
+        let body = without_byte_order_mark(&self.body);
+        serde_json::from_slice(&body).map_err(|error| MarathonError::BadJson(error.to_string()))
     }
 
     /// Has the service framework answer `request` for this caller.
