@@ -92,6 +92,8 @@ pub(super) enum LogFormat {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// Run the project of this folder, or other files, in a new cluster in the foreground. Ctrl-C stops everything.
+    ///
+    /// If a cluster runs the compose project already, `dev` deploys to that cluster, and Ctrl-C ends only the output.
     Dev(Dev),
     /// Start the project of this folder, or update it if it runs. With -d, in the background.
     ///
@@ -101,7 +103,8 @@ pub(super) enum Command {
     Up(Up),
     /// Stop the project of this folder, and remove everything of it except for named volumes.
     ///
-    /// Each service ends before those that it depends on. Then the project's own cluster ends, too.
+    /// Each service ends before those that it depends on. Then the project's own cluster ends, too. With
+    /// --project-name, `down` works in any folder and needs no compose file.
     Down(Down),
     /// List the projects that run on this machine.
     ///
@@ -261,13 +264,6 @@ pub(super) struct Dev {
     /// Run the cluster of this project for `mesita up -d`, without deploying anything.
     #[arg(long, value_name = "PROJECT", hide = true)]
     pub(super) background: Option<String>,
-}
-
-impl Dev {
-    /// The arguments of `mesita dev` for these definitions.
-    pub(super) fn of(sources: Sources) -> Self {
-        Self { sources, flags: Flags::default(), watch: false, peer_addr: None, background: None }
-    }
 }
 
 /// Arguments of `with`.

@@ -4,22 +4,28 @@
 //! [`run`] prepares the images, and finds the cluster of the project. If none runs, it starts one for the time of the
 //! command. [`run_in`] starts the services that the task depends on, and then the task itself. The cluster holds the task
 //! back until its dependencies fulfil their conditions.
+//!
+//! Further `run` commands use the dependencies in such a temporary cluster, so it ends only after their tasks.
 
 use std::time::Duration;
 
 use serde_json::Value;
 
+use super::foreign_owner::{ComposeServices, RefusalWatch};
 use super::one_off::{run_app, task_of};
 use super::output::Printer;
+use super::project::Project;
+use super::project_lock::ProjectLock;
+use super::project_start::{Destination, Start};
 use super::run::{Run, start_cluster, stop_cluster, variables};
-use super::running;
+use super::running::{self, RunningCluster};
 use super::services::{MarathonClient, Service};
 use super::settings::Global;
 use super::signals::Interrupt;
 use super::sources::Definitions;
 use super::target::Target;
 use super::terminal::InputKind;
-use super::{CliError, Exit, dev};
+use super::{CliError, Exit, dev, ready};
 use crate::api::task_labels::{DEPENDS_ON, SERVICE};
 use crate::config::{HostAccess, NodeCommand, Settings};
 
@@ -60,26 +66,55 @@ pub(super) async fn run(
 ) -> Result<Exit, CliError> {
     let variables = variables(&arguments.env)?;
     let project = definitions.project()?;
+    let (named, timeout) = (global.addr.as_deref(), DEPENDENCIES_TIMEOUT);
+    let start = Start { definitions: &definitions, named, data_dir: None, is_one_off: true, timeout };
+    let destination = Box::pin(start.prepare(global, printer)).await?;
+    let running = match &destination {
+        Destination::Running(cluster, _) => Some(cluster.target.clone()),
+        Destination::New(_) => None,
+    };
+    if let Destination::Running(cluster, _) = &destination
+        && let Some(origin) = cluster.origin(&project).filter(|origin| project.is_copy_of(origin))
+    {
+        printer.warning(&project.copy_warning(&origin));
+    }
     let mut interrupt = Interrupt::install()?;
     // Dropped when the task has ended, and with it a cluster that this command started.
     let files = definitions.hold_files();
-    let running = match running::named_or_own(global.addr.as_deref(), &project)? {
-        Some(target) => Some(target.with_token(global.token()?)),
-        None => None,
-    };
     let apps = tokio::select! {
         apps = Box::pin(definitions.into_apps_for(running.as_ref(), printer)) => apps?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
     let plan = Plan::new(apps, arguments, &variables)?;
-    if let Some(target) = running {
-        if let Some(files) = &files {
-            files.keep_for(&target)?;
+    let (target, _stay) = match destination {
+        Destination::Running(cluster, stay) => (cluster.target, stay),
+        Destination::New(lock) => {
+            return Box::pin(run_in_new_cluster(project, lock, plan, arguments, printer, &mut interrupt))
+                .await;
         }
-        return Box::pin(run_in(&target, plan, arguments, printer, &mut interrupt)).await;
+    };
+    if let Some(files) = &files {
+        files.keep_for(&target)?;
     }
+    let lock = tokio::select! {
+        lock = ProjectLock::take(&project, timeout, printer), if !plan.dependencies.is_empty() => lock?,
+        () = std::future::ready(()), if plan.dependencies.is_empty() => None,
+        () = interrupt.wait() => return Ok(Exit::Command(130)),
+    };
+    Box::pin(run_in(&target, lock, plan, arguments, printer, &mut interrupt)).await
+}
+
+async fn run_in_new_cluster(
+    project: Project,
+    lock: Option<ProjectLock>,
+    plan: Plan,
+    arguments: &Run,
+    printer: Printer,
+    interrupt: &mut Interrupt,
+) -> Result<Exit, CliError> {
+    let title = project.title();
     if !printer.is_json() {
-        printer.note(&format!("{} does not run; starting a cluster for this task", project.title()));
+        printer.note(&format!("{title} does not run; starting a cluster for this task"));
     }
     let mut config = dev::resolve(&Settings::none(NodeCommand::Dev))?.on_free_ports();
     // Only the user who starts the cluster can deploy to it.
@@ -88,12 +123,29 @@ pub(super) async fn run(
     if node.wait_for_agents(AGENT_TIMEOUT).await.is_err() {
         tracing::warn!("the agent has not registered so far");
     }
-    let outcome = Box::pin(run_in(&target, plan, arguments, printer, &mut interrupt)).await;
-    stop_cluster(node, outcome, printer, &mut interrupt).await
+    let target = target.with_project(&project);
+    let mut cluster = RunningCluster::own(&ready::line(&node), project, false);
+    cluster.is_temporary = true;
+    // A cluster with nothing but the task does not run the project, and must not keep `up` from starting it.
+    let announced = (!plan.dependencies.is_empty()).then(|| running::announce(&cluster)).transpose();
+    // Without the announcement, the agents refuse the services of other commands.
+    let announcement = announced.inspect_err(|error| tracing::debug!("{error}")).unwrap_or_default();
+    let mut end = interrupt.clone();
+    let outcome = Box::pin(run_in(&target, lock, plan, arguments, printer, interrupt)).await;
+    if let Some(announcement) = announcement.as_ref().filter(|announcement| !announcement.try_close()) {
+        printer.note(&format!("another `mesita run` still uses the services of {title}; Ctrl-C ends them"));
+        tokio::select! {
+            () = announcement.close() => {}
+            () = end.wait() => {}
+        }
+    }
+    stop_cluster(node, outcome, printer, interrupt).await
 }
 
+/// Starts the dependencies while the command has the lock, and then the task.
 async fn run_in(
     target: &Target,
+    lock: Option<ProjectLock>,
     plan: Plan,
     arguments: &Run,
     printer: Printer,
@@ -101,13 +153,19 @@ async fn run_in(
 ) -> Result<Exit, CliError> {
     let services = MarathonClient::new(target)?;
     let missing = not_started(plan.dependencies, &services.list().await?);
+    let ids =
+        missing.iter().chain([&plan.task]).filter_map(|app| app["id"].as_str().map(str::to_owned)).collect();
+    let project = target.project().filter(|_| !missing.is_empty());
+    let started = project.map(|project| ComposeServices { project: project.to_owned(), ids });
+    let refusals = RefusalWatch::begin(&services, started).await?;
     let mut timeout = arguments.timeout;
     if !missing.is_empty() {
         services.deploy(&missing, false).await?;
         timeout += DEPENDENCIES_TIMEOUT;
     }
+    drop(lock);
     let kind = InputKind::detect(arguments.no_tty);
-    run_app(plan.task, kind, timeout, target, printer, interrupt).await
+    refusals.during(Box::pin(run_app(plan.task, kind, timeout, target, printer, interrupt))).await?
 }
 
 /// The dependencies that the cluster has to start: those that it does not know, that have no instances, or that failed.
@@ -140,7 +198,7 @@ mod tests {
             succeeded: false,
             exit_code: Some(1),
             signal: None,
-            ended_at: String::new(),
+            ..EndedInstance::default()
         }];
         let list = [service("/n/db", 1), service("/n/stopped", 0), failed];
         let apps = ["/n/db", "/n/stopped", "/n/failed", "/n/new"].map(|id| json!({ "id": id }));

@@ -2,6 +2,9 @@
 //!
 //! With a service, its persistent volumes disappear. Marathon's API does this without a question, so the command line
 //! asks the user to type the name of each such service. Without a terminal, the user must give `--yes`.
+//!
+//! Commands whose purpose is to remove something, such as `volume rm`, only [`ask`] if a person can answer, so that scripts
+//! need no flag.
 
 use std::io::{BufRead as _, IsTerminal as _};
 
@@ -46,16 +49,37 @@ pub(super) async fn confirm(
     }
     for loss in &losses {
         let name = loss.service.short_name(project);
-        printer.note(&loss.described(project));
-        printer.note(&format!("Type {name} to confirm that:"));
-        let mut answer = String::new();
-        // An error means that there is no answer.
-        let _ = std::io::stdin().lock().read_line(&mut answer);
-        if !loss.is_named_by(&answer, project) {
+        if !loss.is_named_by(&answer_to(&loss.described(project), name, printer), project) {
             return Err(CliError::new(format!("nothing was stopped, because you did not type {name}")));
         }
     }
     Ok(())
+}
+
+/// Whether a person can read a question and answer it.
+pub(super) fn can_ask() -> bool {
+    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+/// Describes a loss, and lets the user confirm it by typing `name`. Does nothing unless a person can answer.
+///
+/// # Errors
+/// The user types something else.
+pub(super) fn ask(loss: &str, name: &str, printer: Printer) -> Result<(), CliError> {
+    if !can_ask() || answer_to(loss, name, printer).trim() == name {
+        return Ok(());
+    }
+    Err(CliError::new(format!("nothing was removed, because you did not type {name}"))
+        .hint("--yes confirms it without a question"))
+}
+
+fn answer_to(loss: &str, name: &str, printer: Printer) -> String {
+    printer.note(loss);
+    printer.note(&format!("Type {name} to confirm that:"));
+    let mut answer = String::new();
+    // An error means that there is no answer.
+    let _ = std::io::stdin().lock().read_line(&mut answer);
+    answer
 }
 
 /// The services that have persistent volumes, with the names of these. `volumes` is what the cluster lists. `None` if it

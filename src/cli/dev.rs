@@ -3,6 +3,8 @@
 //! `dev` reads the app files before it starts anything, so that a mistake in them is reported at once. Then it starts
 //! the node, deploys the apps and streams the logs of every instance. The first Ctrl-C or SIGTERM stops every task
 //! and removes every temporary file. With `--watch`, [`Watch`] deploys changes meanwhile.
+//!
+//! A compose project runs only once. If a cluster has it already, `dev` deploys to that cluster, as `up` does.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -14,15 +16,20 @@ use serde_json::{Value, json};
 use super::args::Dev;
 use super::follow::LogReader;
 use super::followed_cluster::FollowedCluster;
+use super::foreign_owner::{ComposeServices, RefusalWatch};
 use super::logs::{self, LogPrinter, NewServices, Selection};
 use super::orphans::OrphanPolicy;
 use super::output::{Paint, Printer};
 use super::project::{Project, ReadFiles};
+use super::project_lock::ProjectLock;
+use super::project_start::{Destination, Start};
 use super::running::{self, RunningCluster};
 use super::services::MarathonClient;
 use super::settings::Global;
 use super::signals::Interrupt;
+use super::sources::Definitions;
 use super::target::Target;
+use super::up::{self, Afterwards};
 use super::wait::DeploymentFailure;
 use super::watch::Watch;
 use super::{CliError, Exit, background, held_ports, log, project, ready, reap, wait};
@@ -39,6 +46,10 @@ const AGENTS_TIMEOUT: Duration = Duration::from_secs(10);
 /// What `dev` runs in its cluster.
 struct Content {
     apps: Vec<Value>,
+    /// Those of them that come from a compose project.
+    compose: Option<ComposeServices>,
+    /// Keeps other commands from starting the project, until this cluster has its services.
+    lock: Option<ProjectLock>,
     /// What happens to services that an earlier run left in the data directory, and that the files no longer have.
     orphans: OrphanPolicy,
     /// Services whose output is not shown.
@@ -67,16 +78,61 @@ pub(super) async fn dev(
     } else {
         None
     };
-    let project = definitions.project()?;
+    if let Some(address) = arguments.peer_addr {
+        tracing::warn!(%address, "--peer-addr has no effect: the masters of `dev` share one process");
+    }
+    if !definitions.are_compose() {
+        Box::pin(reap::clean_up_before_start(&definitions.project()?, printer)).await?;
+        return Box::pin(in_new_cluster(definitions, watch, None, settings, global, printer)).await;
+    }
+    let data_dir = kept_data_dir(settings);
+    let (data_dir, timeout) = (data_dir.as_deref(), DEPLOY_TIMEOUT);
+    let start = Start { definitions: &definitions, named: None, data_dir, is_one_off: false, timeout };
+    match (Box::pin(start.prepare(global, printer)).await?, arguments.flags.first()) {
+        (Destination::New(lock), _) => {
+            Box::pin(in_new_cluster(definitions, watch, lock, settings, global, printer)).await
+        }
+        (Destination::Running(cluster, _), Some(flag)) => {
+            let (title, address) = (definitions.project()?.title(), cluster.target.address());
+            Err(CliError::new(format!(
+                "{title} runs already in the cluster at {address}, and --{flag} is for a new one"
+            ))
+            .hint(format!("`mesita down -p {title}` stops it; `--project-name` starts a separate project")))
+        }
+        (Destination::Running(cluster, _), None) => {
+            let afterwards = Afterwards::Develop(watch.map(Box::new));
+            Box::pin(up::update(&cluster, definitions, afterwards, timeout, global, printer)).await
+        }
+    }
+}
+
+/// The data directory of a new cluster, unless it is a temporary one. Mistakes in the settings are reported at the start.
+pub(super) fn kept_data_dir(settings: &Settings) -> Option<PathBuf> {
+    match config::node_config(settings).ok()?.data_dir {
+        DataDir::At(path) => Some(path),
+        DataDir::Ephemeral => None,
+    }
+}
+
+/// Runs the definitions in a new cluster, until it is interrupted or fails.
+///
+/// # Errors
+/// The cluster does not start or fails, or another owner runs one of the services.
+pub(super) async fn in_new_cluster(
+    definitions: Definitions,
+    watch: Option<Watch>,
+    lock: Option<ProjectLock>,
+    settings: &Settings,
+    global: &Global,
+    printer: Printer,
+) -> Result<Exit, CliError> {
+    let (project, compose) = (definitions.project()?, definitions.compose_services());
     let mut config = resolve(settings)?;
     if definitions.are_compose() {
         // Only the user who starts the cluster can deploy to it.
         config.docker = HostAccess::of_engine_user();
     } else {
         allow_project(&mut config, definitions.marathon_files())?;
-    }
-    if let Some(address) = arguments.peer_addr {
-        tracing::warn!(%address, "--peer-addr has no effect: the masters of `dev` share one process");
     }
     let (orphans, unattached) = (definitions.orphans(), definitions.unattached());
     let mut interrupt = Interrupt::install()?;
@@ -89,11 +145,10 @@ pub(super) async fn dev(
         apps = definitions.into_apps(printer) => apps?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    Box::pin(reap::clean_up_before_start(&project, printer)).await?;
     let held = held_ports::hold(&apps, &config);
     let mut node = Box::pin(Node::start(config)).await.map_err(|error| CliError::new(error.to_string()))?;
     drop(held);
-    let content = Content { apps, orphans, unattached, watch };
+    let content = Content { apps, compose, lock, orphans, unattached, watch };
     let outcome =
         Box::pin(serve_until_interrupt(&mut node, project, content, global, printer, &mut interrupt)).await;
     if !printer.is_json() {
@@ -122,6 +177,9 @@ async fn serve_until_interrupt(
         return Ok(());
     }
     let ready_info = ready::line(node);
+    let target = Target::at(ready_info["masters"][0].as_str().unwrap_or_default());
+    let target =
+        if project.name.is_some() { target.with_project(&project) } else { target.with_current_project() };
     // Without the announcement, other commands can still find the cluster with `--addr`.
     let _announcement = running::announce(&RunningCluster::own(&ready_info, project, false))
         .inspect_err(|error| {
@@ -129,7 +187,6 @@ async fn serve_until_interrupt(
             tracing::warn!("{error}; other commands need --addr or MESITA_ADDR ({hint})");
         })
         .ok();
-    let target = Target::at(ready_info["masters"][0].as_str().unwrap_or_default()).with_current_project();
     if !printer.is_json() {
         printer.data(&banner(&ready_info))?;
         if let Some(hint) = address_hint(&target, global) {
@@ -167,7 +224,7 @@ async fn serve(
 ) -> Result<(), CliError> {
     let services = MarathonClient::new(target)?;
     let before = ended_before(&services, target).await?;
-    let Content { apps, orphans, unattached, watch } = content;
+    let Content { apps, compose, lock, orphans, unattached, watch } = content;
     orphans.apply(&services, DEPLOY_TIMEOUT, printer).await?;
     let is_watched = watch.is_some();
     let streaming = Box::pin(async {
@@ -179,34 +236,41 @@ async fn serve(
         }
     });
     if apps.is_empty() {
+        drop(lock);
         if printer.is_json() {
             printer.data(&[ready_info.to_string()])?;
         }
         return streaming.await;
     }
+    let refusals = RefusalWatch::begin(&services, compose).await?;
     let change = services.deploy(&apps, true).await?;
+    drop(lock);
     let explain = async |failure: DeploymentFailure| {
         failure.in_own_cluster(&services, target, &change, DEPLOY_TIMEOUT).await
     };
     // A program that reads JSON gets either the ready line or a failure event.
     if printer.is_json() {
-        if let Err(failure) = wait::with_progress(&services, &change, DEPLOY_TIMEOUT, true).await {
-            let error = explain(failure).await;
-            printer.data(&[failed_event(&error)])?;
-            return Err(error);
-        }
-        printer.data(&[ready_info.to_string()])?;
-        return streaming.await;
+        let error = match refusals.during(wait::with_progress(&services, &change, DEPLOY_TIMEOUT, true)).await
+        {
+            Ok(Ok(())) => {
+                printer.data(&[ready_info.to_string()])?;
+                return streaming.await;
+            }
+            Ok(Err(failure)) => explain(failure).await,
+            Err(refusal) => refusal,
+        };
+        printer.data(&[failed_event(&error)])?;
+        return Err(error);
     }
     // A person sees the logs while the deployment is still under way.
-    if wait::with_progress(&services, &change, PROGRESS_ONLY_PERIOD, false).await.is_ok() {
+    if refusals.during(wait::with_progress(&services, &change, PROGRESS_ONLY_PERIOD, false)).await?.is_ok() {
         printer.data(&addresses(&services).await?)?;
         return streaming.await;
     }
     printer.note("not everything is healthy yet; the logs so far:");
     let waiting = async {
         let rest = DEPLOY_TIMEOUT.saturating_sub(PROGRESS_ONLY_PERIOD);
-        match wait::with_reasons(&services, &change, rest, printer).await {
+        match refusals.during(wait::with_reasons(&services, &change, rest, printer)).await? {
             Ok(()) => printer.data(&addresses(&services).await?)?,
             // A change of the definitions took its place.
             Err(DeploymentFailure::Undone(_)) if is_watched => {}

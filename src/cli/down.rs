@@ -1,238 +1,290 @@
-//! `mesita down`: stops the project of the current folder, and removes what belongs to it except for named volumes.
+//! `mesita down`: stops a project, and removes what belongs to it except for named volumes.
 //!
-//! `up` can start a project under another name than that in the compose file, and from another file. `down` means what
-//! runs ([`project_to_stop`]).
-//!
-//! If the project has a cluster of its own, that ends, too ([`end_cluster`]). If the cluster was killed, or the machine
-//! was restarted, `down` removes what is left. In a cluster that was started elsewhere, only the project's services end
-//! ([`stop_in_other_cluster`]). Such a cluster can have several machines, and volumes on all of them ([`ProjectVolumes`]).
+//! [`Subject`] finds the project. If it has a cluster of its own, that ends, too ([`end_process`]). In a cluster that was
+//! started elsewhere, only the project's services end ([`stop_in_shared_cluster`]). Such a cluster can have several
+//! machines, and volumes on all of them ([`ProjectVolumes`]). [`clean_up`] then removes what is left on this machine, also
+//! after a cluster was killed or the machine was restarted. It leaves everything that another owner of the project may use.
+
+mod subject;
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+use self::subject::Subject;
 use super::orphans::OrphanPolicy;
 use super::output::{Printer, Report};
-use super::project::{self, Project};
-use super::project_state::ProjectState;
-use super::project_volumes::ProjectVolumes;
+use super::project::Project;
+use super::project_cluster::{self, ProjectCluster, Search};
+use super::project_lock::ProjectLock;
+use super::project_record::EngineChoice;
+use super::project_state::{DeploymentRecord, ProjectState};
+use super::project_volumes::{self, ProjectVolumes};
 use super::reap::Reaper;
 use super::running::{self, RunningCluster};
 use super::services::{MarathonClient, Service};
 use super::settings::Global;
 use super::target::Target;
-use super::{CliError, Exit, orphans, reap, stop};
-use crate::compose::Request;
-use crate::os::owner::{self, Owner, ProcessRecord};
+use super::{CliError, Exit, data_loss, foreign_owner, orphans, reap, stop};
+use crate::api::task_labels::PROJECT;
+use crate::os::host;
 
-/// Interval between checks whether the cluster's process has ended.
-const END_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum time that a cluster without services needs to stop.
 const CLUSTER_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time that a cluster needs to stop after it was asked to kill its tasks.
 const CLUSTER_KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two signals, so that the process notices both.
 const SIGNAL_PAUSE: Duration = Duration::from_millis(200);
+/// Label of the volumes that Docker Compose has created for a project. mesita goes on using them.
+const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Arguments of `down`.
 #[derive(Debug, Args)]
 pub(super) struct Down {
+    /// Name of the project [default: that of this folder].
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Compose file of the project. Can be repeated.
+    #[arg(short, long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
     /// Also remove the project's named volumes, with their data.
     #[arg(short, long)]
     volumes: bool,
     /// Maximum time for the services to end by themselves. After that, `down` kills them.
     #[arg(short, long, default_value = "5m", value_parser = crate::config::duration::parse)]
     timeout: Duration,
-    /// Also stop services of the project that its compose file no longer has. If the project has a cluster of its own,
-    /// they always end.
+    /// Also stop services of the project that its compose file no longer has. If the project has a cluster of its own, or
+    /// if its file cannot be read, they always end.
     #[arg(long)]
     remove_orphans: bool,
+    /// Do not ask on a terminal before persistent volumes, or the volumes of a project from another folder, are destroyed.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// What `down` has done so far.
+#[derive(Default)]
+struct Outcome {
+    /// Names of the services that have ended.
+    stopped: Vec<String>,
+    /// Names of the volumes that were removed.
+    removed: Vec<String>,
+    /// The volumes of the project in a cluster that goes on.
+    in_cluster: Option<ProjectVolumes>,
+    /// Describes a container of the project that another owner runs.
+    other_owner: Option<String>,
 }
 
 /// Stops the project.
 pub(super) async fn down(arguments: Down, global: &Global, printer: Printer) -> Result<Exit, CliError> {
-    let project = project_to_stop(global)?;
-    // Read the compose file first: a mistake in it must not stop one half of the project.
-    let volumes = if arguments.volumes { named_volumes(&project)? } else { Vec::new() };
-    // Without a state directory, no cluster was started here.
-    let state = ProjectState::of(project.clone()).ok();
-    let _lock = match &state {
-        Some(state) => Some(state.lock(arguments.timeout).await?),
-        None => None,
+    let subject = Subject::find(arguments.project_name.clone(), &arguments.files, global.addr.is_some())?;
+    let project = &subject.project;
+    let _lock = ProjectLock::take(project, arguments.timeout, printer).await?;
+    let cluster = Box::pin(find_cluster(project, global, printer)).await?;
+    confirm_other_folder(project, cluster.as_ref(), &arguments, printer)?;
+    let mut outcome = match &cluster {
+        Some(cluster) => Box::pin(stop_in(cluster, &subject, &arguments, printer)).await?,
+        None => Outcome::default(),
     };
-    let (mut stopped, volumes_in_cluster) = match own_cluster(&project, global)? {
-        Some(cluster) => (end_cluster(&cluster, &arguments, global, printer).await?, None),
-        None => stop_in_other_cluster(&project, &arguments, global, printer).await?,
-    };
-    // The user may have named another cluster, while that of the project still runs.
-    let state = state.filter(|_| running::of_project(&project).is_none());
-    let reaper = Reaper::default();
-    let mut left = match &state {
-        Some(state) => reap::end_leftovers(&reaper, &project, &state.data_dir()).await?,
-        None => BTreeSet::new(),
-    };
-    let killed = reap::end_killed_clusters(&reaper, &project).await?;
-    for data_dir in killed.kept.iter().map(|path| path.display()) {
-        printer.warning(&format!(
-            "a killed cluster left containers running; `mesita reap --data-dir {data_dir}` ends them"
-        ));
+    let mut volumes = BTreeSet::new();
+    if arguments.volumes {
+        volumes.extend(subject.defined_volumes().0);
+        volumes.extend(outcome.in_cluster.iter().flat_map(|in_cluster| in_cluster.named.clone()));
     }
-    left.extend(killed.ended);
-    left.retain(|service| !stopped.contains(service));
-    stopped.extend(left);
-    let mut removed = match &project.name {
-        Some(name) => remove_project_volumes(&reaper, name, arguments.volumes).await?,
-        None => Vec::new(),
-    };
-    removed.extend(remove_volumes(&reaper, &volumes).await?);
-    if let Some(in_cluster) = volumes_in_cluster {
-        let mut of_agents = in_cluster.remove(&volumes, printer).await?;
-        of_agents.retain(|name| !removed.contains(name));
-        removed.extend(of_agents);
+    // The user may name a cluster on another machine, while a project with the same name has its data on this one.
+    if cluster.as_ref().is_none_or(|cluster| uses_this_engine(&cluster.target)) {
+        Box::pin(clean_up(&subject, &volumes, &arguments, &mut outcome, printer)).await?;
+    } else {
+        remove_generated_files(project).await?;
     }
-    if stopped.is_empty() && removed.is_empty() && killed.kept.is_empty() {
-        printer.note(&format!("nothing of {} runs any more", project.title()));
+    if let Some(in_cluster) = outcome.in_cluster.take().filter(|_| outcome.other_owner.is_none()) {
+        volumes.extend(outcome.removed.iter().cloned());
+        let mut of_agents = in_cluster.remove(&Vec::from_iter(volumes), printer).await?;
+        of_agents.retain(|name| !outcome.removed.contains(name));
+        outcome.removed.extend(of_agents);
+    }
+    if global.addr.is_none() || cluster.is_some_and(|cluster| cluster.origin(project).is_some()) {
+        DeploymentRecord::remove(project)?;
+    }
+    report(project, outcome, arguments.volumes, printer)
+}
+
+fn report(
+    project: &Project,
+    outcome: Outcome,
+    has_volumes: bool,
+    printer: Printer,
+) -> Result<Exit, CliError> {
+    let Outcome { stopped, removed, other_owner, .. } = outcome;
+    if stopped.is_empty() && removed.is_empty() && other_owner.is_none() {
+        let advice =
+            if project.name.is_none() { "; `--project-name` names a project of another folder" } else { "" };
+        printer.note(&format!("nothing of {} runs any more{advice}", project.title()));
     }
     let lines = stopped.iter().map(|service| format!("stopped {service}"));
     let lines = lines.chain(removed.iter().map(|volume| format!("removed the volume {volume}"))).collect();
     let json = json!({ "schema": 1, "project": project.name, "services": stopped, "volumes": removed });
     printer.report(&Report { json, items: None, lines, ids: stopped })?;
-    if let Some(state) = &state {
-        state.remove()?;
+    match other_owner {
+        Some(other) if has_volumes => Err(CliError::new(format!("the volumes stay, because {other}"))),
+        Some(other) => {
+            printer.warning(&other);
+            Ok(Exit::Ok)
+        }
+        None => Ok(Exit::Ok),
     }
-    Ok(Exit::Ok)
 }
 
-/// The project that was started in the current folder, or else that of the compose file. Its name decides whose volumes
-/// are removed, so it must be the name under which the services run.
-fn project_to_stop(global: &Global) -> Result<Project, CliError> {
-    let project = project::current()?;
-    let running = if project.name.is_some() {
-        own_cluster(&project, global)?
-    } else {
-        running::nearest(&running::list(), &project.folder).cloned()
-    };
-    let started = match running {
-        Some(cluster) => Some(cluster.project),
-        // The user means another cluster.
-        None if global.addr.is_some() => None,
-        None => killed_project(&project),
-    };
-    // A cluster that was started for Marathon definitions has no name.
-    Ok(started.filter(|started| started.name.is_some() || project.name.is_none()).unwrap_or(project))
-}
-
-/// A project of the same folder whose cluster was killed. If there are several, the one with the same name.
-fn killed_project(project: &Project) -> Option<Project> {
-    let killed = ProjectState::list().into_iter().map(|state| state.project);
-    killed.filter(|killed| killed.folder == project.folder).min_by_key(|killed| killed.name != project.name)
-}
-
-/// A request for the compose file in the current folder, with the name under which the project runs.
-fn request_of(project: &Project) -> Result<Request, CliError> {
-    Ok(Request { project_name: project.name.clone(), ..project::request()? })
-}
-
-/// The cluster that was started for the project, unless the user names another one.
-fn own_cluster(project: &Project, global: &Global) -> Result<Option<RunningCluster>, CliError> {
-    let named = global.addr.as_deref().map(|address| Target::find(Some(address))).transpose()?;
-    let is_meant = |cluster: &RunningCluster| {
-        named.as_ref().is_none_or(|named| named.address() == cluster.target().address())
-    };
-    Ok(running::of_project(project).filter(is_meant))
-}
-
-/// Names of the volumes that the compose file in the current folder defines. External ones do not belong to the project.
-/// There may be no such file, because `up --file` reads any file.
-fn named_volumes(project: &Project) -> Result<Vec<String>, CliError> {
-    let request = request_of(project)?;
-    if !project::has_compose_file(&request) {
-        return Ok(Vec::new());
-    }
-    let volumes = project::load(&request)?.project.volumes.into_values();
-    Ok(volumes.filter(|volume| !volume.is_external).map(|volume| volume.name).collect())
-}
-
-/// Stops all services of a cluster in the reverse order of their dependencies, then the cluster. Returns the services.
-async fn end_cluster(
-    cluster: &RunningCluster,
-    arguments: &Down,
+/// The cluster that the user names, else the one that runs the project, else one that may still know its volumes.
+async fn find_cluster(
+    project: &Project,
     global: &Global,
     printer: Printer,
-) -> Result<Vec<String>, CliError> {
-    let target = cluster.target().with_token(global.token()?).with_current_project();
-    let services = MarathonClient::new(&target)?;
-    let mut stopped = Vec::new();
-    let stopping = async {
-        let list = services.list().await?;
-        stopped = shown(&list, cluster.project.name.as_deref());
-        stop::stop_in_order(&services, &list, arguments.timeout, printer).await
+) -> Result<Option<ProjectCluster>, CliError> {
+    if let Some(address) = &global.addr {
+        return ProjectCluster::named(address, project, global).map(Some);
+    }
+    match project_cluster::search(project, global).await? {
+        Search::Found(cluster) => return Ok(Some(*cluster)),
+        Search::OtherEngine(other) => {
+            let error = project_cluster::on_other_engine(project, &other);
+            printer.note(&format!("{error}; {}", error.hint.as_deref().unwrap_or_default()));
+            return Ok(None);
+        }
+        Search::Undecided(error) if error.exit == Exit::NoLeader => return Err(error),
+        Search::Undecided(error) => {
+            printer.warning(&error.message);
+            return Ok(None);
+        }
+        Search::Absent => {}
+    }
+    let (Some(name), Ok(target)) = (&project.name, project_cluster::fallback(project, global)) else {
+        return Ok(None);
     };
-    let ended: Result<(), CliError> = stopping.await;
-    let patience = if ended.is_ok() { CLUSTER_STOP_TIMEOUT } else { SIGNAL_PAUSE };
+    if !uses_this_engine(&target) {
+        return Ok(None);
+    }
+    let was_killed = ProjectState::of(project.clone()).is_ok_and(|state| state.started.is_some());
+    match project_cluster::apps_of(&MarathonClient::new(&target)?, name).await {
+        Ok(_) => Ok(Some(ProjectCluster { target, own: None })),
+        // The node of another user may run the project, unless this user's cluster was killed.
+        Err(error) if error.exit == Exit::NotAuthorized && !was_killed => Err(error),
+        // No other cluster runs.
+        Err(_) => Ok(None),
+    }
+}
+
+/// Whether the containers of a cluster may be in the engine of this command.
+fn uses_this_engine(target: &Target) -> bool {
+    match running::at(target) {
+        Some(cluster) => !EngineChoice::current().differs_from(cluster.engine.as_deref()),
+        None => host::is_own(target.host()),
+    }
+}
+
+/// Tells the user that the project came from a second folder with its name, and asks before its data is destroyed.
+fn confirm_other_folder(
+    project: &Project,
+    cluster: Option<&ProjectCluster>,
+    arguments: &Down,
+    printer: Printer,
+) -> Result<(), CliError> {
+    let killed = || Some(ProjectState::of(project.clone()).ok()?.started?.project);
+    let origin = cluster.and_then(|cluster| cluster.origin(project)).or_else(killed);
+    let Some(origin) = origin.filter(|origin| arguments.project_name.is_none() && project.is_copy_of(origin))
+    else {
+        return Ok(());
+    };
+    printer.warning(&project.copy_warning(&origin));
+    if !arguments.volumes || arguments.yes {
+        return Ok(());
+    }
+    data_loss::ask("--volumes destroys its data", &project.title(), printer)
+}
+
+/// Ends the services of the project in a cluster, and the cluster if it was started for them.
+async fn stop_in(
+    cluster: &ProjectCluster,
+    subject: &Subject,
+    arguments: &Down,
+    printer: Printer,
+) -> Result<Outcome, CliError> {
+    let services = MarathonClient::new(&cluster.target)?;
+    let is_of_subject =
+        |own: &&RunningCluster| own.project.name.is_some() || arguments.project_name.is_none();
+    let Some(own) = cluster.own.as_ref().filter(is_of_subject) else {
+        return stop_in_shared_cluster(&services, subject, arguments, printer).await;
+    };
+    // A cluster that does not answer is killed.
+    let list = services.list().await.unwrap_or_default();
+    let guests = DeploymentRecord::list()
+        .into_iter()
+        .filter(|deployed| cluster.target.is_at(&Target::at(&deployed.address)));
+    let guest = guests.map(|deployed| deployed.record.project).find(|guest| {
+        guest.name != subject.project.name && list.iter().any(|service| service.is_in(guest.name.as_deref()))
+    });
+    if let Some(guest) = guest.filter(|_| subject.project.name.is_some()) {
+        let (title, folder) = (guest.title(), guest.folder.display());
+        printer.note(&format!(
+            "the cluster goes on, because it also runs {title}, which was deployed from {folder}"
+        ));
+        return stop_in_shared_cluster(&services, subject, arguments, printer).await;
+    }
+    confirm_data_loss(&services, &list, arguments, printer).await?;
+    let stopped = shown(&list, own.project.name.as_deref());
+    let ended = stop::stop_in_order(&services, &list, arguments.timeout, printer).await;
     if let Err(error) = &ended {
         tracing::warn!("the services did not end in order, so they are killed: {error}");
     }
+    end_process(own, ended.is_ok()).await?;
+    Ok(Outcome { stopped, ..Outcome::default() })
+}
+
+/// Asks a person before persistent volumes disappear with their services.
+async fn confirm_data_loss(
+    services: &MarathonClient,
+    list: &[Service],
+    arguments: &Down,
+    printer: Printer,
+) -> Result<(), CliError> {
+    let is_confirmed = arguments.yes || arguments.volumes || !data_loss::can_ask();
+    data_loss::confirm(services, list, is_confirmed, printer).await
+}
+
+/// Ends the process of a cluster. Unless the caller `is_patient`, tasks that still run are killed at once.
+///
+/// # Errors
+/// The process does not end.
+pub(super) async fn end_process(cluster: &RunningCluster, is_patient: bool) -> Result<(), CliError> {
     // The first signal stops the cluster. The second one also kills the tasks that still run.
     for (signal, patience) in [
-        (Signal::SIGTERM, patience),
+        (Signal::SIGTERM, if is_patient { CLUSTER_STOP_TIMEOUT } else { SIGNAL_PAUSE }),
         (Signal::SIGTERM, CLUSTER_KILL_TIMEOUT),
         (Signal::SIGKILL, CLUSTER_KILL_TIMEOUT),
     ] {
-        if !cluster.process.signal(signal) || has_ended(&cluster.process, patience).await {
-            return Ok(stopped);
+        if !cluster.process.signal(signal) || cluster.has_ended(patience).await {
+            return Ok(());
         }
     }
     Err(CliError::new(format!("the process {} of the cluster does not end", cluster.process.pid)))
 }
 
-/// Waits for the end of a process. Returns false if it takes too long.
-async fn has_ended(process: &ProcessRecord, timeout: Duration) -> bool {
-    let here = owner::place();
-    let waiting = async {
-        while process.state(&here) == Owner::Runs {
-            tokio::time::sleep(END_POLL_INTERVAL).await;
-        }
-    };
-    tokio::time::timeout(timeout, waiting).await.is_ok()
-}
-
-/// Stops the services of the project in a cluster that also serves others. Returns the services, and their volumes. `None`
-/// if there is no such cluster.
-async fn stop_in_other_cluster(
-    project: &Project,
+/// Stops the services of the project in a cluster that also serves others.
+async fn stop_in_shared_cluster(
+    services: &MarathonClient,
+    subject: &Subject,
     arguments: &Down,
-    global: &Global,
     printer: Printer,
-) -> Result<(Vec<String>, Option<ProjectVolumes>), CliError> {
-    let Some(name) = &project.name else { return Ok((Vec::new(), None)) };
-    let listed = async {
-        let target = Target::find(global.addr.as_deref())?.with_token(global.token()?).with_current_project();
-        let services = MarathonClient::new(&target)?;
-        Ok::<_, CliError>((services.list().await?, services))
-    };
-    let (mut list, services) = match listed.await {
-        Ok(found) => found,
-        // No other cluster runs.
-        Err(error) if global.addr.is_none() && matches!(error.exit, Exit::Error | Exit::Usage) => {
-            return Ok((Vec::new(), None));
-        }
-        // The project had a cluster of its own, which was killed. This one belongs to another user.
-        Err(error)
-            if global.addr.is_none()
-                && error.exit == Exit::NotAuthorized
-                && killed_project(project).is_some() =>
-        {
-            return Ok((Vec::new(), None));
-        }
-        Err(error) => return Err(error),
-    };
-    list.retain(|service| service.project.as_ref() == Some(name));
-    if !arguments.remove_orphans && !list.is_empty() {
-        let policy = OrphanPolicy::new(&project::load(&request_of(project)?)?.project, false);
+) -> Result<Outcome, CliError> {
+    let Some(name) = &subject.project.name else { return Ok(Outcome::default()) };
+    let mut list = services.list().await?;
+    list.retain(|service| service.is_in(Some(name)));
+    if let Some(definition) = subject.definition.as_ref().filter(|_| !arguments.remove_orphans) {
+        let policy = OrphanPolicy::new(definition, false);
         let (orphans, kept): (Vec<Service>, Vec<Service>) =
             list.into_iter().partition(|service| policy.is_orphan(service));
         if !orphans.is_empty() {
@@ -240,9 +292,89 @@ async fn stop_in_other_cluster(
         }
         list = kept;
     }
+    confirm_data_loss(services, &list, arguments, printer).await?;
     let volumes = ProjectVolumes::of(services.clone(), &list).await?;
-    stop::stop_in_order(&services, &list, arguments.timeout, printer).await?;
-    Ok((shown(&list, Some(name)), Some(volumes)))
+    stop::stop_in_order(services, &list, arguments.timeout, printer).await?;
+    Ok(Outcome { stopped: shown(&list, Some(name)), in_cluster: Some(volumes), ..Outcome::default() })
+}
+
+/// Removes what is left of the project on this machine. `named` has the named volumes that are known to belong to it.
+async fn clean_up(
+    subject: &Subject,
+    named: &BTreeSet<String>,
+    arguments: &Down,
+    outcome: &mut Outcome,
+    printer: Printer,
+) -> Result<(), CliError> {
+    let (project, reaper) = (&subject.project, Reaper::default());
+    let (clusters, engine) = (running::list(), EngineChoice::current());
+    let mut states = ProjectState::list();
+    states.retain(|state| {
+        let is_meant = state.project.name.is_some() || arguments.project_name.is_none();
+        is_meant && state.started.as_ref().is_some_and(|record| record.is(project, &engine))
+    });
+    states.extend(ProjectState::of(project.clone()).ok().filter(|state| state.started.is_none()));
+    // The user may have named another cluster, while that of the project still runs.
+    states.retain(|state| !clusters.iter().any(|cluster| cluster.uses(&state.data_dir())));
+    let mut left = BTreeSet::new();
+    for state in &states {
+        left.extend(reap::end_leftovers(&reaper, project, &state.data_dir()).await?);
+    }
+    let killed = reap::end_killed_clusters(&reaper, project).await?;
+    for data_dir in killed.kept.iter().map(|path| path.display()) {
+        printer.warning(&format!(
+            "a killed cluster left containers running; `mesita reap --data-dir {data_dir}` ends them"
+        ));
+    }
+    left.extend(killed.ended);
+    left.retain(|service| !outcome.stopped.contains(service));
+    outcome.stopped.extend(left);
+    let mut is_used = false;
+    if let Some(name) = &project.name {
+        let mut containers = foreign_owner::containers(name).await?;
+        is_used = !containers.is_empty();
+        if let Some(in_cluster) = outcome.in_cluster.as_ref().filter(|_| is_used) {
+            // Services that the compose file no longer has go on, but have no other owner.
+            let own = in_cluster.services.framework_id().await?;
+            containers.retain(|container| !container.is_of(own.as_deref()));
+        }
+        outcome.other_owner = containers.into_iter().next().map(|container| container.refusal);
+    }
+    for state in &states {
+        state.remove(is_used)?;
+    }
+    if let Some(name) = project.name.as_ref().filter(|_| outcome.other_owner.is_none()) {
+        outcome.removed = remove_unnamed_volumes(&reaper, name).await?;
+        if arguments.volumes {
+            outcome.removed.extend(remove_named_volumes(subject, name, named).await?);
+        }
+    }
+    Ok(())
+}
+
+/// Removes the secrets and configs that were written for a cluster elsewhere, unless the project also runs here.
+async fn remove_generated_files(project: &Project) -> Result<(), CliError> {
+    let (Some(name), Ok(state)) = (&project.name, ProjectState::of(project.clone())) else { return Ok(()) };
+    if state.data_dir().exists() || !foreign_owner::containers(name).await?.is_empty() {
+        return Ok(());
+    }
+    state.remove(false)
+}
+
+/// Removes the named volumes of a project from the engine: `named`, and the unused ones whose label shows that they were
+/// created for the project.
+async fn remove_named_volumes(
+    subject: &Subject,
+    name: &str,
+    named: &BTreeSet<String>,
+) -> Result<Vec<String>, CliError> {
+    let mut volumes = named.clone();
+    volumes.extend(project_volumes::unused_with_label(&format!("{PROJECT}={name}")).await?);
+    if subject.definition.is_none() {
+        volumes.extend(project_volumes::unused_with_label(&format!("{COMPOSE_PROJECT_LABEL}={name}")).await?);
+    }
+    let external = subject.defined_volumes().1;
+    project_volumes::remove_from_engine(&Vec::from_iter(volumes.difference(&external).cloned())).await
 }
 
 fn shown(list: &[Service], project: Option<&str>) -> Vec<String> {
@@ -250,29 +382,11 @@ fn shown(list: &[Service], project: Option<&str>) -> Vec<String> {
 }
 
 #[cfg(feature = "docker")]
-async fn remove_volumes(reaper: &Reaper, names: &[String]) -> Result<Vec<String>, CliError> {
-    reaper.remove_volumes(names).await.map_err(CliError::new)
+async fn remove_unnamed_volumes(reaper: &Reaper, project: &str) -> Result<Vec<String>, CliError> {
+    reaper.remove_project_volumes(project, false).await.map_err(CliError::new)
 }
 
 #[cfg(not(feature = "docker"))]
-async fn remove_volumes(_reaper: &Reaper, _names: &[String]) -> Result<Vec<String>, CliError> {
-    Ok(Vec::new())
-}
-
-#[cfg(feature = "docker")]
-async fn remove_project_volumes(
-    reaper: &Reaper,
-    project: &str,
-    with_named: bool,
-) -> Result<Vec<String>, CliError> {
-    reaper.remove_project_volumes(project, with_named).await.map_err(CliError::new)
-}
-
-#[cfg(not(feature = "docker"))]
-async fn remove_project_volumes(
-    _reaper: &Reaper,
-    _project: &str,
-    _with_named: bool,
-) -> Result<Vec<String>, CliError> {
+async fn remove_unnamed_volumes(_reaper: &Reaper, _project: &str) -> Result<Vec<String>, CliError> {
     Ok(Vec::new())
 }

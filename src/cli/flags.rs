@@ -89,6 +89,11 @@ impl<S> Flags<S> {
         }
     }
 
+    /// The first flag that the user typed, without its dashes.
+    pub(super) fn first(&self) -> Option<&'static str> {
+        self.given.first().map(|(_, flag, _)| *flag)
+    }
+
     /// Whether the user set this key with a flag.
     pub(super) fn has(&self, key: &Key) -> bool {
         self.given.iter().any(|(given, ..)| given.name == key.name)

@@ -11,10 +11,11 @@ use super::output::{Printer, Report};
 use super::settings::{self, Global};
 use super::target::Target;
 use super::{
-    CliError, Exit, cluster, completion, config, cp, debug, demo_web, deploy, dev, doctor, down, events,
-    exec, explain, export, import, log, logs, node, output, plan, projects, ps, reap, restart, run, scale,
-    secret, stop, suggestions, top, ui, until_end, up, version, volume, with,
+    CliError, Exit, cluster, completion, config, cp, debug, demo_web, dev, doctor, down, events, exec,
+    explain, export, import, log, logs, node, output, plan, project_cluster, project_start, projects, ps,
+    reap, restart, run, scale, secret, stop, suggestions, top, ui, until_end, up, version, volume, with,
 };
+use crate::base::text::without_passwords;
 use crate::config::{Layers, NodeCommand};
 
 /// Runs the program and returns its exit code.
@@ -50,7 +51,12 @@ pub fn main() -> ExitCode {
 
 /// Prints clap's message. Help and versions count as success, anything else is a usage error.
 fn usage(error: &clap::Error) -> ExitCode {
-    output::usage(error);
+    // The message can repeat an argument.
+    let text = error.render().to_string();
+    match without_passwords(&text) {
+        safe if error.use_stderr() && safe != text => output::say(safe.trim_end()),
+        _ => output::usage(error),
+    }
     let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     if !is_help { Exit::Usage.into() } else { Exit::Ok.into() }
 }
@@ -73,55 +79,56 @@ async fn dispatch(
     layers: &Layers,
     printer: Printer,
 ) -> Result<Exit, CliError> {
-    let target =
-        || Ok(Target::find(global.addr.as_deref())?.with_token(global.token()?).with_current_project());
+    let target = || Box::pin(project_cluster::of_current_folder(global, printer));
+    let of_dev = || layers.effective(NodeCommand::Dev);
     match command {
-        Command::Dev(arguments) => {
-            let settings = layers.effective(NodeCommand::Dev);
-            Box::pin(dev::dev(arguments, &settings, global, printer)).await
-        }
-        Command::Up(arguments) => {
-            Box::pin(up::up(arguments, &layers.effective(NodeCommand::Dev), global, printer)).await
-        }
+        Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global, printer)).await,
+        Command::Up(arguments) => Box::pin(up::up(arguments, &of_dev(), global, printer)).await,
         Command::Down(arguments) => Box::pin(down::down(arguments, global, printer)).await,
         Command::Projects => projects::projects(global).await.and_then(|report| show(printer, &report)),
-        Command::Wait(arguments) => Box::pin(until_end::wait(arguments, &target()?, printer)).await,
-        Command::Events(arguments) => Box::pin(events::events(arguments, &target()?, printer)).await,
-        Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, &target()?, printer)).await,
+        Command::Wait(arguments) => Box::pin(until_end::wait(arguments, &target().await?, printer)).await,
+        Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
+        Command::Deploy(arguments) => Box::pin(project_start::deploy(arguments, global, printer)).await,
         Command::Plan(arguments) => {
             Box::pin(plan::plan(arguments, global)).await.and_then(|plan| show(printer, &plan.report()))
         }
-        Command::Ps(arguments) if arguments.watch => ps::watch(&arguments, global, &target()?, printer).await,
-        Command::Ps(arguments) => {
-            ps::ps(&arguments, global, &target()?).await.and_then(|report| show(printer, &report))
+        Command::Ps(arguments) if arguments.watch => {
+            ps::watch(&arguments, global, &target().await?, printer).await
         }
-        Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target()?, printer)).await,
-        Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target()?, printer)).await,
-        Command::Restart(arguments) => Box::pin(restart::restart(arguments, &target()?, printer)).await,
-        Command::Stop(arguments) => Box::pin(stop::stop(arguments, &target()?, printer)).await,
-        Command::Exec(arguments) => Box::pin(exec::exec(arguments, &target()?, printer)).await,
-        Command::Cp(arguments) => Box::pin(cp::cp(arguments, &target()?, printer)).await,
-        Command::Top(arguments) => Box::pin(top::top(&arguments, global, &target()?, printer)).await,
-        Command::Ui(arguments) => ui::ui(&arguments, &target()?, printer).await,
+        Command::Ps(arguments) => {
+            ps::ps(&arguments, global, &target().await?).await.and_then(|report| show(printer, &report))
+        }
+        Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
+        Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target().await?, printer)).await,
+        Command::Restart(arguments) => Box::pin(restart::restart(arguments, &target().await?, printer)).await,
+        Command::Stop(arguments) => Box::pin(stop::stop(arguments, &target().await?, printer)).await,
+        Command::Exec(arguments) => Box::pin(exec::exec(arguments, &target().await?, printer)).await,
+        Command::Cp(arguments) => Box::pin(cp::cp(arguments, &target().await?, printer)).await,
+        Command::Top(arguments) => Box::pin(top::top(&arguments, global, &target().await?, printer)).await,
+        Command::Ui(arguments) => ui::ui(&arguments, &target().await?, printer).await,
         Command::Run(arguments) => Box::pin(run::run(arguments, global, printer)).await,
         Command::Reap(arguments) => reap::reap(&arguments, printer).await,
         Command::With(arguments) => Box::pin(with::with(arguments, printer)).await,
-        Command::Explain(arguments) => show(printer, &explain::explain(&arguments, &target()?).await?),
-        Command::Doctor => Box::pin(doctor::doctor(global, layers, target(), printer)).await,
-        Command::Debug(command) => Box::pin(debug::debug(command, layers, target(), printer)).await,
+        Command::Explain(arguments) => show(printer, &explain::explain(&arguments, &target().await?).await?),
+        Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global), printer)).await,
+        Command::Debug(command) => {
+            Box::pin(debug::debug(command, layers, any_cluster(global), printer)).await
+        }
         Command::Cluster { command } => {
             let node = layers.effective(NodeCommand::Node);
-            cluster::cluster(command, target, &node).await.and_then(|report| show(printer, &report))
+            cluster::cluster(command, || any_cluster(global), &node)
+                .await
+                .and_then(|report| show(printer, &report))
         }
-        Command::Import { command } => Box::pin(import::import(command, &target()?, printer)).await,
-        Command::Export(arguments) => export::export(&arguments, &target()?, printer).await,
+        Command::Import { command } => Box::pin(import::import(command, &target().await?, printer)).await,
+        Command::Export(arguments) => export::export(&arguments, &target().await?, printer).await,
         #[cfg(feature = "docker")]
         Command::Image(command) => {
-            let report = Box::pin(image::image(command, &target()?, printer)).await?;
+            let report = Box::pin(image::image(command, &target().await?, printer)).await?;
             show(printer, &report)
         }
-        Command::Secret { command } => Box::pin(secret::secret(command, &target()?, printer)).await,
-        Command::Volume { command } => Box::pin(volume::volume(command, &target()?, printer)).await,
+        Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
+        Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
         Command::Node(arguments) => {
             Box::pin(node::node(arguments, &layers.effective(NodeCommand::Node), printer)).await
         }
@@ -132,9 +139,14 @@ async fn dispatch(
             completion::completion(&arguments).and_then(|report| show(printer, &report))
         }
         Command::Version => show(printer, &version_report()),
-        Command::DemoWeb(arguments) => demo_web::serve(arguments, target()?).await,
+        Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
         Command::Launcher { .. } => Err(CliError::with(Exit::Usage, "the launcher was started above")),
     }
+}
+
+/// The target of a command that is about a cluster, and must work although that cluster does not list its services.
+fn any_cluster(global: &Global) -> Result<Target, CliError> {
+    Ok(Target::find(global.addr.as_deref())?.with_token(global.token()?).with_current_project())
 }
 
 fn show(printer: Printer, report: &Report) -> Result<Exit, CliError> {

@@ -1,8 +1,9 @@
 //! The command line. Each subcommand has its own file and returns data or a [`CliError`]; `output` prints it.
 //!
-//! `settings` combines the values of flags, environment variables and files. `target` finds the cluster that a
-//! command talks to: the configured address, else the cluster of the current folder's project, else the only one that
-//! runs, else the default port. `running` lists the clusters, and `project` finds the project.
+//! `settings` combines the values of flags, environment variables and files. `project` finds the project of the current
+//! folder, which is its name on its Docker engine (`project_record`). A command talks to the configured address, else to
+//! the cluster that runs this project (`project_cluster`), else to the only one that runs, else to the default port
+//! (`target`). `running` lists the clusters, and `project_start` decides whether a command starts a new one.
 
 mod agents;
 mod args;
@@ -36,6 +37,7 @@ mod files;
 mod flags;
 mod follow;
 mod followed_cluster;
+mod foreign_owner;
 mod generated_files;
 mod group_listing;
 mod held_ports;
@@ -61,6 +63,10 @@ mod plot;
 mod pod_plans;
 mod private_file;
 mod project;
+mod project_cluster;
+mod project_lock;
+mod project_record;
+mod project_start;
 mod project_state;
 mod project_volumes;
 mod projects;

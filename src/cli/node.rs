@@ -9,7 +9,9 @@ use std::net::SocketAddr;
 
 use super::args::NodeArgs;
 use super::output::Printer;
+use super::project::Project;
 use super::ready;
+use super::running::{self, Announcement, RunningCluster};
 use super::signals::{DrainSignal, Interrupt};
 use super::{CliError, Exit, dev};
 use crate::base::spawn::Fatal;
@@ -31,6 +33,7 @@ pub(super) async fn node(
     let mut line = ready::line(&node);
     line["peer"] = node.addresses().peer.map(|address| address.to_string()).into();
     line["advertised_peer"] = node.addresses().advertised_peer.clone().into();
+    let _announcement = announce_to_commands(&line);
     let outcome = match announce(&line, printer) {
         Ok(()) => {
             tell(News::Ready);
@@ -95,6 +98,15 @@ fn tell(news: News) {
     if let Err(error) = notify::tell(&socket, news) {
         tracing::warn!(%error, "the service manager at NOTIFY_SOCKET cannot be notified: {news:?}");
     }
+}
+
+/// Lets commands of this user find the projects that a node with a master runs, whatever its address is.
+fn announce_to_commands(line: &serde_json::Value) -> Option<Announcement> {
+    line["masters"][0].as_str()?;
+    let mut node = RunningCluster::own(line, Project { name: None, folder: "/".into() }, false);
+    node.is_node = true;
+    // A system service often has no home directory. Commands still find its node at the default port.
+    running::announce(&node).inspect_err(|error| tracing::debug!("the node is not announced: {error}")).ok()
 }
 
 fn announce(line: &serde_json::Value, printer: Printer) -> Result<(), CliError> {

@@ -9,14 +9,16 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{CliError, Exit, running};
+use super::project_record::{EngineChoice, ProjectRecord, started_in_folder};
+use super::running::{self, RunningCluster};
+use super::{CliError, Exit};
 use crate::base::text;
 use crate::compose::{self, FileError, Files, Loaded, Problem, Request};
 
 /// Maximum size of a compose file, in bytes. A long one has a few thousand lines.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
 
-/// A folder whose services belong together.
+/// Services that belong together, and the folder with their definitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Project {
     /// Name of the compose project. `None` for a folder without a compose file.
@@ -26,7 +28,7 @@ pub(super) struct Project {
 }
 
 impl Project {
-    /// A compose project. Its folder gets the path without symbolic links, which identifies the project.
+    /// A compose project. Its folder gets the path without symbolic links, so that folders can be compared.
     pub(super) fn of_compose(name: String, folder: &Path) -> Self {
         Self { name: Some(name), folder: folder.canonicalize().unwrap_or_else(|_| folder.to_owned()) }
     }
@@ -38,6 +40,31 @@ impl Project {
         };
         self.name.clone().unwrap_or_else(of_folder)
     }
+
+    /// Whether this is the project of `origin` in a second folder, and not in the same one after it was renamed.
+    pub(super) fn is_copy_of(&self, origin: &Self) -> bool {
+        self.folder != origin.folder && origin.folder.exists()
+    }
+
+    /// The warning for a command that acts on the project of another folder.
+    pub(super) fn copy_warning(&self, origin: &Self) -> String {
+        format!(
+            "{} was started from {}, and this command acts on it; set COMPOSE_PROJECT_NAME if this folder is another project",
+            self.title(),
+            origin.folder.display()
+        )
+    }
+
+    /// The warning for a command that replaces the definitions of another folder.
+    pub(super) fn takeover_warning(&self, origin: &Self) -> String {
+        let (title, from, to) = (self.title(), origin.folder.display(), self.folder.display());
+        if !self.is_copy_of(origin) {
+            return format!("{title} was started from {from}, which no longer exists; it runs from {to} now");
+        }
+        format!(
+            "{title} was started from {from}; the files of {to} apply to it now, with the same volumes. `--project-name` starts a separate project"
+        )
+    }
 }
 
 /// The compose project to which the current folder belongs, or else just the folder.
@@ -46,11 +73,10 @@ impl Project {
 /// The current directory does not exist any more.
 pub(super) fn current() -> Result<Project, CliError> {
     let request = request()?;
-    let found = compose::locate(&request, &DiskFiles);
-    Ok(match found {
-        Some(place) => Project::of_compose(place.name, &place.folder),
-        None => Project { name: None, folder: request.current_directory },
-    })
+    Ok(locate(&request).unwrap_or_else(|| Project {
+        name: None,
+        folder: compose_folder(&request).unwrap_or(request.current_directory),
+    }))
 }
 
 /// The current folder, for services that no compose file describes.
@@ -61,16 +87,34 @@ pub(super) fn without_compose_file() -> Result<Project, CliError> {
     Ok(Project { name: None, folder: current_directory()? })
 }
 
-/// Name of the compose project whose services a command in the current folder may call by their short names. A running
-/// cluster knows it best, because the name can be chosen when the project starts.
-pub(super) fn current_name() -> Option<String> {
-    let project = current().ok()?;
+/// The project of the current folder with the name under which it was started, because `up` can choose another name or
+/// file. `started` has the projects to choose from. COMPOSE_PROJECT_NAME overrides all of them.
+///
+/// # Errors
+/// The current directory does not exist any more.
+pub(super) fn as_started(started: impl Iterator<Item = ProjectRecord>) -> Result<Project, CliError> {
+    let here = current()?;
+    if let Some(name) = chosen_name() {
+        return Ok(Project { name: Some(name), ..here });
+    }
+    Ok(started_in_folder(&here, started, &EngineChoice::current()).unwrap_or(here))
+}
+
+/// The name that the environment gives to the project.
+pub(super) fn chosen_name() -> Option<String> {
+    env::var("COMPOSE_PROJECT_NAME").ok().filter(|name| !name.is_empty())
+}
+
+/// The project that a command without definitions means: that of the current folder as it runs, or else that of the
+/// nearest folder above in which a cluster was started.
+///
+/// # Errors
+/// The current directory does not exist any more.
+pub(super) fn meant() -> Result<Project, CliError> {
     let clusters = running::list();
-    let cluster = match project.name {
-        Some(_) => clusters.iter().find(|cluster| cluster.project.folder == project.folder),
-        None => running::nearest(&clusters, &project.folder),
-    };
-    cluster.and_then(|cluster| cluster.project.name.clone()).or(project.name)
+    let here = as_started(clusters.iter().map(RunningCluster::record))?;
+    let above = running::nearest(&clusters, &here.folder).filter(|_| here.name.is_none());
+    Ok(above.map_or(here, |cluster| cluster.project.clone()))
 }
 
 /// Reads a compose project.
@@ -95,9 +139,21 @@ pub(super) fn problems(found: &[Problem]) -> CliError {
     CliError::with(Exit::Usage, lines.join("\n"))
 }
 
+/// The compose project that a request finds. Mistakes in its services do not matter. `None` if there is no compose file,
+/// or if neither the file nor its folder gives a name.
+pub(super) fn locate(request: &Request) -> Option<Project> {
+    compose::locate(request, &DiskFiles).map(|place| Project::of_compose(place.name, &place.folder))
+}
+
+/// The folder of the compose file that a request finds, even if the project has no name.
+fn compose_folder(request: &Request) -> Option<PathBuf> {
+    let with_any_name = Request { project_name: Some("unnamed".to_owned()), ..request.clone() };
+    locate(&with_any_name).map(|project| project.folder)
+}
+
 /// Whether the request finds a compose file.
 pub(super) fn has_compose_file(request: &Request) -> bool {
-    compose::locate(request, &DiskFiles).is_some()
+    compose_folder(request).is_some()
 }
 
 /// A request for the project of the current folder.

@@ -1,5 +1,5 @@
 //! The volumes of a project in a cluster that also serves others. The cluster knows where they are, and its agents
-//! remove them from their Docker engines.
+//! remove them from their Docker engines. Also the volumes that end with a temporary cluster ([`TemporaryVolumes`]).
 
 use std::collections::BTreeSet;
 
@@ -11,6 +11,8 @@ use super::output::Printer;
 use super::services::{MarathonClient, Service};
 use super::volume::{self, UnusedVolume, VOLUMES_PATH};
 use super::{CliError, Exit};
+use crate::api::docker::{MountSource, Parameter};
+use crate::api::task_labels::{PROJECT, SERVICE};
 use crate::api::v1::{self, master};
 use crate::client::OperatorApi as _;
 use crate::service::model::AppSpec;
@@ -20,11 +22,16 @@ const CONCURRENT_SEARCHES: usize = 16;
 /// Maximum number of these questions, one for each volume and agent. In a large cluster, some volumes may stay.
 const MAX_SEARCHED_PLACES: usize = 2_000;
 
+/// Label of a volume that ends with a temporary cluster. Its value identifies the cluster.
+const TEMPORARY_LABEL: &str = "mesita/temporary";
+
 /// The volumes of services that `down` stops.
 pub(super) struct ProjectVolumes {
-    services: MarathonClient,
+    pub(super) services: MarathonClient,
     /// Those to which the compose file gives no name.
     unnamed: BTreeSet<String>,
+    /// The others, except for external ones.
+    pub(super) named: BTreeSet<String>,
 }
 
 impl ProjectVolumes {
@@ -33,16 +40,19 @@ impl ProjectVolumes {
     /// # Errors
     /// The cluster does not answer.
     pub(super) async fn of(services: MarathonClient, list: &[Service]) -> Result<Self, CliError> {
-        let mut unnamed = BTreeSet::new();
+        let (mut unnamed, mut named) = (BTreeSet::new(), BTreeSet::new());
         for service in list {
             match services.definition(&service.id).await {
-                Ok(definition) => unnamed.extend(unnamed_volumes(&definition)),
+                Ok(definition) => {
+                    unnamed.extend(unnamed_volumes(&definition));
+                    named.extend(named_volumes(&definition));
+                }
                 // The service was removed meanwhile.
                 Err(error) if error.exit == Exit::NotFound => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(Self { services, unnamed })
+        Ok(Self { services, unnamed, named })
     }
 
     /// Removes the volumes from their machines, so that new ones can be anywhere. Returns their names, and warns about
@@ -102,6 +112,98 @@ impl ProjectVolumes {
     }
 }
 
+/// The volumes of a temporary cluster to which the compose file gives no name. Their usual names follow from project and
+/// service, so parallel clusters of one project would share them.
+pub(super) struct TemporaryVolumes {
+    /// The label that they have. `None` if there are none.
+    label: Option<String>,
+}
+
+impl TemporaryVolumes {
+    /// Gives the apps volumes that no other cluster has.
+    pub(super) fn give_to(apps: &mut [Value]) -> Self {
+        let id = format!("{:08x}", rand::random::<u32>());
+        let mut label = None;
+        let lists =
+            apps.iter_mut().filter_map(|app| app.pointer_mut("/container/docker/parameters")?.as_array_mut());
+        for parameter in lists.flatten() {
+            if !volume_of(parameter).is_some_and(|(_, labels)| labels.contains(SERVICE)) {
+                continue;
+            }
+            let own = label.insert(format!("{TEMPORARY_LABEL}={id}"));
+            let parts = parameter["value"].as_str().unwrap_or_default().split(',');
+            let renamed =
+                parts.map(
+                    |part| if part.starts_with("source=") { format!("{part}_{id}") } else { part.to_owned() },
+                );
+            parameter["value"] =
+                renamed.chain([format!("volume-label={own}")]).collect::<Vec<_>>().join(",").into();
+        }
+        Self { label }
+    }
+
+    /// Removes the volumes. The cluster must have ended.
+    ///
+    /// # Errors
+    /// The engine cannot remove one.
+    pub(super) async fn remove(self) -> Result<(), CliError> {
+        let Some(label) = self.label else { return Ok(()) };
+        remove_from_engine(&unused_with_label(&label).await?).await.map(drop)
+    }
+}
+
+/// The names of the volumes with a label (`NAME=VALUE`) that no container uses. Without an engine, there are none.
+///
+/// # Errors
+/// The engine does not list its volumes.
+#[cfg(feature = "docker")]
+pub(super) async fn unused_with_label(label: &str) -> Result<Vec<String>, CliError> {
+    let engine = crate::engine::Engine::default();
+    let Ok(client) = engine.client().await else { return Ok(Vec::new()) };
+    let filters = std::collections::HashMap::from([("label", vec![label]), ("dangling", vec!["true"])]);
+    let options = bollard::query_parameters::ListVolumesOptionsBuilder::new().filters(&filters).build();
+    let found = client.list_volumes(Some(options)).await;
+    let found = found.map_err(|error| CliError::new(crate::engine::explain(&error)))?;
+    Ok(found.volumes.into_iter().flatten().map(|volume| volume.name).collect())
+}
+
+#[cfg(not(feature = "docker"))]
+pub(super) async fn unused_with_label(_label: &str) -> Result<Vec<String>, CliError> {
+    Ok(Vec::new())
+}
+
+/// Removes volumes from the engine of this command. Returns the names of those that existed.
+///
+/// # Errors
+/// A container uses one of them. The others are removed nevertheless.
+#[cfg(feature = "docker")]
+pub(super) async fn remove_from_engine(names: &[String]) -> Result<Vec<String>, CliError> {
+    crate::containerizer::Reaper::default().remove_volumes(names).await.map_err(CliError::new)
+}
+
+#[cfg(not(feature = "docker"))]
+pub(super) async fn remove_from_engine(_names: &[String]) -> Result<Vec<String>, CliError> {
+    Ok(Vec::new())
+}
+
+/// The name of the volume that a parameter of an app mounts, and the names of its labels.
+fn volume_of(parameter: &Value) -> Option<(String, BTreeSet<String>)> {
+    let parsed = Parameter::parse(parameter["key"].as_str()?, parameter["value"].as_str()?).ok()?;
+    let Parameter::Mount(mount) = parsed else { return None };
+    let MountSource::Volume { name, labels, .. } = mount.source else { return None };
+    Some((name?, labels.into_keys().collect()))
+}
+
+/// The volumes of an app that its compose file names and creates.
+fn named_volumes(definition: &Value) -> Vec<String> {
+    let parameters = definition["container"]["docker"]["parameters"].as_array().into_iter().flatten();
+    let volumes = parameters.filter_map(volume_of);
+    volumes
+        .filter(|(_, labels)| labels.contains(PROJECT) && !labels.contains(SERVICE))
+        .map(|(name, _)| name)
+        .collect()
+}
+
 /// The names of the volumes that only the instances of an app have, because its compose file gives them no name.
 fn unnamed_volumes(definition: &Value) -> Vec<String> {
     let Ok(app) = AppSpec::of_document(definition) else { return Vec::new() };
@@ -156,6 +258,12 @@ mod tests {
             ] } } })
         };
         assert_eq!(unnamed_volumes(&definition(2)), ["shop_db_1a", "shop_db_1a_2"]);
+        assert_eq!(named_volumes(&definition(2)), ["shop_logs"]);
+        let mut apps = [definition(1)];
+        let label = TemporaryVolumes::give_to(&mut apps).label.expect("it has such a volume");
+        let (_, id) = label.split_once('=').expect("a value");
+        assert_eq!(unnamed_volumes(&apps[0]), [format!("shop_db_1a_{id}")]);
+        assert_eq!(named_volumes(&apps[0]), ["shop_logs"]);
         assert_eq!(unnamed_volumes(&definition(0)), ["shop_db_1a"], "the service was stopped before");
         assert!(unnamed_volumes(&json!({ "id": "/shop/web", "cmd": "serve" })).is_empty());
     }

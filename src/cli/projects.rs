@@ -29,9 +29,9 @@ struct Entry {
 /// Lists the running clusters, and those in the background that were killed.
 pub(super) async fn projects(global: &Global) -> Result<Report, CliError> {
     let clusters = running::list();
-    let lost = ProjectState::list().into_iter().map(|state| state.project);
-    let is_lost = |project: &Project| clusters.iter().all(|cluster| cluster.project.folder != project.folder);
-    let lost: Vec<Project> = lost.filter(is_lost).collect();
+    let is_lost = |state: &ProjectState| !clusters.iter().any(|cluster| cluster.uses(&state.data_dir()));
+    let lost: Vec<Project> =
+        ProjectState::list().into_iter().filter(is_lost).map(|state| state.project).collect();
     let token = global.token()?;
     let running = join_all(clusters.into_iter().map(|cluster| {
         let target = cluster.target().with_token(token.clone());

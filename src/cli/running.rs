@@ -1,20 +1,22 @@
 //! The clusters of this user that run on this machine. Each one announces itself in a file, where other commands find it.
 //!
-//! A command in the folder of a project means the cluster of that project ([`choose`]). So several projects can run at
-//! the same time.
+//! A command in the folder of a project means the cluster of that project ([`of_project`]). So several projects can run at
+//! the same time. Nodes serve many projects, and announce themselves in a directory of their own ([`nodes`]).
 //!
 //! The files are below the user's state directory. `XDG_RUNTIME_DIR` would not do: it vanishes when the user logs out,
 //! while a cluster in the background keeps running.
 
 use std::env;
-use std::fs;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::project::Project;
+use super::project_record::{EngineChoice, ProjectRecord};
 use super::target::Target;
 use super::{CliError, Exit};
 use crate::base::clock::SystemClock;
@@ -22,14 +24,30 @@ use crate::base::time::Clock as _;
 use crate::os::files::private_directory;
 use crate::os::owner::{self, Owner, ProcessRecord};
 
+/// Interval between checks whether a process has ended, or has released a lock.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Directory with the announcements of clusters that were started for a project.
+const CLUSTERS: &str = "clusters";
+/// Directory with the announcements of nodes.
+const NODES: &str = "nodes";
+
 /// A running cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct RunningCluster {
     /// Its ready line (`ready::line`).
     #[serde(flatten)]
-    ready: Map<String, Value>,
-    /// The project for which it was started.
+    pub(super) ready: Map<String, Value>,
+    /// The project for which it was started, with the folder from which it was deployed last.
     pub(super) project: Project,
+    /// Address of its Docker engine. Earlier versions do not announce it.
+    #[serde(default)]
+    pub(super) engine: Option<String>,
+    /// Whether `mesita run` started it for the time of a task.
+    #[serde(default, rename = "temporary")]
+    pub(super) is_temporary: bool,
+    /// Whether it is a node, which was not started for any project.
+    #[serde(default, rename = "node")]
+    pub(super) is_node: bool,
     /// Whether `mesita up -d` started it.
     #[serde(rename = "background")]
     pub(super) is_background: bool,
@@ -45,10 +63,72 @@ impl RunningCluster {
         Self {
             ready: ready.as_object().cloned().unwrap_or_default(),
             project,
+            engine: Some(EngineChoice::current().address),
+            is_temporary: false,
+            is_node: false,
             is_background,
             since: SystemClock::new().now().wall.rfc3339_millis(),
             process: ProcessRecord::own(),
         }
+    }
+
+    /// Its project and its engine.
+    pub(super) fn record(&self) -> ProjectRecord {
+        ProjectRecord { project: self.project.clone(), engine: self.engine.clone() }
+    }
+
+    /// Whether it uses this data directory.
+    pub(super) fn uses(&self, data_dir: &Path) -> bool {
+        let own = self.ready.get("data_dir").and_then(Value::as_str).map(Path::new);
+        own.is_some() && own == data_dir.canonicalize().ok().as_deref()
+    }
+
+    /// Changes its announcement, because the project is deployed from another folder now.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub(super) fn announce_for(&self, project: &Project) -> Result<(), CliError> {
+        Self { project: project.clone(), ..self.clone() }.write(&self.directory()?).map(drop)
+    }
+
+    /// Keeps a temporary cluster running until the result is dropped. `None` if it is ending already.
+    pub(super) fn keep_running(&self) -> Option<File> {
+        let file = File::open(self.path(&self.directory().ok()?)).ok()?;
+        file.try_lock_shared().is_ok().then_some(file)
+    }
+
+    /// Waits for the end of its process. Returns false if that takes too long.
+    pub(super) async fn has_ended(&self, timeout: Duration) -> bool {
+        let here = owner::place();
+        let waiting = async {
+            while self.process.state(&here) == Owner::Runs {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(timeout, waiting).await.is_ok()
+    }
+
+    fn directory(&self) -> Result<PathBuf, CliError> {
+        Ok(state_directory()?.join(if self.is_node { NODES } else { CLUSTERS }))
+    }
+
+    fn path(&self, directory: &Path) -> PathBuf {
+        directory.join(format!("{}.json", self.process.name()))
+    }
+
+    fn write(&self, directory: &Path) -> Result<File, CliError> {
+        let path = self.path(directory);
+        let written = serde_json::to_vec(self).map_err(std::io::Error::other).and_then(|text| {
+            private_directory(directory)?;
+            // Readers skip the temporary name, so they never see a part of the file.
+            let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            file.write_all(&text)?;
+            file.persist(&path).map_err(|error| error.error)
+        });
+        written.map_err(|error| {
+            CliError::new(format!("{} cannot be written: {error}", path.display()))
+                .hint("set XDG_STATE_HOME to a directory that this user may write")
+        })
     }
 
     /// Base URL of its first master.
@@ -73,32 +153,33 @@ impl RunningCluster {
 /// # Errors
 /// The file cannot be written. Other commands then find the cluster only by its address.
 pub(super) fn announce(cluster: &RunningCluster) -> Result<Announcement, CliError> {
-    Announcement::write(&directory()?, cluster)
+    Announcement::write(&cluster.directory()?, cluster)
 }
 
 /// The file that announces a running cluster. Dropping this value removes the file.
 #[derive(Debug)]
 pub(super) struct Announcement {
     path: PathBuf,
+    /// Commands that use a temporary cluster have a shared lock on it.
+    file: File,
 }
 
 impl Announcement {
     fn write(directory: &Path, cluster: &RunningCluster) -> Result<Self, CliError> {
-        let path = directory.join(format!("{}.json", cluster.process.name()));
-        let text = serde_json::to_vec(cluster).map_err(std::io::Error::other);
-        let written = text.and_then(|text| {
-            private_directory(directory)?;
-            // Readers skip the temporary name, so they never see a part of the file.
-            let mut file = tempfile::NamedTempFile::new_in(directory)?;
-            file.write_all(&text)?;
-            file.persist(&path).map_err(|error| error.error)?;
-            Ok(())
-        });
-        written.map_err(|error| {
-            CliError::new(format!("{} cannot be written: {error}", path.display()))
-                .hint("set XDG_STATE_HOME to a directory that this user may write")
-        })?;
-        Ok(Self { path })
+        Ok(Self { file: cluster.write(directory)?, path: cluster.path(directory) })
+    }
+
+    /// Keeps further commands from using a temporary cluster. Returns false if one uses it now
+    /// ([`RunningCluster::keep_running`]).
+    pub(super) fn try_close(&self) -> bool {
+        !matches!(self.file.try_lock(), Err(fs::TryLockError::WouldBlock))
+    }
+
+    /// Waits until [`Announcement::try_close`] succeeds.
+    pub(super) async fn close(&self) {
+        while !self.try_close() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
@@ -122,13 +203,19 @@ pub(super) fn state_directory() -> Result<PathBuf, CliError> {
     })
 }
 
-fn directory() -> Result<PathBuf, CliError> {
-    Ok(state_directory()?.join("clusters"))
+/// The running clusters that were started for a project, the oldest first.
+pub(super) fn list() -> Vec<RunningCluster> {
+    state_directory().map_or_else(|_| Vec::new(), |state| list_in(&state.join(CLUSTERS), &owner::place()))
 }
 
-/// The running clusters, the oldest first.
-pub(super) fn list() -> Vec<RunningCluster> {
-    directory().map_or_else(|_| Vec::new(), |directory| list_in(&directory, &owner::place()))
+/// The running nodes with a master, the oldest first.
+pub(super) fn nodes() -> Vec<RunningCluster> {
+    state_directory().map_or_else(|_| Vec::new(), |state| list_in(&state.join(NODES), &owner::place()))
+}
+
+/// The cluster or node at an address.
+pub(super) fn at(target: &Target) -> Option<RunningCluster> {
+    list().into_iter().chain(nodes()).find(|cluster| cluster.target().is_at(target))
 }
 
 fn list_in(directory: &Path, here: &str) -> Vec<RunningCluster> {
@@ -154,20 +241,11 @@ fn read(path: &Path, here: &str) -> Option<RunningCluster> {
     }
 }
 
-/// The cluster that was started for a project.
+/// The cluster that was started for a project, in whichever folder.
 pub(super) fn of_project(project: &Project) -> Option<RunningCluster> {
-    list().into_iter().find(|cluster| cluster.project.folder == project.folder)
-}
-
-/// The cluster at the address in `named`, or else the one that was started for a project, if it runs.
-///
-/// # Errors
-/// The address is invalid.
-pub(super) fn named_or_own(named: Option<&str>, project: &Project) -> Result<Option<Target>, CliError> {
-    match named {
-        Some(_) => Target::find(named).map(Some),
-        None => Ok(of_project(project).map(|cluster| cluster.target())),
-    }
+    let engine = EngineChoice::current();
+    let own = list().into_iter().filter(|cluster| cluster.record().is(project, &engine));
+    own.min_by_key(|cluster| cluster.record().distance(project))
 }
 
 /// The cluster whose project's folder contains `folder`. If there are several, the nearest one above, and of one folder

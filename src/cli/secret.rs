@@ -14,7 +14,7 @@ use super::names::with_short_names;
 use super::output::{Printer, Report, Table};
 use super::services::MarathonClient;
 use super::target::Target;
-use super::{CliError, Exit};
+use super::{CliError, Exit, data_loss};
 use crate::api::secrets::{MAX_SECRET_BYTES, SECRETS_PATH};
 use crate::client::http::HttpClient;
 use crate::service::model::check_secret_name;
@@ -35,7 +35,7 @@ pub(super) enum SecretCommand {
     },
     /// List the secrets by name, with the services that use them.
     Ls,
-    /// Remove secrets.
+    /// Remove secrets. On a terminal, you confirm each one by typing its name.
     Rm {
         /// Names of the secrets.
         #[arg(required = true, value_name = "NAME", value_parser = without_slash)]
@@ -43,6 +43,9 @@ pub(super) enum SecretCommand {
         /// Remove them even if services use them. Running instances go on; new ones wait until the secrets exist again.
         #[arg(long)]
         force: bool,
+        /// Do not ask for a confirmation.
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Print the value of a secret.
     Show {
@@ -83,7 +86,15 @@ pub(super) async fn secret(
             secrets.set(&name, &value).await?
         }
         SecretCommand::Ls => secrets.list().await?,
-        SecretCommand::Rm { names, force } => secrets.remove(names, force).await?,
+        SecretCommand::Rm { names, force, yes } => {
+            if !yes && data_loss::can_ask() {
+                let stored = secrets.services.secret_names().await?;
+                for name in names.iter().filter(|name| stored.contains(name)) {
+                    data_loss::ask(&format!("removing the secret {name} destroys its value"), name, printer)?;
+                }
+            }
+            secrets.remove(names, force).await?
+        }
         SecretCommand::Show { name, reveal: false } => {
             let problem = format!("everyone who sees this terminal or its log could read the secret {name}");
             let hint = format!("`mesita secret show {name} --reveal` prints it anyway");

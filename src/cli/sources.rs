@@ -11,10 +11,13 @@ use serde_json::Value;
 
 #[cfg(feature = "docker")]
 use super::compose_apps::apps as apps_of_compose;
+use super::foreign_owner::ComposeServices;
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
 use super::output::Printer;
 use super::project::{self, Project, ReadFiles};
+use super::project_state::ProjectState;
+use super::running::{self, RunningCluster};
 #[cfg(feature = "docker")]
 use super::several_machines::{self, Shipment};
 use super::target::Target;
@@ -89,23 +92,19 @@ impl Sources {
     /// # Errors
     /// The same as those of [`Sources::read`].
     pub(super) fn read_and_note(&self, read: &ReadFiles) -> Result<Definitions, CliError> {
-        let (mut compose_files, mut marathon_files, mut services) = (Vec::new(), Vec::new(), Vec::new());
-        for path in &self.files {
-            if is_marathon(path) {
-                marathon_files.push(path.clone())
-            } else {
-                compose_files.push(path.clone())
-            }
+        let (words, paths): (Vec<&PathBuf>, Vec<&PathBuf>) =
+            self.names.iter().partition(|name| name.to_str().is_some_and(is_service_name));
+        let other_files = self.files.iter().chain(paths).filter(|path| !is_marathon(path));
+        let of_words = self.request(other_files.cloned().collect(), Vec::new())?;
+        let services: Vec<&PathBuf> =
+            words.into_iter().filter(|word| means_service(word, &of_words)).collect();
+        let files = self.files.iter().chain(self.names.iter().filter(|name| !services.contains(name)));
+        if let Some(folder) = files.clone().find(|path| path.is_dir()) {
+            return Err(folder_as_file(folder));
         }
-        for name in &self.names {
-            match name.to_str() {
-                Some(service) if is_service_name(service) && !name.exists() => {
-                    services.push(service.to_owned())
-                }
-                _ if is_marathon(name) => marathon_files.push(name.clone()),
-                _ => compose_files.push(name.clone()),
-            }
-        }
+        let (marathon_files, compose_files): (Vec<PathBuf>, Vec<PathBuf>) =
+            files.cloned().partition(|path| is_marathon(path));
+        let services: Vec<String> = services.iter().map(|word| word.to_string_lossy().into_owned()).collect();
         for file in &marathon_files {
             read.add(file);
         }
@@ -149,6 +148,10 @@ impl Definitions {
         if !project::has_compose_file(&request) {
             return Ok(None);
         }
+        if project::locate(&request).is_none() {
+            // Neither the file nor its folder gives a name, but `up` was told one.
+            request.project_name = project::meant()?.name;
+        }
         let defined = project::load(&request)?.project;
         if !defined.services.contains_key(name) && !defined.disabled_services.contains_key(name) {
             return Ok(None);
@@ -176,8 +179,20 @@ impl Definitions {
     /// # Errors
     /// The current directory does not exist any more.
     pub(super) fn project(&self) -> Result<Project, CliError> {
-        let Some(loaded) = &self.compose else { return project::current() };
+        let Some(loaded) = &self.compose else {
+            let in_background = ProjectState::list().into_iter().filter_map(|state| state.started);
+            return project::as_started(
+                running::list().iter().map(RunningCluster::record).chain(in_background),
+            );
+        };
         Ok(Project::of_compose(loaded.project.name.clone(), &loaded.project.folder))
+    }
+
+    /// The services of the compose project, if there is one.
+    pub(super) fn compose_services(&self) -> Option<ComposeServices> {
+        let project = &self.compose.as_ref()?.project;
+        let ids = project.services.keys().map(|name| app_id(&project.name, name)).collect();
+        Some(ComposeServices { project: project.name.clone(), ids })
     }
 
     /// Holds the secrets and configs that [`Definitions::into_apps`] writes. The caller must keep the result until its
@@ -329,6 +344,39 @@ fn is_service_name(text: &str) -> bool {
     !text.is_empty()
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
         && extension.is_none_or(|extension| !["json", "yaml", "yml"].iter().any(|known| extension == *known))
+}
+
+/// Whether a word that can be the name of a service means one. Many projects have a folder or a program with the name of
+/// a service, so it means a file only if the compose project of `request` has no such service.
+fn means_service(word: &Path, request: &Request) -> bool {
+    if !word.exists() || word.is_dir() {
+        return true;
+    }
+    // A pipe can be read only once.
+    let is_readable_twice = request.files.iter().all(|file| file.is_file());
+    let defined = is_readable_twice.then(|| project::load(request).ok()).flatten();
+    let name = word.to_string_lossy();
+    match defined.map(|loaded| loaded.project) {
+        Some(project) => {
+            project.services.contains_key(&*name) || project.disabled_services.contains_key(&*name)
+        }
+        None => (!request.files.is_empty() || project::has_compose_file(request)) && !has_definitions(word),
+    }
+}
+
+/// Whether a file may have definitions of any kind.
+fn has_definitions(path: &Path) -> bool {
+    let is_structured = |text: String| {
+        read_document(path, &text).is_ok_and(|document| document.is_object() || document.is_array())
+    };
+    !path.is_file() || files::text_of(path).is_ok_and(is_structured)
+}
+
+/// The error for a folder in the place of a file.
+fn folder_as_file(folder: &Path) -> CliError {
+    let example = folder.join("compose.yaml");
+    CliError::with(Exit::Usage, format!("{} is a folder, not a file with definitions", folder.display()))
+        .hint(format!("name a file, such as {}; the name of a service has no slash", example.display()))
 }
 
 /// Whether a file has Marathon definitions, judged by its keys. A file that cannot be read counts as a compose file,

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use axum::http::uri::Authority;
 
-use super::{CliError, Exit, project, running};
+use super::project::{self, Project};
+use super::{CliError, Exit, running};
+use crate::base::text::url_without_password;
 use crate::client::HttpAgent;
 use crate::client::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKEN, Token};
 use crate::config::MASTER_PORT;
@@ -26,8 +28,9 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Chooses the cluster: the address in `named`, else the running cluster of the current folder, else the only one
-    /// that runs here, else the default port on this machine.
+    /// Chooses the cluster: the address in `named`, else the one that was started for the project of the current folder,
+    /// else the only one that runs here, else the default port on this machine. No cluster is asked for its services;
+    /// `project_cluster` does that.
     ///
     /// # Errors
     /// The address is malformed, or several clusters run and none belongs to the current folder.
@@ -36,15 +39,38 @@ impl Target {
             return Self::parse(text);
         }
         // Without a current directory, only the other rules apply.
-        let folder = std::env::current_dir().unwrap_or_default();
-        let cluster = running::choose(running::list(), &folder)?;
-        let default = || Self::at(format!("http://127.0.0.1:{MASTER_PORT}"));
-        Ok(cluster.map_or_else(default, |cluster| cluster.target()))
+        if let Some(own) = project::meant().ok().and_then(|project| running::of_project(&project)) {
+            return Ok(own.target());
+        }
+        let lasting = running::list().into_iter().filter(|cluster| !cluster.is_temporary);
+        let cluster = running::choose(lasting.collect(), &std::env::current_dir().unwrap_or_default())?;
+        Ok(cluster.map_or_else(Self::at_default_port, |cluster| cluster.target()))
+    }
+
+    /// The cluster at the default port of this machine.
+    pub(super) fn at_default_port() -> Self {
+        Self::at(format!("http://127.0.0.1:{MASTER_PORT}"))
+    }
+
+    /// Whether both addresses lead to the same server. A server on all addresses of this machine also has its loopback
+    /// address.
+    pub(super) fn is_at(&self, other: &Self) -> bool {
+        let place = |target: &Self| {
+            let port = target.address().rsplit(':').next().unwrap_or_default().to_owned();
+            let is_local = ["localhost", "0.0.0.0", "::"].contains(&target.host());
+            (if is_local { "127.0.0.1" } else { target.host() }.to_owned(), port)
+        };
+        place(self) == place(other)
     }
 
     /// Lets commands call the services of the current folder's compose project by their short names.
     pub(super) fn with_current_project(self) -> Self {
-        Self { project: project::current_name(), ..self }
+        Self { project: project::meant().ok().and_then(|project| project.name), ..self }
+    }
+
+    /// Lets commands call the services of a project by their short names.
+    pub(super) fn with_project(self, project: &Project) -> Self {
+        Self { project: project.name.clone(), ..self }
     }
 
     /// The compose project whose services have short names.
@@ -106,7 +132,7 @@ impl Target {
 
     fn parse(text: &str) -> Result<Self, CliError> {
         let wrong = |problem: &str| {
-            CliError::with(Exit::Usage, format!("the address {text:?} {problem}"))
+            CliError::with(Exit::Usage, format!("the address {:?} {problem}", url_without_password(text)))
                 .hint("write it as HOST:PORT or http://HOST:PORT, for example 127.0.0.1:5050")
         };
         if text.starts_with("https://") {

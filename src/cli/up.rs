@@ -1,8 +1,8 @@
 //! `mesita up`: starts the project of the current folder, or updates it if it runs.
 //!
-//! With `--detach`, [`start_cluster`] starts a process for the project's cluster (`background`) unless one runs, and
-//! [`deploy_project`] deploys to it. Without `--detach`, `up` does what `mesita dev` does, or shows the output of the
-//! cluster that runs already.
+//! If a cluster runs the project (`project_start`), [`update`] deploys to it, and without `--detach` shows its output.
+//! Otherwise, `up` does what `mesita dev` does, or with `--detach` starts a process for the project's cluster
+//! ([`start_cluster`], `background`) and deploys to that.
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -11,18 +11,21 @@ use clap::Args;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use super::args::Dev;
-use super::orphans::OrphanPolicy;
+use super::foreign_owner::RefusalWatch;
 use super::output::{Printer, Report};
 use super::project::Project;
+use super::project_cluster::ProjectCluster;
+use super::project_lock::ProjectLock;
+use super::project_start::{self, Destination, Start};
 use super::project_state::{ProjectState, last_lines};
 use super::running::{self, RunningCluster};
 use super::services::MarathonClient;
 use super::settings::Global;
 use super::signals::Interrupt;
-use super::sources::{Sources, no_definitions};
+use super::sources::{Definitions, Sources, no_definitions};
 use super::target::Target;
-use super::{CliError, Exit, dev, held_ports, logs, reap, wait};
+use super::watch::Watch;
+use super::{CliError, Exit, dev, down, held_ports, logs, wait};
 use crate::config::{self, Settings};
 use crate::os::files::private_options;
 use crate::os::processes;
@@ -45,6 +48,16 @@ pub(super) struct Up {
     timeout: Duration,
 }
 
+/// What a command does after it has deployed to a cluster that goes on without it.
+pub(super) enum Afterwards {
+    /// It reports what runs, and ends.
+    Report,
+    /// It shows the output of the services.
+    Follow,
+    /// It also prints the ready line of `dev`, and deploys changes of the files if it has a watch.
+    Develop(Option<Box<Watch>>),
+}
+
 /// Starts or updates the project.
 pub(super) async fn up(
     arguments: Up,
@@ -54,72 +67,168 @@ pub(super) async fn up(
 ) -> Result<Exit, CliError> {
     // Report mistakes in the files before anything starts.
     let definitions = arguments.sources.read()?;
-    let project = definitions.project()?;
-    let running = match running::named_or_own(global.addr.as_deref(), &project)? {
-        Some(target) => Some(target.with_token(global.token()?)),
-        None => None,
+    let (project, timeout) = (definitions.project()?, arguments.timeout);
+    let data_dir = match arguments.detach {
+        true => ProjectState::of(project.clone()).ok().map(|state| state.data_dir()),
+        false => dev::kept_data_dir(settings),
     };
-    if definitions.is_empty() && running.is_none() && !ProjectState::exists_in(&project.folder) {
+    let (named, data_dir) = (global.addr.as_deref(), data_dir.as_deref());
+    let start = Start { definitions: &definitions, named, data_dir, is_one_off: false, timeout };
+    let lock = match Box::pin(start.prepare(global, printer)).await? {
+        Destination::Running(cluster, _) => {
+            let afterwards = if arguments.detach { Afterwards::Report } else { Afterwards::Follow };
+            return Box::pin(update(&cluster, definitions, afterwards, timeout, global, printer)).await;
+        }
+        Destination::New(lock) => lock,
+    };
+    if definitions.is_empty() && !ProjectState::of(project).is_ok_and(|state| state.started.is_some()) {
         return Err(no_definitions("start")
             .hint("name a compose file or a Marathon definition; `mesita dev` starts an empty cluster"));
     }
-    if running.is_none() && !arguments.detach {
-        return Box::pin(dev::dev(Dev::of(arguments.sources), settings, global, printer)).await;
+    if !arguments.detach {
+        return Box::pin(dev::in_new_cluster(definitions, None, lock, settings, global, printer)).await;
     }
-    let (orphans, unattached) = (definitions.orphans(), definitions.unattached());
+    Box::pin(start_in_background(definitions, lock, timeout, settings, global, printer)).await
+}
+
+/// Starts a cluster for the project, and deploys to it.
+async fn start_in_background(
+    definitions: Definitions,
+    lock: Option<ProjectLock>,
+    timeout: Duration,
+    settings: &Settings,
+    global: &Global,
+    printer: Printer,
+) -> Result<Exit, CliError> {
+    let project = definitions.project()?;
+    let state = ProjectState::of(project.clone())?;
+    if let Some(earlier) = state.started.as_ref().filter(|earlier| earlier.project.folder != project.folder) {
+        printer.warning(&project.takeover_warning(&earlier.project));
+    }
+    let mut interrupt = Interrupt::install()?;
+    let _files = definitions.hold_files();
+    let starting = async {
+        let apps = Box::pin(definitions.clone().into_apps(printer)).await?;
+        let _held = held_ports::hold(&apps, &config::node_config(settings)?);
+        Ok::<_, CliError>((start_cluster(&state, timeout).await?, apps))
+    };
+    let (cluster, apps) = tokio::select! {
+        started = starting => started?,
+        () = interrupt.wait() => return Ok(Exit::Command(130)),
+    };
+    let target = cluster.target().with_token(global.token()?).with_project(&project);
+    let services = MarathonClient::new(&target)?;
+    let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
+    let deploying = Box::pin(deploy_project(&services, &definitions, &apps, lock, timeout, printer));
+    let deployed = tokio::select! {
+        deployed = refusals.during(deploying) => deployed,
+        () = interrupt.wait() => return Ok(interrupted(printer)),
+    };
+    if deployed.is_err() {
+        let _lock = ProjectLock::take(&project, timeout, printer).await?;
+        down::end_process(&cluster, true).await?;
+        // The data directory of an earlier cluster may have services that the user still needs.
+        if state.started.is_none() {
+            state.remove(false)?;
+        }
+    }
+    deployed??;
+    printer.report(&started(&project, &target, &services).await?)?;
+    Ok(Exit::Ok)
+}
+
+/// Deploys the project to a cluster that runs already.
+///
+/// # Errors
+/// An image cannot be had, another owner runs one of the services, or the deployment fails.
+pub(super) async fn update(
+    cluster: &ProjectCluster,
+    definitions: Definitions,
+    afterwards: Afterwards,
+    timeout: Duration,
+    global: &Global,
+    printer: Printer,
+) -> Result<Exit, CliError> {
+    let (project, target) = (definitions.project()?, &cluster.target);
+    let services = MarathonClient::new(target)?;
+    Box::pin(project_start::take_over(cluster, &project, global, printer)).await?;
     let mut interrupt = Interrupt::install()?;
     let files = definitions.hold_files();
     let apps = tokio::select! {
-        apps = Box::pin(definitions.into_apps_for(running.as_ref(), printer)) => apps?,
+        apps = Box::pin(definitions.clone().into_apps_for(Some(target), printer)) => apps?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    let target = match running {
-        Some(target) => target,
-        None => {
-            let _held = held_ports::hold(&apps, &config::node_config(settings)?);
-            tokio::select! {
-                started = start_cluster(&project, arguments.timeout, printer) => started?.target(),
-                () = interrupt.wait() => return Ok(Exit::Command(130)),
-            }
-        }
-    };
     if let Some(files) = &files {
-        files.keep_for(&target)?;
+        files.keep_for(target)?;
     }
-    let target = target.with_token(global.token()?).with_current_project();
-    let services = MarathonClient::new(&target)?;
+    let deploying = Box::pin(async {
+        let lock = ProjectLock::take(&project, timeout, printer).await?;
+        let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
+        refusals
+            .during(Box::pin(deploy_project(&services, &definitions, &apps, lock, timeout, printer)))
+            .await?
+    });
     tokio::select! {
-        deployed = deploy_project(&services, &apps, &orphans, arguments.timeout, printer) => deployed?,
-        () = interrupt.wait() => {
-            printer.note("the deployment goes on in the background; `mesita ps` shows it, `mesita down` ends it");
-            return Ok(Exit::Command(130));
+        deployed = deploying => deployed?,
+        () = interrupt.wait() => return Ok(interrupted(printer)),
+    }
+    let watch = match afterwards {
+        Afterwards::Report => {
+            return printer.report(&started(&project, target, &services).await?).map(|()| Exit::Ok);
         }
-    }
-    if arguments.detach {
-        printer.report(&started(&project, &target, &services).await?)?;
-        return Ok(Exit::Ok);
-    }
-    printer.note("the project runs already; Ctrl-C ends only this output");
+        Afterwards::Follow => None,
+        Afterwards::Develop(watch) if printer.is_json() => {
+            printer.data(&[ready_line(target)]).map(|()| watch)?
+        }
+        Afterwards::Develop(watch) => watch,
+    };
+    printer.note(&format!("the project runs already at {}; Ctrl-C ends only this output", target.address()));
+    let watching = Box::pin(async {
+        match watch {
+            Some(watch) => watch.run(apps, &services, target, printer).await,
+            None => std::future::pending().await,
+        }
+    });
     tokio::select! {
-        followed = Box::pin(logs::follow_all(&services, &target, unattached, global, printer)) => followed?,
+        followed = Box::pin(logs::follow_all(&services, target, definitions.unattached(), global, printer)) => followed?,
+        () = watching => {}
         () = interrupt.wait() => printer.note("the project goes on; `mesita down` stops it"),
     }
     Ok(Exit::Ok)
 }
 
+fn interrupted(printer: Printer) -> Exit {
+    printer.note("the deployment goes on in the background; `mesita ps` shows it, `mesita down` ends it");
+    Exit::Command(130)
+}
+
+/// The ready line of `dev` for a cluster of another process. Its `pid` is this process, which the caller may end.
+fn ready_line(target: &Target) -> String {
+    let base = format!("http://{}", target.address());
+    let mut line = running::at(target).map_or_else(
+        || json!({ "schema": 1, "event": "ready", "masters": [base], "agents": [], "marathon": base }),
+        |cluster| Value::Object(cluster.ready),
+    );
+    line["pid"] = std::process::id().into();
+    line.to_string()
+}
+
 /// Deploys the project to its cluster, and waits until its services are healthy. If nothing changed, this returns at once.
+/// The lock is released as soon as the cluster has the definitions.
 async fn deploy_project(
     services: &MarathonClient,
+    definitions: &Definitions,
     apps: &[Value],
-    orphans: &OrphanPolicy,
+    lock: Option<ProjectLock>,
     timeout: Duration,
     printer: Printer,
 ) -> Result<(), CliError> {
-    orphans.apply(services, timeout, printer).await?;
+    definitions.orphans().apply(services, timeout, printer).await?;
     if apps.is_empty() {
         return Ok(());
     }
     let change = services.deploy(apps, true).await?;
+    drop(lock);
     services.end_launch_delays(apps).await?;
     wait::settled_and_stable(services, &change, timeout, printer.is_json()).await
 }
@@ -140,19 +249,10 @@ async fn started(project: &Project, target: &Target, services: &MarathonClient) 
 }
 
 /// Starts a cluster for the project in a process of its own, and waits until it is ready. If an earlier one was killed,
-/// or the machine was restarted, the new one continues with its data.
-async fn start_cluster(
-    project: &Project,
-    timeout: Duration,
-    printer: Printer,
-) -> Result<RunningCluster, CliError> {
-    let state = ProjectState::of(project.clone())?;
-    let _lock = state.lock(timeout).await?;
-    // Another command may have started it meanwhile.
-    if let Some(cluster) = running::of_project(project) {
-        return Ok(cluster);
-    }
-    Box::pin(reap::clean_up_before_start(project, printer)).await?;
+/// or the machine was restarted, the new one continues with its data. The caller must hold the project's lock.
+async fn start_cluster(state: &ProjectState, timeout: Duration) -> Result<RunningCluster, CliError> {
+    let project = &state.project;
+    state.create()?;
     let failed = |problem: std::io::Error| CliError::new(format!("the cluster cannot be started: {problem}"));
     let log = private_options().create(true).append(true).open(state.log()).map_err(failed)?;
     let log_begin = log.metadata().map_err(failed)?.len();

@@ -7,7 +7,7 @@ use super::names::with_short_names;
 use super::output::{Printer, Report, Table};
 use super::services::MarathonClient;
 use super::target::Target;
-use super::{CliError, Exit};
+use super::{CliError, Exit, data_loss};
 use crate::api::docker::is_name;
 use crate::client::OperatorApi as _;
 
@@ -22,11 +22,14 @@ pub(super) enum VolumeCommand {
     /// Remove volumes with their data, so that their services can start on another machine.
     ///
     /// The machine of a compose project's volume removes it at once. If that machine does not answer, the volume stays
-    /// there, as do other volumes of the Docker engine.
+    /// there, as do other volumes of the Docker engine. On a terminal, you confirm each volume by typing its name.
     Rm {
         /// Names of the volumes.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
+        /// Do not ask for a confirmation.
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -39,7 +42,10 @@ pub(super) async fn volume(
     let services = MarathonClient::new(target)?;
     let report = match command {
         VolumeCommand::Ls => list(&services.get(VOLUMES_PATH).await?, services.project()),
-        VolumeCommand::Rm { names } => {
+        VolumeCommand::Rm { names, yes } => {
+            if !yes && data_loss::can_ask() {
+                confirm(&names, &services.get(VOLUMES_PATH).await?, printer)?;
+            }
             let listed = services.get(VOLUMES_PATH).await?;
             for name in &names {
                 remove(&services, &listed, name, printer).await?;
@@ -49,6 +55,17 @@ pub(super) async fn volume(
         }
     };
     printer.report(&report).map(|()| Exit::Ok)
+}
+
+/// Asks for all volumes before the first one is removed. The cluster refuses those that it does not list.
+fn confirm(names: &[String], listed: &Value, printer: Printer) -> Result<(), CliError> {
+    for name in names {
+        let mut volumes = listed["volumes"].as_array().into_iter().flatten();
+        let Some(volume) = volumes.find(|volume| volume["name"] == **name) else { continue };
+        let host = volume["host"].as_str().unwrap_or_default();
+        data_loss::ask(&format!("removing the volume {name} destroys its data on {host}"), name, printer)?;
+    }
+    Ok(())
 }
 
 /// A volume of a Docker engine that no task uses.

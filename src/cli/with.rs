@@ -12,14 +12,15 @@ use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 
 use super::args::With;
+use super::foreign_owner::{self, ComposeServices, RefusalWatch, Starter};
 use super::output::Printer;
-use super::ready;
+use super::project_volumes::TemporaryVolumes;
 use super::services::MarathonClient;
 use super::signals::Interrupt;
 use super::sources::{Definitions, Sources};
 use super::target::Target;
 use super::wait::DeploymentFailure;
-use super::{CliError, Exit, dev, wait};
+use super::{CliError, Exit, dev, ready, reap, wait};
 use crate::config::{Executor, FAKE_RESOURCES, HostAccess, NodeCommand, NodeConfig, Settings};
 use crate::node::Node;
 use crate::os::ended::exit_code;
@@ -64,21 +65,40 @@ pub(super) async fn with(arguments: With, printer: Printer) -> Result<Exit, CliE
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
     let _files = definitions.as_ref().and_then(Definitions::hold_files);
-    let apps = match definitions {
+    let compose = definitions.as_ref().and_then(Definitions::compose_services);
+    let mut apps = match definitions {
         Some(definitions) => tokio::select! {
-            apps = definitions.into_apps(printer) => apps.map_err(as_own_failure)?,
+            apps = Box::pin(prepare(definitions, arguments.fake, printer)) => apps.map_err(as_own_failure)?,
             () = interrupt.wait() => return Ok(Exit::Command(130)),
         },
         None => Vec::new(),
     };
+    let volumes = TemporaryVolumes::give_to(&mut apps);
     let started = Box::pin(Node::start(config)).await;
     let mut node = started.map_err(|error| as_own_failure(CliError::new(error.to_string())))?;
-    let outcome = run_with_cluster(&mut node, apps, arguments, printer, &mut parent, &mut interrupt).await;
+    let outcome =
+        run_with_cluster(&mut node, apps, compose, arguments, printer, &mut parent, &mut interrupt).await;
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
     if let Err(left) = stopped {
         printer.error(&CliError::not_cleaned_up(&left));
     }
+    if let Err(error) = volumes.remove().await {
+        printer.error(&error);
+    }
     outcome.map_err(as_own_failure)
+}
+
+/// Makes sure that no other owner runs the services, and prepares their images.
+async fn prepare(
+    definitions: Definitions,
+    is_simulated: bool,
+    printer: Printer,
+) -> Result<Vec<Value>, CliError> {
+    if definitions.are_compose() && !is_simulated {
+        reap::clean_up_before_start(&definitions.project()?, printer).await?;
+        foreign_owner::check(&definitions, Starter::New(None)).await?;
+    }
+    definitions.into_apps(printer).await
 }
 
 fn config(arguments: &With, definitions: Option<&Definitions>) -> Result<NodeConfig, CliError> {
@@ -116,13 +136,14 @@ fn config(arguments: &With, definitions: Option<&Definitions>) -> Result<NodeCon
 async fn run_with_cluster(
     node: &mut Node,
     apps: Vec<Value>,
+    compose: Option<ComposeServices>,
     arguments: With,
     printer: Printer,
     parent: &mut oneshot::Receiver<()>,
     interrupt: &mut Interrupt,
 ) -> Result<Exit, CliError> {
     let ready = tokio::select! {
-        ready = begin(node, apps, arguments.timeout, printer) => ready,
+        ready = begin(node, apps, compose, arguments.timeout, printer) => ready,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
         _ = &mut *parent => return Err(CliError::new("the process that started this command has ended")),
     };
@@ -162,6 +183,7 @@ async fn run_with_cluster(
 async fn begin(
     node: &Node,
     apps: Vec<Value>,
+    compose: Option<ComposeServices>,
     timeout: Duration,
     printer: Printer,
 ) -> Result<Value, CliError> {
@@ -175,8 +197,10 @@ async fn begin(
     if !apps.is_empty() {
         let target = Target::at(line["masters"][0].as_str().unwrap_or_default());
         let services = MarathonClient::new(&target)?;
+        let refusals = RefusalWatch::begin(&services, compose).await?;
         let change = services.deploy(&apps, true).await?;
-        let settled = wait::with_progress(&services, &change, timeout, printer.is_json()).await;
+        let settled =
+            refusals.during(wait::with_progress(&services, &change, timeout, printer.is_json())).await?;
         if let Err(failure) = settled {
             let lacks_secret = lacks_secret(&failure, &apps);
             let error = failure.in_own_cluster(&services, &target, &change, timeout).await;

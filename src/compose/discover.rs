@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::Request;
 use super::assemble::{Assembler, Part};
-use super::node::ScalarKind;
+use super::node::{Node, ScalarKind, Source};
 use super::problem::{Diagnostics, ProblemKind, WarningKind};
 use super::substitute::substitute;
 use super::variables::Variables;
+use super::{Request, yaml};
 
 /// Names of compose files. The first one that exists is used.
 const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
@@ -116,32 +116,52 @@ pub(super) fn project_name(request: &Request, part: &Part, assembler: &Assembler
         }
         return name.to_owned();
     }
-    let written =
-        name_in_files(part, assembler).map(|name| normalized(&name)).filter(|name| !name.is_empty());
-    let folder = || normalized(&part.folder.file_name().unwrap_or_default().to_string_lossy());
-    let name = written.unwrap_or_else(folder);
+    let written = match name_in_files(part, assembler) {
+        Some(Ok(name)) => normalized(&name),
+        // The name of the folder would mean another project. Reading the files reports the variable.
+        Some(Err(UnknownName)) => return String::new(),
+        None => String::new(),
+    };
+    let folder = part.folder.file_name().unwrap_or_default().to_string_lossy();
+    let name = if written.is_empty() { normalized(&folder) } else { written };
     if name.is_empty() {
-        assembler
-            .diagnostics
-            .problem_outside(ProblemKind::Missing { key: "a project name (--project-name)" });
+        let found = format!("the folder's name {folder:?} as the project name");
+        let expected = "Latin letters or digits: add `name: NAME` to the compose file, or set --project-name or \
+                        COMPOSE_PROJECT_NAME";
+        assembler.diagnostics.problem_outside(ProblemKind::Invalid { found, expected: expected.to_owned() });
     }
     name
 }
 
+/// The name in a file needs a variable that is not set.
+struct UnknownName;
+
 /// `name` of the last file that has it. Its problems are not reported, because the files are read again.
-fn name_in_files(part: &Part, assembler: &Assembler<'_>) -> Option<String> {
+fn name_in_files(part: &Part, assembler: &Assembler<'_>) -> Option<Result<String, UnknownName>> {
     let unreported = Diagnostics::default();
     let reader = Assembler::new(assembler.texts, &unreported);
-    let documents =
-        part.files.iter().filter_map(|file| reader.documents(file, &part.folder, &part.variables)).flatten();
-    let names = documents.filter_map(|document| {
+    let documents = part.files.iter().filter_map(|file| {
+        reader.documents(file, &part.folder, &part.variables).or_else(|| line_with_name(file, part, &reader))
+    });
+    let names = documents.flatten().filter_map(|document| {
         let name = document.get("name")?.scalar()?;
         if name.kind != ScalarKind::Text {
-            return Some(name.text.clone());
+            return Some(Ok(name.text.clone()));
         }
-        substitute(&name.text, &|variable| part.variables.get(variable), &mut |_| {}).ok()
+        Some(
+            substitute(&name.text, &|variable| part.variables.get(variable), &mut |_| {})
+                .map_err(|_| UnknownName),
+        )
     });
     names.last()
+}
+
+/// Parses only the line with `name` of a file that has a syntax error. Such a project can still be found and stopped.
+fn line_with_name(file: &Path, part: &Part, reader: &Assembler<'_>) -> Option<Vec<Node>> {
+    let text = reader.texts.read(file).ok()?;
+    let line = text.lines().find(|line| line.starts_with("name:"))?;
+    let (name, variables) = (reader.texts.name(file), Arc::clone(&part.variables));
+    yaml::parse(line, &Arc::new(Source { name, folder: part.folder.clone(), variables }), reader.diagnostics)
 }
 
 /// The name in lower case, without characters that a project's name cannot have.

@@ -1,0 +1,196 @@
+//! What `up`, `dev`, `run` and `deploy` do before they build or start anything of a project.
+//!
+//! [`Start::prepare`] takes the project's lock, finds the cluster that runs the project (`project_cluster`), and checks
+//! that no other owner runs its services (`foreign_owner`). If no cluster runs, the command keeps the lock until its new
+//! cluster has announced itself, so that a command that races with it finds this cluster. [`take_over`] tells the user if
+//! the definitions replace those of another folder.
+
+use std::fs::File;
+use std::path::Path;
+use std::time::Duration;
+
+use super::args::Deploy;
+use super::foreign_owner::{self, RefusalWatch, Starter};
+use super::output::Printer;
+use super::project::Project;
+use super::project_cluster::{self, ProjectCluster, Search};
+use super::project_lock::ProjectLock;
+use super::project_record::EngineChoice;
+use super::project_state::{DeploymentRecord, ProjectState};
+use super::services::MarathonClient;
+use super::settings::Global;
+use super::sources::{Definitions, no_definitions};
+use super::{CliError, Exit, deploy, reap, running};
+
+/// Number of times that a node without a leader is asked for the project. An election takes a few seconds.
+const SEARCH_ATTEMPTS: u32 = 10;
+/// Pause between two of these attempts.
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum time that the cluster of a `run` needs to stop its services.
+const TEMPORARY_END_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// What a command wants to start.
+pub(super) struct Start<'a> {
+    pub(super) definitions: &'a Definitions,
+    /// Address of the cluster that the user names.
+    pub(super) named: Option<&'a str>,
+    /// Data directory of the cluster that the command would start. Its containers are not those of another owner.
+    pub(super) data_dir: Option<&'a Path>,
+    /// Whether the command only runs one task, and so can use the cluster that another `run` has started.
+    pub(super) is_one_off: bool,
+    /// Maximum time to wait for another command.
+    pub(super) timeout: Duration,
+}
+
+/// Where the definitions go.
+pub(super) enum Destination {
+    /// To a cluster that runs. The file keeps the cluster of another `run` from ending.
+    Running(Box<ProjectCluster>, Option<File>),
+    /// To a cluster that the command starts while it has this lock.
+    New(Option<ProjectLock>),
+}
+
+impl Start<'_> {
+    /// Finds out where the definitions go.
+    ///
+    /// # Errors
+    /// Another owner runs a service of the project, or it is unknown whether a node runs the project.
+    pub(super) async fn prepare(&self, global: &Global, printer: Printer) -> Result<Destination, CliError> {
+        let project = self.definitions.project()?;
+        if let Some(address) = self.named {
+            let cluster = ProjectCluster::named(address, &project, global)?;
+            // Any other cluster may be on another machine. Its agents then check for themselves.
+            let engine = running::at(&cluster.target).and_then(|announced| announced.engine);
+            if engine == Some(EngineChoice::current().address) {
+                foreign_owner::check(self.definitions, Starter::Cluster(&cluster.target)).await?;
+            }
+            return Ok(Destination::Running(Box::new(cluster), None));
+        }
+        let lock = ProjectLock::take(&project, self.timeout, printer).await?;
+        let Some((cluster, stay)) = self.find(&project, global, printer).await? else {
+            Box::pin(reap::clean_up_before_start(&project, printer)).await?;
+            foreign_owner::check(self.definitions, Starter::New(self.data_dir)).await?;
+            return Ok(Destination::New(lock));
+        };
+        foreign_owner::check(self.definitions, Starter::Cluster(&cluster.target)).await?;
+        Ok(Destination::Running(cluster, stay))
+    }
+
+    async fn find(
+        &self,
+        project: &Project,
+        global: &Global,
+        printer: Printer,
+    ) -> Result<Option<(Box<ProjectCluster>, Option<File>)>, CliError> {
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let cluster = match project_cluster::search(project, global).await? {
+                Search::Found(cluster) => cluster,
+                Search::OtherEngine(_) | Search::Absent => return Ok(None),
+                // Any program may have the default port, so silence there must not keep all projects from starting.
+                Search::Undecided(error) if error.exit != Exit::NoLeader => {
+                    printer.warning(&error.message);
+                    return Ok(None);
+                }
+                Search::Undecided(error) if attempts >= SEARCH_ATTEMPTS => return Err(error),
+                Search::Undecided(_) => {
+                    tokio::time::sleep(SEARCH_PAUSE).await;
+                    continue;
+                }
+            };
+            let Some(temporary) = cluster.own.as_ref().filter(|own| own.is_temporary) else {
+                return Ok(Some((cluster, None)));
+            };
+            let (title, pid) = (project.title(), temporary.process.pid);
+            let stay = temporary.keep_running();
+            if stay.is_none() && temporary.has_ended(TEMPORARY_END_TIMEOUT).await {
+                continue;
+            }
+            if stay.is_some() && self.is_one_off {
+                return Ok(Some((cluster, stay)));
+            }
+            let message = format!(
+                "{title} runs in the cluster of `mesita run` (process {pid}), which ends with its task"
+            );
+            return Err(
+                CliError::new(message).hint("wait for the end of that task, or end it with `mesita down`")
+            );
+        }
+    }
+}
+
+/// Records that a cluster runs the project from its folder from now on, and warns if it came from another one.
+///
+/// # Errors
+/// The cluster does not answer, or its announcement cannot be changed.
+pub(super) async fn take_over(
+    cluster: &ProjectCluster,
+    project: &Project,
+    global: &Global,
+    printer: Printer,
+) -> Result<(), CliError> {
+    let Some(name) = &project.name else { return Ok(()) };
+    let (origin, address) = (cluster.origin(project), cluster.target.address());
+    let is_unknown = global.addr.is_some() && running::at(&cluster.target).is_none_or(|one| !one.is_node);
+    if origin.as_ref().is_some_and(|origin| origin.folder == project.folder)
+        || is_unknown && cluster.own.is_none()
+    {
+        return Ok(());
+    }
+    if let Some(own) = &cluster.own {
+        printer.warning(&project.takeover_warning(&own.project));
+        if own.is_background {
+            ProjectState::of(own.project.clone())?.moved_to(project.clone()).record_start()?;
+        }
+        return own.announce_for(project);
+    }
+    if !project_cluster::apps_of(&MarathonClient::new(&cluster.target)?, name).await?.is_empty() {
+        printer.warning(&match &origin {
+            Some(origin) => project.takeover_warning(origin),
+            None => format!(
+                "{name} runs already in the cluster at {address}, from an unknown folder; the files of {} apply to it now",
+                project.folder.display()
+            ),
+        });
+    }
+    if let Err(error) = DeploymentRecord::write(project, address) {
+        // Without the record, the next deployment warns again.
+        tracing::debug!("the deployment is not recorded: {error}");
+    }
+    Ok(())
+}
+
+/// Runs `mesita deploy` on the cluster that runs the project. A new project goes to the cluster that other commands find.
+///
+/// # Errors
+/// The definitions have mistakes, another owner runs one of the services, or the deployment fails.
+pub(super) async fn deploy(arguments: Deploy, global: &Global, printer: Printer) -> Result<Exit, CliError> {
+    let definitions = arguments.sources.read()?;
+    if definitions.is_empty() {
+        return Err(no_definitions("deploy"));
+    }
+    if !definitions.are_compose() {
+        let target = project_cluster::of_current_folder(global, printer).await?;
+        return Box::pin(deploy::deploy_definitions(definitions, arguments, &target, printer)).await;
+    }
+    let (project, named) = (definitions.project()?, global.addr.as_deref());
+    let start = Start {
+        definitions: &definitions,
+        named,
+        data_dir: None,
+        is_one_off: false,
+        timeout: arguments.timeout,
+    };
+    let cluster = match Box::pin(start.prepare(global, printer)).await? {
+        Destination::Running(cluster, _) => *cluster,
+        Destination::New(_) => {
+            ProjectCluster { target: project_cluster::fallback(&project, global)?, own: None }
+        }
+    };
+    let services = MarathonClient::new(&cluster.target)?;
+    take_over(&cluster, &project, global, printer).await?;
+    let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
+    let deploying = Box::pin(deploy::deploy_definitions(definitions, arguments, &cluster.target, printer));
+    refusals.during(deploying).await?
+}
