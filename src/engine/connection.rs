@@ -74,6 +74,15 @@ pub fn proxy_variables() -> BTreeMap<String, String> {
     ConfigFile::read_or_warn(folder_of_user().as_deref()).proxy_variables(&address)
 }
 
+/// Adds the [`proxy_variables`] to the environment of a container (`NAME=value`), except those that it sets itself.
+pub fn add_proxies(environment: &mut Vec<String>) {
+    for (name, value) in proxy_variables() {
+        if !environment.iter().any(|own| own.split('=').next() == Some(&name)) {
+            environment.push(format!("{name}={value}"));
+        }
+    }
+}
+
 /// Whether the engine is Podman.
 ///
 /// # Errors

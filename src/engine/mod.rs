@@ -34,7 +34,7 @@ pub mod volumes;
 mod whole_images;
 
 pub use connection::{
-    Engine, address, explain, find_image, is_absent, is_conflict, is_podman, proxy_variables,
+    Engine, add_proxies, address, explain, find_image, is_absent, is_conflict, is_podman, proxy_variables,
     sets_mac_addresses,
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};

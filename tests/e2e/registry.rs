@@ -13,6 +13,7 @@ use serde_json::json;
 use crate::support::DEADLINE;
 
 const MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
+const LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 
 /// The registry. Its thread ends with the process.
 pub(crate) struct Registry {
@@ -29,10 +30,16 @@ type Content = BTreeMap<String, (&'static str, Vec<u8>)>;
 
 impl Registry {
     pub(crate) fn start(user: &str, password: &str) -> Self {
+        Self::start_for(if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }, user, password)
+    }
+
+    /// Starts a registry whose tag is a list with an image for one kind of processor.
+    pub(crate) fn start_for(architecture: &str, user: &str, password: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
         let address = listener.local_addr().expect("an address").to_string();
         let login = STANDARD.encode(format!("{user}:{password}"));
-        let (content, wanted) = (Arc::new(content()), format!("authorization: basic {login}").to_lowercase());
+        let (content, wanted) =
+            (Arc::new(content(architecture)), format!("authorization: basic {login}").to_lowercase());
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (content, wanted) = (Arc::clone(&content), wanted.clone());
@@ -55,7 +62,7 @@ fn digest(bytes: &[u8]) -> String {
 }
 
 /// An image with one file.
-fn content() -> Content {
+fn content(architecture: &str) -> Content {
     let folder = tempfile::tempdir().expect("a folder");
     // Unique, so that the engine does not have the layer from an earlier test.
     std::fs::write(folder.path().join("file"), folder.path().to_string_lossy().as_bytes()).expect("written");
@@ -67,7 +74,7 @@ fn content() -> Content {
         .expect("tar runs")
         .stdout;
     let config = json!({
-        "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }, "os": "linux",
+        "architecture": architecture, "os": "linux",
         "config": { "StopSignal": "SIGUSR1" },
         "rootfs": { "type": "layers", "diff_ids": [digest(&layer)] },
     });
@@ -80,10 +87,15 @@ fn content() -> Content {
         "layers": [blob("application/vnd.docker.image.rootfs.diff.tar.gzip", &layer)],
     });
     let manifest = manifest.to_string().into_bytes();
+    let mut entry = blob(MANIFEST, &manifest);
+    entry["platform"] = json!({ "os": "linux", "architecture": architecture });
+    let list =
+        json!({ "schemaVersion": 2, "mediaType": LIST, "manifests": [entry] }).to_string().into_bytes();
     BTreeMap::from([
         ("/v2/".to_owned(), ("application/json", b"{}".to_vec())),
-        (format!("/v2/app/manifests/{}", digest(&manifest)), (MANIFEST, manifest.clone())),
-        ("/v2/app/manifests/1".to_owned(), (MANIFEST, manifest)),
+        (format!("/v2/app/manifests/{}", digest(&manifest)), (MANIFEST, manifest)),
+        (format!("/v2/app/manifests/{}", digest(&list)), (LIST, list.clone())),
+        ("/v2/app/manifests/1".to_owned(), (LIST, list)),
         (format!("/v2/app/blobs/{}", digest(&config)), ("application/octet-stream", config)),
         (format!("/v2/app/blobs/{}", digest(&layer)), ("application/octet-stream", layer)),
     ])
