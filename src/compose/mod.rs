@@ -132,5 +132,10 @@ fn load_project(request: &Request, texts: &Texts<'_>, diagnostics: &Diagnostics)
         profiles: &discover::profiles(request, &part.variables),
         services: &request.services,
     };
-    typed::project(&document, &choices, texts, diagnostics)
+    let mut project = typed::project(&document, &choices, texts, diagnostics)?;
+    let platform = part.variables.get("DOCKER_DEFAULT_PLATFORM").filter(|text| !text.is_empty());
+    for service in project.services.values_mut().filter(|service| service.platform.is_none()) {
+        service.platform = platform.map(str::to_owned);
+    }
+    Some(project)
 }

@@ -150,8 +150,8 @@ fn add_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount, con
 /// Adds a file with the content of a secret or config, and returns its path.
 ///
 /// Another content of a config leads to another path, and so to an update of the service. The path of a secret does not
-/// depend on its content, because everyone who may read the app sees it. A changed secret therefore reaches containers
-/// when they start again, as one in a file of the user does.
+/// depend on its content, because everyone who may read the app sees it. The command line restarts the services of a
+/// changed secret.
 fn written_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount, text: &str) -> PathBuf {
     let mut id = |key: &str, value: Option<&String>| {
         let value = value?;

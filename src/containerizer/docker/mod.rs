@@ -1,4 +1,4 @@
-//! Runs tasks as containers of the Docker engine that `DOCKER_HOST` names, or of the local one.
+//! Runs tasks as containers of the engine that the `docker` command would use.
 //!
 //! A launch (`start::launch`) plans the container (`options::plan`), pulls the image if the engine does not have it
 //! (`image`), and creates the networks that the task defines (`networks::join`). It checks what the operator allows
@@ -55,6 +55,7 @@ pub use containers::{DockerConfig, DockerContainerizer};
 pub use image::rebuilt;
 pub use labels::DataOwner;
 pub use ownership::{ContainerOwner, ProjectContainer};
+pub use probe::ContainerPorts;
 pub use reap::{Orphan, Reaped, Reaper};
 #[cfg(feature = "cli")]
 pub(super) use task_container::TaskContainer;

@@ -121,6 +121,11 @@ fn check_permission(
 }
 
 impl Mounts {
+    /// Leaves out the volumes at these paths, which have kept the device of an earlier definition.
+    pub(super) fn forget(&mut self, paths: &[String]) {
+        self.0.retain(|(inside, _)| !paths.contains(inside));
+    }
+
     /// Compares the mounts of a started container with the checked ones. Accepts a container that has already ended
     /// or whose processes are not visible on this host, because its mounts cannot be read.
     ///

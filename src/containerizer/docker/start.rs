@@ -18,12 +18,13 @@ use super::group_network::JoinedNetworks;
 use super::logs;
 use super::networks::NetworkUse;
 use super::options::{self, ContainerPlan, name_of};
+use super::volumes::{creation, user_access};
 use super::{binds, mesos_image, policy, ports};
 use crate::agent::core::container::{LaunchFailure, LaunchSpec, Started};
 use crate::api::docker::NetworkEndpoint;
 use crate::api::task_labels::NETWORKS;
 use crate::containerizer::{TerminalControl as _, sandbox};
-use crate::engine::{explain, sets_mac_addresses};
+use crate::engine::{add_proxies, explain, sets_mac_addresses};
 use crate::os::users::{self, Account};
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
@@ -49,6 +50,9 @@ impl Shared {
         let mut plan = plan.map_err(|problem| {
             LaunchFailure::Start(format!("Failed to create docker run options: {problem}"))
         })?;
+        if spec.service.is_some() {
+            add_proxies(plan.body.env.get_or_insert_default());
+        }
         let account = spec.user.as_deref().map(users::find).transpose().map_err(LaunchFailure::Prepare)?;
         let client = self.engine.client().await.map_err(LaunchFailure::Prepare)?;
         // The agent may own networks from now on, which it removes at its end.
@@ -130,13 +134,15 @@ impl Shared {
             Ok(_) = cancelled.wait_for(|cancelled| *cancelled) => return Err(cancellation()),
         };
         let client = self.engine.client().await.map_err(LaunchFailure::Prepare)?;
-        let (binds, mounts) = policy::check(&spec, &self.config).await.map_err(LaunchFailure::Start)?;
+        let (binds, mut mounts) = policy::check(&spec, &self.config).await.map_err(LaunchFailure::Start)?;
         let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
         binds::add(binds, &selinux, &mut plan.host).map_err(LaunchFailure::Start)?;
         let claims = Box::pin(self.claim(client, &spec, binds::data_of(&plan.host))).await;
         networks.services.extend(claims.map_err(LaunchFailure::Prepare)?);
+        let kept = Box::pin(creation::apply_options(client, &plan.host)).await;
+        mounts.forget(&kept.map_err(LaunchFailure::Start)?);
         let name = name_of(spec.container_id.as_str());
-        let started = Box::pin(self.run_container(client, &name, plan, &chosen, &cancelled)).await;
+        let started = Box::pin(self.run_container(client, &spec, plan, &chosen, &cancelled)).await;
         let check = |found: &ContainerInspectResponse| mounts.check(found).map_err(LaunchFailure::Start);
         match started.and_then(|(found, attached)| check(&found).map(|()| (found, attached))) {
             Ok((found, attached)) => {
@@ -160,16 +166,18 @@ impl Shared {
     async fn run_container(
         &self,
         client: &bollard::Docker,
-        name: &str,
+        spec: &LaunchSpec,
         mut plan: ContainerPlan,
         chosen: &[Ipv4Addr],
         cancelled: &watch::Receiver<bool>,
     ) -> Result<(ContainerInspectResponse, Result<logs::Attached, String>), LaunchFailure> {
         let refused =
             |problem: String| LaunchFailure::Start(format!("Failed to run the container: {problem}"));
+        let name = &name_of(spec.container_id.as_str());
         let mut delays = ADDRESS_DELAYS.into_iter().filter(|_| !chosen.is_empty());
         loop {
             let more_networks = create(client, name, plan.clone()).await.map_err(refused)?;
+            Box::pin(user_access::grant(client, name, spec)).await;
             if *cancelled.borrow() {
                 return Err(cancellation());
             }

@@ -70,8 +70,7 @@ fn on_one_node_a_service_with_clients_is_replaced_one_instance_after_another() {
         apps.extend(has_client.then(|| service("front", 1, 1, "")));
         let (mut script, _) = Script::running(&apps);
         script.core.set_nodes((1..=nodes).map(crate::base::id::NodeId::new));
-        apps[0] = service("api", 2, 2, "");
-        script.put(&apps);
+        script.put(&[service("api", 2, 2, "")]);
         assert_eq!(script.take_kills().len(), kills, "{nodes} nodes, a client: {has_client}");
     }
 }
