@@ -1,9 +1,8 @@
 //! Turns a compose project into apps that a cluster can run: prepares its images, checks what it needs, and writes the
 //! files that its containers mount.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::{PermissionsExt as _, chown};
+pub(super) mod kept_volumes;
+pub(super) mod mounted_files;
 
 use serde_json::Value;
 
@@ -12,21 +11,23 @@ use super::project as own_project;
 use super::project_state::ProjectState;
 use super::{CliError, Exit};
 use crate::compose::{Loaded, summaries};
-use crate::engine::{Engine, PullProgress, RegistryLogins, has_network, has_volume};
+use crate::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
 use crate::images::{ImageEvent, ImageRequest, PrepareError, prepare};
-use crate::os::files::private_directory;
-use crate::project::{self, FileToWrite, Mapped, Options, RequiredThing, Requirement};
+use crate::project::{self, RequiredThing, Requirement};
 
 /// Returns the apps of a project, after everything that they need is there.
 ///
 /// # Errors
 /// An image cannot be had, a service cannot run as an app, or something that a service needs does not exist.
 pub(super) async fn apps(loaded: Loaded, rebuild: bool, printer: Printer) -> Result<Vec<Value>, CliError> {
-    let compose = loaded.project;
+    let mut compose = loaded.project;
     let options = ProjectState::mapping_options(&compose)?;
-    // Mistakes that do not depend on the images are reported before these are built.
-    project::apps(&compose, &std::collections::BTreeMap::new(), &options)
+    // Mistakes and warnings that do not depend on the images come first: an ignored key may be why a build fails.
+    let early = project::apps(&compose, &std::collections::BTreeMap::new(), &options)
         .map_err(|found| own_project::problems(&found))?;
+    for warning in summaries(loaded.warnings.iter().chain(&early.warnings)) {
+        printer.warning(&warning);
+    }
     let request = ImageRequest {
         project: &compose.name,
         services: &compose.services,
@@ -45,16 +46,31 @@ pub(super) async fn apps(loaded: Loaded, rebuild: bool, printer: Printer) -> Res
     let prepared = prepare(&request, &show).await;
     display.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).finish();
     let images = prepared.map_err(|error| image_error(&error, repeats_output))?;
-    let mapped = project::apps(&compose, &images, &options).map_err(|found| own_project::problems(&found))?;
-    for warning in summaries(loaded.warnings.iter().chain(&mapped.warnings)) {
-        printer.warning(&warning);
-    }
-    let Mapped { apps, files, requirements, .. } = mapped;
-    check_requirements(&requirements).await?;
-    write_files(&options, &files)?;
-    apps.iter()
+    let engine = Engine::default();
+    let kept = kept_volumes::keep_existing(&engine, &mut compose).await.map_err(CliError::new)?;
+    let mut mapped =
+        project::apps(&compose, &images, &options).map_err(|found| own_project::problems(&found))?;
+    let late = summaries(mapped.warnings.iter().filter(|warning| !early.warnings.contains(warning)));
+    late.iter().chain(&kept).for_each(|warning| printer.warning(warning));
+    check_requirements(&engine, &mapped.requirements).await?;
+    Box::pin(mounted_files::write(&engine, &compose, &options, &mut mapped)).await?;
+    mapped
+        .apps
+        .iter()
         .map(|app| serde_json::to_value(app).map_err(|error| CliError::new(error.to_string())))
         .collect()
+}
+
+/// The user of a service as `USER[:GROUP]`: the one that its definition names, or else that of its image. Empty for root.
+///
+/// # Errors
+/// The engine does not answer.
+pub(super) async fn user_of(engine: &Engine, named: Option<&str>, image: &str) -> Result<String, String> {
+    if let Some(user) = named.filter(|user| !user.is_empty()) {
+        return Ok(user.to_owned());
+    }
+    let image = find_image(engine.client().await?, image).await?;
+    Ok(image.and_then(|image| image.config?.user).unwrap_or_default())
 }
 
 /// The line that shows an event, and its text.
@@ -94,18 +110,17 @@ fn image_error(error: &PrepareError, repeats_output: bool) -> CliError {
 }
 
 /// Checks that what the project does not create itself is there. The engine would create some of it, empty.
-async fn check_requirements(requirements: &[Requirement]) -> Result<(), CliError> {
+async fn check_requirements(engine: &Engine, requirements: &[Requirement]) -> Result<(), CliError> {
     let mut missing = Vec::new();
-    let engine = Engine::default();
     for Requirement { position, path, thing } in requirements {
         let problem = match thing {
             RequiredThing::HostPath(host_path) if !host_path.exists() => {
                 format!("{} does not exist", host_path.display())
             }
-            RequiredThing::Volume(name) if !has_volume(&engine, name).await.map_err(CliError::new)? => {
+            RequiredThing::Volume(name) if !has_volume(engine, name).await.map_err(CliError::new)? => {
                 format!("the volume {name} does not exist; create it with `docker volume create {name}`")
             }
-            RequiredThing::Network(name) if !has_network(&engine, name).await.map_err(CliError::new)? => {
+            RequiredThing::Network(name) if !has_network(engine, name).await.map_err(CliError::new)? => {
                 format!("the network {name} does not exist; create it with `docker network create {name}`")
             }
             _ => continue,
@@ -113,33 +128,4 @@ async fn check_requirements(requirements: &[Requirement]) -> Result<(), CliError
         missing.push(format!("{position}: {path}: {problem}"));
     }
     if missing.is_empty() { Ok(()) } else { Err(CliError::with(Exit::Usage, missing.join("\n"))) }
-}
-
-/// Writes secrets and configs that are not files of the user. `generated_files` removes them.
-fn write_files(options: &Options, files: &[FileToWrite]) -> Result<(), CliError> {
-    if files.is_empty() {
-        return Ok(());
-    }
-    private_directory(&options.state_directory)
-        .map_err(|error| unwritable(&options.state_directory, &error))?;
-    files.iter().try_for_each(|file| write_file(file).map_err(|error| unwritable(&file.path, &error)))
-}
-
-fn write_file(file: &FileToWrite) -> io::Result<()> {
-    if let Some(folder) = file.path.parent() {
-        fs::create_dir_all(folder)?;
-    }
-    // A container may have this file open, so its content changes in place.
-    if fs::read(&file.path).ok().as_deref() != Some(file.content.as_bytes()) {
-        fs::write(&file.path, &file.content)?;
-    }
-    fs::set_permissions(&file.path, fs::Permissions::from_mode(file.mode))?;
-    if file.uid.is_some() || file.gid.is_some() {
-        chown(&file.path, file.uid, file.gid)?;
-    }
-    Ok(())
-}
-
-fn unwritable(path: &std::path::Path, error: &io::Error) -> CliError {
-    CliError::new(format!("{} cannot be written: {error}", path.display()))
 }

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::output::short;
 use super::service_summary::ServiceSummary;
 use crate::api::marathon::{App, Container, Detail, HealthCheck, Parameter};
-use crate::api::task_labels::{DEPENDS_ON, HEALTH, NETWORKS, RESTART};
-use crate::service::model::{AppSpec, SERVICE_PORTS, shared_data};
+use crate::api::task_labels::{DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART};
+use crate::service::model::{AppSpec, SERVICE_PORTS, shared_address, shared_data};
 
 /// Maximum number of characters of a value in the text for people.
 const MAX_VALUE_WIDTH: usize = 60;
@@ -40,6 +40,12 @@ impl FieldChange {
     pub(super) fn of_rebuilt_image(name: &str) -> Self {
         let new = Some(format!("{name}, built again"));
         Self { field: "image".to_owned(), old: Some(name.to_owned()), new }
+    }
+
+    /// The definition is the same, but a secret or config has another content.
+    pub(super) fn of_changed_content() -> Self {
+        let hidden = Some(String::new());
+        Self { field: "content of a secret or config".to_owned(), old: hidden.clone(), new: hidden }
     }
 
     /// The service restarts, because it follows one that gets new instances.
@@ -144,10 +150,17 @@ pub(super) fn replacement(old: &App, new: &App, changes: &[FieldChange]) -> Opti
     if let Some(data) = shared_data(&old, &new) {
         return Some(format!("in place, the old instance ends first: both use {data}"));
     }
+    if let Some(address) = shared_address(&old, &new) {
+        return Some(format!("in place, the old instance ends first: both use {address}"));
+    }
     let taken = new.fixed_ports().find(|port| old.fixed_ports().any(|other| port.collides(&other)));
     Some(match taken {
         Some(port) => {
             format!("in place, unless another machine has room: both use port {} of the host", port.number)
+        }
+        None if new.definition.labels.contains_key(PROJECT) => {
+            "in place if other services on its machine know its address; otherwise the new instance starts first"
+                .to_owned()
         }
         None => "the new instance starts first, if there is room for both".to_owned(),
     })

@@ -9,12 +9,6 @@ use super::sources::{Definitions, no_definitions};
 use super::target::Target;
 use super::{CliError, Exit, files, signals, wait};
 
-/// Deploys the apps of all files as one deployment, and waits for its end.
-pub(super) async fn deploy(arguments: Deploy, target: &Target, printer: Printer) -> Result<Exit, CliError> {
-    let definitions = arguments.sources.read()?;
-    deploy_definitions(definitions, arguments, target, printer).await
-}
-
 /// Deploys definitions that the caller has read as one deployment, and waits for its end.
 pub(super) async fn deploy_definitions(
     definitions: Definitions,

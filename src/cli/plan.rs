@@ -17,15 +17,16 @@ use super::definition_changes::{FieldChange, compare, refused_change, replacemen
 use super::plan_output::{Action, DeploymentPlan, PlannedService};
 use super::pod_plans::PodPlans;
 use super::project::{self as own_project, Project};
+use super::project_cluster::{self, Search};
 use super::project_state::ProjectState;
 use super::service_summary::ServiceSummary;
+use super::services::changed_inputs::FILES_CHANGED_AT;
 use super::services::{MarathonClient, Service};
 use super::settings::Global;
 #[cfg(feature = "docker")]
 use super::several_machines::{Shipment, archives_of};
 use super::sources::{Definitions, Sources, no_definitions};
-use super::target::Target;
-use super::{CliError, Exit, files, orphans, running};
+use super::{CliError, Exit, files, orphans};
 use crate::api::marathon::App;
 use crate::compose::{self, WarningKind};
 use crate::project::{self, ImageFacts, Mapped, app_id};
@@ -64,7 +65,12 @@ pub(super) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
         let apps = wanted.iter().map(|(_, app)| json!(app)).chain(pods.documents());
         restarts = cluster.restarts(&apps.collect::<Vec<_>>()).await?;
+        let apps = wanted.iter().map(|(_, app)| app);
+        let users =
+            apps.filter(|app| needed_secrets(app).any(|name| machines.changed_secrets.contains(name)));
+        restarts.changed_content.extend(users.map(|app| app.id.clone()));
     }
+    wanted.iter_mut().for_each(|(_, app)| drop(app.labels.remove(FILES_CHANGED_AT)));
     warnings.extend(wanted.iter().filter_map(|(_, app)| refusal(current.get(&app.id)?, app)));
     let pods = pods.services(&restarts.rebuilt);
     let mut services = planned_apps(&wanted, &current, restarts);
@@ -85,6 +91,8 @@ pub(super) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
 struct Restarts {
     /// Their image was built again under the same name.
     rebuilt: Vec<String>,
+    /// One of their secrets or configs has another content.
+    changed_content: Vec<String>,
     /// Their task ended, and only a deployment starts it again.
     ended: Vec<String>,
     /// They restart with another service, whose name is the value.
@@ -102,22 +110,30 @@ impl ComparedCluster {
     /// Finds the cluster that the user names, or that of the project, or else the one that other commands would use.
     /// None if there is none.
     async fn find(project: &Project, global: &Global) -> Result<Option<Self>, CliError> {
-        let own = running::of_project(project).map(|cluster| cluster.target());
+        let own = match &global.addr {
+            Some(_) => None,
+            None => match project_cluster::search(project, global).await? {
+                Search::Found(cluster) => Some(cluster.target),
+                Search::Undecided(error) => return Err(error),
+                Search::OtherEngine(_) | Search::Absent => None,
+            },
+        };
         let must_answer = global.addr.is_some() || own.is_some();
         let finding = async {
-            let target = match (&global.addr, own) {
-                (None, Some(target)) => target,
-                (address, _) => Target::find(address.as_deref())?,
-            };
-            let client = MarathonClient::new(&target.clone().with_token(global.token()?))?;
+            let target = own.map_or_else(|| project_cluster::fallback(project, global), Ok)?;
+            let client = MarathonClient::new(&target)?;
             let services = client.list().await?;
             Ok::<_, CliError>(Self { address: target.address().to_owned(), client, services })
         };
         match finding.await {
             Ok(found) => Ok(Some(found)),
-            // No cluster runs, or only those of other projects or users.
+            // No cluster runs, or only those of other projects, users or engines.
             Err(error)
-                if !must_answer && matches!(error.exit, Exit::Error | Exit::Usage | Exit::NotAuthorized) =>
+                if !must_answer
+                    && matches!(
+                        error.exit,
+                        Exit::Error | Exit::Usage | Exit::NotAuthorized | Exit::NotFound
+                    ) =>
             {
                 Ok(None)
             }
@@ -159,7 +175,10 @@ impl ComparedCluster {
 
     /// The apps that a deployment starts again although their definition is unchanged.
     async fn restarts(&self, apps: &[Value]) -> Result<Restarts, CliError> {
+        let mut changed_content = self.client.apps_with_changed_files(apps, &self.services).await?;
+        changed_content.extend(self.client.apps_with_changed_secrets(apps, &self.services).await?);
         Ok(Restarts {
+            changed_content,
             rebuilt: self.client.apps_with_rebuilt_images(apps, &self.services).await?,
             ended: self.client.apps_with_ended_tasks(apps, &self.services).await?,
             followers: BTreeMap::new(),
@@ -177,6 +196,8 @@ struct OtherMachines {
     project: Option<compose::Project>,
     /// The secrets of the project, which `deploy` puts into the store of the cluster.
     own_secrets: Vec<String>,
+    /// Those of them that have another value in the store.
+    changed_secrets: BTreeSet<String>,
 }
 
 #[cfg(feature = "docker")]
@@ -189,11 +210,17 @@ impl OtherMachines {
         let Some(cluster) = cluster else { return Ok(Self::default()) };
         let Some(archives) = archives_of(cluster.client.target()).await? else { return Ok(Self::default()) };
         let (mut project, mut own_secrets) = (None, Vec::new());
+        let mut changed_secrets = BTreeSet::new();
         if let Some(loaded) = &mut definitions.compose {
-            own_secrets.extend(project::take_secrets_from_store(&mut loaded.project).into_keys());
+            for (name, content) in project::take_secrets_from_store(&mut loaded.project) {
+                if cluster.client.has_other_secret(&name, content).await? {
+                    changed_secrets.insert(name.clone());
+                }
+                own_secrets.push(name);
+            }
             project = Some(loaded.project.clone());
         }
-        Ok(Self { archives: Some(archives), project, own_secrets })
+        Ok(Self { archives: Some(archives), project, own_secrets, changed_secrets })
     }
 
     /// Changes the apps as `deploy` does, without sending anything. Returns warnings.
@@ -265,7 +292,8 @@ async fn wanted(
             .map_err(|error| CliError::with(Exit::Usage, format!("an app cannot be read: {error}")))?;
         services.push((ServiceSummary::of_app(&app), app));
     }
-    if let Some(loaded) = definitions.compose {
+    if let Some(mut loaded) = definitions.compose {
+        warnings.extend(keep_existing_volumes(&mut loaded.project).await);
         let mapped = map(&loaded.project, current).await?;
         warnings.extend(compose::summaries(loaded.warnings.iter().chain(&mapped.warnings)));
         // The apps are in the order of the services.
@@ -288,6 +316,8 @@ async fn map(project: &compose::Project, current: &BTreeMap<String, App>) -> Res
     let options = ProjectState::mapping_options(project)?;
     let mut mapped =
         project::apps(project, &images, &options).map_err(|found| own_project::problems(&found))?;
+    #[cfg(feature = "docker")]
+    super::compose_apps::mounted_files::preview(project, &options, &mut mapped);
     // A new image can have a health check that the running one does not have.
     mapped.warnings.retain(|warning| match &warning.kind {
         WarningKind::NoHealthCheck { service } => known.contains_key(service),
@@ -305,6 +335,19 @@ async fn known_images(project: &compose::Project) -> BTreeMap<String, ImageFacts
 #[cfg(not(feature = "docker"))]
 async fn known_images(_project: &compose::Project) -> BTreeMap<String, ImageFacts> {
     BTreeMap::new()
+}
+
+/// Leaves the volumes as they are that `deploy` would not change, and warns about them. Without an engine, there are none.
+#[cfg(feature = "docker")]
+async fn keep_existing_volumes(project: &mut compose::Project) -> Vec<String> {
+    let engine = crate::engine::Engine::default();
+    let kept = super::compose_apps::kept_volumes::keep_existing(&engine, project).await;
+    kept.inspect_err(|problem| tracing::debug!("volumes were not compared: {problem}")).unwrap_or_default()
+}
+
+#[cfg(not(feature = "docker"))]
+async fn keep_existing_volumes(_project: &mut compose::Project) -> Vec<String> {
+    Vec::new()
 }
 
 /// Why the cluster would refuse a change, if it would.
@@ -349,6 +392,7 @@ fn planned(summary: ServiceSummary, app: &App, current: Option<&App>, restarts: 
         let image = app.container.as_ref().and_then(|container| container.docker.as_ref());
         changes.extend(image.map(|docker| FieldChange::of_rebuilt_image(&docker.image)));
     }
+    changes.extend(restarts.changed_content.contains(&app.id).then(FieldChange::of_changed_content));
     let followed = restarts.followers.get(&app.id);
     changes.extend(followed.map(|name| FieldChange::of_restarted_dependency(name)));
     let action = match changes.as_slice() {

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::target::url_host;
 use crate::api::marathon::ServiceFacts;
+use crate::api::task_exit::exceeded_memory;
 use crate::api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
 use crate::api::tasks::{instance_of, launch_of};
 use crate::base::time::Timestamp;
@@ -46,7 +47,7 @@ pub(super) struct Service {
 }
 
 /// A task that ended and is not started again, because of the restart policy of its service.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EndedInstance {
     pub(super) task_id: String,
@@ -56,6 +57,9 @@ pub(super) struct EndedInstance {
     pub(super) signal: Option<i32>,
     /// When it ended (RFC 3339).
     pub(super) ended_at: String,
+    /// What its agent said about its end.
+    #[serde(default)]
+    pub(super) message: String,
 }
 
 /// A task of a service that failed.
@@ -69,10 +73,11 @@ struct FailedTask {
 }
 
 impl EndedInstance {
-    /// How the task ended, in one or two words.
+    /// How the task ended, in a few words.
     pub(super) fn state_name(&self) -> String {
         match (self.succeeded, self.exit_code, self.signal) {
             (true, ..) => "completed".to_owned(),
+            _ if exceeded_memory(&self.message) => "out of memory".to_owned(),
             (false, Some(code), _) => format!("exited {code}"),
             (false, None, Some(signal)) => format!("signal {signal}"),
             (false, None, None) => "failed".to_owned(),

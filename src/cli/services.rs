@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 #[cfg(feature = "docker")]
 use super::names::container_of;
 use super::names::with_short_names;
+use super::output::say;
 pub(super) use super::service_state::{Deployment, EndedInstance, Health, Instance, Service};
 use super::target::Target;
 use super::{CliError, Exit};
@@ -203,7 +204,7 @@ impl MarathonClient {
         }
         let reply = self.client.put(&path, &body).await?;
         let change = self.changed(reply, ids, "mesita deploy --force FILE").await?;
-        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        warnings.iter().for_each(|warning| say(&format!("warning: {warning}")));
         Ok(Change { completed_before, ..change })
     }
 

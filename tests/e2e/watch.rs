@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::{Child, Output, Stdio};
 use std::sync::mpsc;
@@ -151,4 +152,83 @@ services:
     fs::remove_file(&page).expect("removed");
     dev.says("web: deleted 1 file");
     has(None);
+}
+
+#[test]
+fn the_target_stays_equal_to_the_source() {
+    let Some(image) = Image::make() else { return };
+    let _sweep = ContainerCleanup;
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| folder.path().join(name);
+    let chmod = |name: &str, mode: u32| {
+        fs::set_permissions(path(name), fs::Permissions::from_mode(mode)).expect("changed")
+    };
+    // A name with a slash at its end is a folder.
+    let create = |names: &[&str]| {
+        for name in names {
+            let is_folder = name.ends_with('/');
+            if is_folder { fs::create_dir(path(name)) } else { fs::write(path(name), name) }
+                .expect("created");
+            chmod(name, if is_folder { 0o755 } else { 0o644 });
+        }
+    };
+    create(&["src/", "src/a", "src/b/", "src/b/x", "src/c/", "src/c/old", "src/d/", "src/d/x", "src/kept"]);
+    create(&["src/cache/", "next/", "next/new"]);
+    let name = &image.name;
+    let compose = format!(
+        "name: {name}
+services:
+  web:
+    image: {name}
+    user: '70:71'
+    command: [sleep, '1000']
+    stop_grace_period: 0s
+    develop:
+      watch: [{{path: ./src, target: /www/app, action: sync, initial_sync: true, ignore: [./cache]}}]
+"
+    );
+    fs::write(path("compose.yaml"), compose).expect("written");
+    let dev = Watching::start(folder.path(), &[]);
+    let web = format!("{name}/web");
+    let shell = |script: &str| text(&dev.cli(&["exec", "--user", "0", &web, "sh", "-c", script]).stdout);
+    let becomes = |wanted: &[&str]| {
+        let script =
+            "cd /www/app && busybox find * | busybox sort | busybox xargs busybox stat -c '%n %A %u:%g'";
+        wait_for(&format!("the files {wanted:?}"), || {
+            shell(script).lines().eq(wanted.iter().copied()).then_some(())
+        });
+    };
+    dev.says("web: copied 5 changed files");
+    shell("busybox ln -s busybox /bin/rm; busybox chown 9:9 /www/app/kept /www/app/c");
+
+    fs::remove_file(path("src/a")).expect("removed");
+    create(&["src/a/", "src/a/inner", "src/empty/", "src/cache/junk"]);
+    fs::remove_dir_all(path("src/b")).expect("removed");
+    symlink("a", path("src/b")).expect("linked");
+    fs::rename(path("src/c"), path("away")).expect("renamed");
+    fs::rename(path("src/d"), path("src/e")).expect("renamed");
+    fs::rename(path("next"), path("src/d")).expect("renamed");
+    chmod("src/kept", 0o600);
+    let mut wanted = vec![
+        "a drwxr-xr-x 70:71",
+        "a/inner -rw-r--r-- 70:71",
+        "b lrwxrwxrwx 70:71",
+        "d drwxr-xr-x 70:71",
+        "d/new -rw-r--r-- 70:71",
+        "e drwxr-xr-x 70:71",
+        "e/x -rw-r--r-- 70:71",
+        "empty drwxr-xr-x 70:71",
+        "kept -rw------- 9:9",
+    ];
+    becomes(&wanted);
+
+    fs::remove_file(path("src/b")).expect("removed");
+    create(&["src/b/"]);
+    fs::remove_dir(path("src/empty")).expect("removed");
+    create(&["src/empty"]);
+    fs::rename(path("src/e/x"), path("src/e/y")).expect("renamed");
+    chmod("src/d", 0o700);
+    (wanted[2], wanted[3]) = ("b drwxr-xr-x 70:71", "d drwx------ 70:71");
+    (wanted[6], wanted[7]) = ("e/y -rw-r--r-- 70:71", "empty -rw-r--r-- 70:71");
+    becomes(&wanted);
 }

@@ -66,6 +66,34 @@ impl MarathonClient {
         Ok(ids)
     }
 
+    /// Whether the cluster has a secret with another value than this one. False if it has none, or does not show it.
+    #[cfg(feature = "docker")]
+    pub(in crate::cli) async fn has_other_secret(
+        &self,
+        name: &str,
+        content: crate::compose::model::FileContent,
+    ) -> Result<bool, CliError> {
+        use base64::Engine as _;
+
+        use crate::compose::model::FileContent;
+
+        let value = match content {
+            // The deployment explains a file that cannot be read.
+            FileContent::File(path) => crate::cli::secret::read_value(Some(&path)).ok(),
+            FileContent::Text(text) => Some(text.into_bytes()),
+            FileContent::Stored(_) => None,
+        };
+        let Some(value) = value else { return Ok(false) };
+        let stored = match self.get(&format!("{}/{name}", super::SECRETS_PATH)).await {
+            Err(error) if matches!(error.exit, Exit::NotFound | Exit::NotAuthorized) => return Ok(false),
+            answer => answer?,
+        };
+        Ok(match stored["value"].as_str() {
+            Some(text) => text.as_bytes() != value,
+            None => stored["base64"] != base64::engine::general_purpose::STANDARD.encode(value),
+        })
+    }
+
     /// Warnings about the changes that a deployment of these apps may not apply.
     pub(in crate::cli) async fn unapplied_changes(
         &self,

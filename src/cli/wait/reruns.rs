@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::cli::output::say;
 use crate::cli::services::{Change, Service};
 
 /// Maximum time to wait for their end after the end of the deployment.
@@ -36,9 +37,9 @@ impl Reruns {
             return;
         }
         self.ids.remove(&service.id);
-        tracing::warn!(
-            "{name} completed last time, and still runs after {} s; deployments wait longer only for services that another one needs with `service_completed_successfully`",
+        say(&format!(
+            "warning: {name} completed last time, and still runs after {} s; deployments wait longer only for services that another one needs with `service_completed_successfully`",
             MAX_WAIT.as_secs()
-        );
+        ));
     }
 }

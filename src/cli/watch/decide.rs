@@ -19,15 +19,27 @@ const NEVER_WATCHED: [&str; 9] = [
     "**/*___jb_old___",
 ];
 
-/// Paths in a container, each with the file of this machine that belongs there. `None` means that nothing belongs there
-/// any more.
-pub(super) type FileTargets = BTreeMap<String, Option<PathBuf>>;
+/// Paths in a container, each with what belongs there.
+pub(super) type FileTargets = BTreeMap<String, Source>;
+
+/// What belongs at a path of a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    /// This file or link of this machine.
+    File(PathBuf),
+    /// A folder with the permissions of this one. Its files have entries of their own.
+    Folder(PathBuf),
+    /// Nothing any more.
+    Absent,
+}
 
 /// What happened to a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileChange {
     /// It is new, or has changed.
     Written,
+    /// It is a folder that is new, or has other permissions.
+    Folder,
     /// It does not exist any more. It may have been a folder.
     Removed,
 }
@@ -39,6 +51,8 @@ pub(super) struct Rule {
     /// Patterns of files that are not watched, each list with the folder at which it starts.
     ignored: Vec<(PathBuf, Patterns)>,
     included: Option<Patterns>,
+    /// Whether a pattern with `!` may let the rule watch files in a folder that it ignores.
+    has_exceptions: bool,
 }
 
 impl Rule {
@@ -52,14 +66,16 @@ impl Rule {
     ) -> Result<Self, String> {
         let mut ignored = vec![
             (definition.path.clone(), Patterns::new(NEVER_WATCHED)?),
-            (definition.path.clone(), Patterns::new(&definition.ignore)?),
+            (definition.path.clone(), patterns_of(&definition.ignore)?),
         ];
         if let Some((folder, patterns)) = excluded {
-            ignored.push((folder.clone(), Patterns::new(patterns)?));
+            ignored.push((folder.clone(), patterns_of(patterns)?));
         }
         let included = Some(&definition.include).filter(|patterns| !patterns.is_empty());
-        let included = included.map(Patterns::new).transpose()?;
-        Ok(Self { definition, ignored, included })
+        let included = included.map(|patterns| patterns_of(patterns)).transpose()?;
+        let mut all = definition.ignore.iter().chain(excluded.iter().flat_map(|(_, patterns)| patterns));
+        let has_exceptions = all.any(|pattern| pattern.trim_start().starts_with('!'));
+        Ok(Self { definition, ignored, included, has_exceptions })
     }
 
     /// The rule as it is in the compose file.
@@ -67,18 +83,44 @@ impl Rule {
         &self.definition
     }
 
+    /// Whether the rule can watch something at or below a path.
+    pub(super) fn reaches(&self, path: &Path) -> bool {
+        let root = &self.definition.path;
+        root.starts_with(path) || path.starts_with(root) && (self.has_exceptions || !self.ignores(path))
+    }
+
+    fn ignores(&self, file: &Path) -> bool {
+        self.ignored.iter().any(|(folder, patterns)| {
+            file.strip_prefix(folder).is_ok_and(|below| patterns.matches(&below.to_string_lossy()))
+        })
+    }
+
     /// The place of a watched file below the path of the rule. Empty if it is that path. `None` if the rule does not
     /// watch the file.
     fn place_of<'a>(&self, file: &'a Path) -> Option<&'a Path> {
         let place = file.strip_prefix(&self.definition.path).ok()?;
-        let is_ignored = self.ignored.iter().any(|(folder, patterns)| {
-            file.strip_prefix(folder).is_ok_and(|below| patterns.matches(&below.to_string_lossy()))
-        });
         let name = if place.as_os_str().is_empty() { Path::new(file.file_name()?) } else { place };
         let is_included =
             self.included.as_ref().is_none_or(|patterns| patterns.matches(&name.to_string_lossy()));
-        (is_included && !is_ignored).then_some(place)
+        (is_included && !self.ignores(file)).then_some(place)
     }
+}
+
+/// Reads patterns as people write paths: `./cache`, `a//b` and `a/../b` mean the same as without the detour.
+fn patterns_of(texts: &[String]) -> Result<Patterns, String> {
+    Patterns::new(texts.iter().map(|text| {
+        let text = text.trim();
+        let (mark, pattern) = text.strip_prefix('!').map_or(("", text), |rest| ("!", rest.trim()));
+        let mut parts: Vec<&str> = Vec::new();
+        for part in pattern.split('/') {
+            match part {
+                "" | "." => {}
+                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+                _ => parts.push(part),
+            }
+        }
+        format!("{mark}{}", parts.join("/"))
+    }))
 }
 
 /// What happens to one service.
@@ -90,7 +132,7 @@ pub(super) struct Actions {
     pub(super) is_restarted: bool,
     /// Files for the running instances.
     pub(super) copies: FileTargets,
-    /// Files for the new instances, which need them when they start.
+    /// Files for the new instances, which need them when they start. They get folders and deletions after their start.
     pub(super) mounts: FileTargets,
     /// Commands that run in the instances.
     pub(super) commands: Vec<Vec<String>>,
@@ -101,13 +143,18 @@ impl Actions {
     fn add(&mut self, rule: &Rule, file: &Path, change: FileChange) {
         let Some(place) = rule.place_of(file) else { return };
         let is_whole = place.as_os_str().is_empty();
-        if is_whole && change == FileChange::Removed {
+        if is_whole && change != FileChange::Written {
             // A program may be about to replace everything that the rule watches. Do not empty the container for that.
+            // The target also keeps its permissions: it may be a folder such as `/tmp`.
             return;
         }
         let root = rule.definition.target.as_deref().unwrap_or_default().trim_end_matches('/');
         let target = if is_whole { root.to_owned() } else { format!("{root}/{}", place.to_string_lossy()) };
-        let source = (change == FileChange::Written).then(|| file.to_owned());
+        let source = match change {
+            FileChange::Written => Source::File(file.to_owned()),
+            FileChange::Folder => Source::Folder(file.to_owned()),
+            FileChange::Removed => Source::Absent,
+        };
         match &rule.definition.action {
             WatchAction::Rebuild => self.is_rebuilt = true,
             WatchAction::Restart => self.is_restarted = true,
@@ -187,7 +234,8 @@ mod tests {
     }
 
     fn targets(files: &[(&str, Option<&str>)]) -> FileTargets {
-        files.iter().map(|(target, file)| ((*target).to_owned(), file.map(PathBuf::from))).collect()
+        let source = |file: &Option<&str>| file.map_or(Source::Absent, |file| Source::File(file.into()));
+        files.iter().map(|(target, file)| ((*target).to_owned(), source(file))).collect()
     }
 
     #[test]
@@ -211,6 +259,15 @@ mod tests {
         assert_eq!(decided(std::slice::from_ref(&source), &["/p/a/x.js", "/p/a/x.css"]).copies, copies);
         source.ignore = vec!["[".to_owned()];
         assert!(Rule::new(source, None).is_err());
+    }
+
+    #[test]
+    fn patterns_may_be_written_as_relative_paths() {
+        let mut source = rule("/p", "/app", WatchAction::Sync);
+        source.ignore = ["./tmp/", "a//b", "x/../logs", "!./logs/keep"].map(str::to_owned).to_vec();
+        source.include = vec!["./*".to_owned()];
+        let files = ["/p/tmp/1", "/p/a/b", "/p/logs/1", "/p/logs/keep"];
+        assert_eq!(decided(&[source], &files).copies, targets(&[("/app/logs/keep", Some("/p/logs/keep"))]));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use serde_json::{Value, json};
 
 #[cfg(feature = "docker")]
-use super::decide::FileTargets;
+use super::decide::{FileTargets, Source};
 use crate::api::task_labels::SERVICE;
 use crate::cli::CliError;
 use crate::cli::dev::DEPLOY_TIMEOUT;
@@ -161,8 +161,8 @@ impl<'a> Deployer<'a> {
         let before = mounts.clone();
         for (target, file) in files {
             match file {
-                Some(file) => drop(mounts.insert(target, file)),
-                None => drop(mounts.remove(&target)),
+                Source::File(file) => drop(mounts.insert(target, file)),
+                Source::Folder(_) | Source::Absent => drop(mounts.remove(&target)),
             }
         }
         let is_same = *mounts == before;

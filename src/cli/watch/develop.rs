@@ -7,28 +7,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
-use futures_util::StreamExt as _;
-use tokio::io::AsyncWriteExt as _;
-
-use super::decide::{Actions, FileChange, FileTargets, Rule, decide, decide_at_start};
+use super::decide::{Actions, FileTargets, Rule, Source, decide, decide_at_start};
 use super::deployer::Deployer;
+use super::source_tree::{SourceTree, everything};
+use super::sync::{ServiceUser, run, topmost, write};
 use crate::api::v1;
-use crate::cli::attach::start_error;
 use crate::cli::instances::{enter, shell_command, tasks};
 use crate::cli::services::Instance;
 use crate::cli::sources::Definitions;
 use crate::cli::{CliError, Exit};
 use crate::compose::model::{Build, BuildContext, Service, WatchAction, WatchRule};
-use crate::containerizer::{ExecCommand, Output, RunningTask, Session, pack_all};
-use crate::project::app_id;
-
-/// Maximum number of bytes of the output of a failed command that an error shows.
-const MAX_SHOWN_BYTES: usize = 4096;
-/// Errors that mean that a path does not exist.
-const ABSENT: [io::ErrorKind; 2] = [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory];
+use crate::containerizer::{ExecCommand, RunningTask};
+use crate::project::{app_id, image_name};
 
 /// The rules of a compose project, and what they led to.
 #[derive(Default)]
@@ -36,6 +28,10 @@ pub(super) struct Develop {
     /// Name of the project.
     project: String,
     rules: BTreeMap<String, Vec<Rule>>,
+    users: BTreeMap<String, ServiceUser>,
+    sources: SourceTree,
+    /// The rules whose files `sources` has.
+    remembered: Vec<WatchRule>,
     copied: BTreeMap<String, CopiedFiles>,
 }
 
@@ -48,12 +44,26 @@ struct CopiedFiles {
 }
 
 impl Develop {
+    /// Remembers the files that new rules watch. [`Develop::adopt`] reports the rules that have mistakes.
+    pub(super) fn remember_sources(&mut self, definitions: &Definitions) {
+        let services =
+            definitions.compose_project().into_iter().flat_map(|project| project.services.values());
+        let rules: Vec<Rule> = services.flat_map(rules_of).flatten().collect();
+        for rule in rules.iter().filter(|rule| !self.remembered.contains(rule.definition())) {
+            self.sources.add(rule);
+        }
+        self.remembered = definitions_of(&rules).cloned().collect();
+    }
+
     /// Takes the rules from new definitions, and copies the files of new rules with `initial_sync`.
     pub(super) async fn adopt(&mut self, definitions: &Definitions, deployer: &mut Deployer<'_>) {
         let Some(project) = definitions.compose_project() else { return };
         self.project.clone_from(&project.name);
+        self.remember_sources(definitions);
         let mut rules = BTreeMap::new();
         for (name, service) in &project.services {
+            let image = image_name(&project.name, name, service.image.as_deref());
+            self.users.insert(name.clone(), ServiceUser { named: service.process.user.clone(), image });
             match rules_of(service) {
                 Ok(found) => drop(rules.insert(name.clone(), found)),
                 Err(error) => deployer.printer.error(&error),
@@ -65,9 +75,8 @@ impl Develop {
             let is_same =
                 before.get(service).is_some_and(|before| definitions_of(before).eq(definitions_of(rules)));
             if !is_same {
-                let paths =
-                    definitions_of(rules).filter(|rule| rule.initial_sync).map(|rule| rule.path.clone());
-                initial.push((service.clone(), decide_at_start(rules, &self.files_at(paths.collect()))));
+                let files = rules.iter().filter(|rule| rule.definition().initial_sync).flat_map(everything);
+                initial.push((service.clone(), decide_at_start(rules, &files.collect())));
             }
         }
         for (service, actions) in initial {
@@ -82,7 +91,8 @@ impl Develop {
         deployer: &mut Deployer<'_>,
     ) -> BTreeSet<String> {
         let mut rebuilt = BTreeSet::new();
-        for (service, actions) in decide(&self.rules, &self.files_at(changed.iter().cloned().collect())) {
+        let changes = self.sources.changes(changed, &self.rules.values().flatten().collect::<Vec<_>>());
+        for (service, actions) in decide(&self.rules, &changes) {
             if actions.is_rebuilt {
                 self.copied.remove(&service);
                 deployer.forget_files(&app_id(&self.project, &service));
@@ -104,34 +114,6 @@ impl Develop {
                 deployer.printer.error(&of_service(&service, error));
             }
         }
-    }
-
-    /// The files at these paths and below them, as far as a rule can watch them.
-    fn files_at(&self, mut paths: Vec<PathBuf>) -> BTreeMap<PathBuf, FileChange> {
-        let is_watched = |path: &Path| {
-            let mut rules = self.rules.values().flatten().map(|rule| &rule.definition().path);
-            rules.any(|watched| path.starts_with(watched) || watched.starts_with(path))
-        };
-        let mut files = BTreeMap::new();
-        while let Some(path) = paths.pop() {
-            if !is_watched(&path) {
-                continue;
-            }
-            match fs::symlink_metadata(&path) {
-                Ok(found) if found.is_dir() => match fs::read_dir(&path) {
-                    Ok(entries) => paths.extend(entries.flatten().map(|entry| entry.path())),
-                    Err(error) => tracing::warn!("{} is not watched: {error}", path.display()),
-                },
-                Ok(_) => {
-                    files.insert(path, FileChange::Written);
-                }
-                Err(error) if ABSENT.contains(&error.kind()) => {
-                    files.insert(path, FileChange::Removed);
-                }
-                Err(error) => tracing::warn!("{} is not watched: {error}", path.display()),
-            }
-        }
-        files
     }
 
     /// Does everything except for building an image. Prints errors.
@@ -156,7 +138,9 @@ impl Develop {
             }
         }
         if actions.is_restarted {
-            let files = match actions.mounts.len() {
+            self.leave_to_new_instances(service, &actions.mounts, &deployer.instances(&id).await?);
+            let changed = topmost(&actions.mounts).filter(|(_, source)| !matches!(source, Source::Folder(_)));
+            let files = match changed.count() {
                 0 => String::new(),
                 count => format!(" with {}", counted(count, "changed file")),
             };
@@ -164,6 +148,22 @@ impl Develop {
             deployer.restart(&id, actions.mounts).await?;
         }
         Ok(())
+    }
+
+    /// Notes the folders and deletions among the files of a restart, which no mount can bring about. The instances that
+    /// replace the `present` ones get them after their start.
+    fn leave_to_new_instances(&mut self, service: &str, files: &FileTargets, present: &[Instance]) {
+        if files.is_empty() {
+            return;
+        }
+        let copied = self.copied.entry(service.to_owned()).or_default();
+        copied.instances.extend(present.iter().map(|instance| instance.task_id.clone()));
+        for (target, source) in files {
+            match source {
+                Source::File(_) => copied.files.remove(target),
+                Source::Folder(_) | Source::Absent => copied.files.insert(target.clone(), source.clone()),
+            };
+        }
     }
 
     /// Copies changed files into the instances of a service. Those that are new also get the files of earlier changes.
@@ -177,10 +177,11 @@ impl Develop {
         let copied = self.copied.entry(service.to_owned()).or_default();
         copied.files.extend(changed.clone());
         copied.instances.retain(|task| instances.iter().any(|instance| instance.task_id == *task));
-        if changed.is_empty() && copied.instances.len() == instances.len() {
+        if changed.is_empty() && (copied.files.is_empty() || copied.instances.len() == instances.len()) {
             return Ok(());
         }
         let tasks = tasks(deployer.target).await?;
+        let user = self.users.get(service).cloned().unwrap_or_default();
         let mut is_copied = false;
         for instance in instances {
             let is_known = copied.instances.contains(&instance.task_id);
@@ -192,7 +193,7 @@ impl Develop {
             let Some(task) = enter_if_running(instance, &tasks, deployer).await? else { continue };
             // Also if this fails: a second attempt would fail in the same way.
             copied.instances.insert(instance.task_id.clone());
-            write(task.as_ref(), files).await?;
+            Box::pin(write(task.as_ref(), files, &user)).await?;
             is_copied = true;
         }
         if is_copied {
@@ -233,7 +234,8 @@ fn definitions_of(rules: &[Rule]) -> impl Iterator<Item = &WatchRule> {
 
 /// The patterns in the `.dockerignore` of a build context. Most contexts have none.
 fn excluded_files(context: &Path) -> Vec<String> {
-    let text = fs::read_to_string(context.join(".dockerignore")).unwrap_or_default();
+    let bytes = fs::read(context.join(".dockerignore")).unwrap_or_default();
+    let text = crate::base::text::decode(&bytes).unwrap_or_default();
     text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
@@ -248,25 +250,6 @@ async fn enter_if_running(
         Err(error) if error.exit == Exit::NotFound => Ok(None),
         Err(error) => Err(error),
     }
-}
-
-/// Copies and deletes files in a container.
-async fn write(task: &dyn RunningTask, files: &FileTargets) -> Result<(), CliError> {
-    let removed = files.iter().filter(|(_, file)| file.is_none()).map(|(target, _)| target.clone());
-    let removed: Vec<String> = removed.collect();
-    if !removed.is_empty() {
-        let argv = ["rm", "-rf", "--"].map(str::to_owned).into_iter().chain(removed).collect();
-        run(task, ExecCommand { argv, user: Some("0".to_owned()), ..ExecCommand::default() }).await?;
-    }
-    let written = files.iter().filter_map(|(target, file)| {
-        // The names in the archive start at the root of the container.
-        Some((file.clone()?, PathBuf::from(target.trim_start_matches('/'))))
-    });
-    let written: Vec<(PathBuf, PathBuf)> = written.collect();
-    if written.is_empty() {
-        return Ok(());
-    }
-    task.write_files("/", pack_all(written)).await.map_err(CliError::new)
 }
 
 /// Starts a command in all instances. It goes on in the background, and an error is printed if it fails.
@@ -294,39 +277,25 @@ async fn run_in_instances(
     Ok(())
 }
 
-/// Runs a command without input to its end.
-async fn run(task: &dyn RunningTask, command: ExecCommand) -> Result<(), CliError> {
-    let shown = shell_command(command.argv.iter().map(String::as_str));
-    let Session { mut input, mut output, control } = task.exec(command).await.map_err(start_error)?;
-    // An error means that the command has closed its input, or has ended.
-    let _ = input.shutdown().await;
-    let mut text = Vec::new();
-    while let Some(part) = output.next().await {
-        let (Output::Stdout(bytes) | Output::Stderr(bytes)) = part.map_err(start_error)?;
-        let room = MAX_SHOWN_BYTES.saturating_sub(text.len());
-        text.extend_from_slice(&bytes[..bytes.len().min(room)]);
-    }
-    match control.exit_code().await.map_err(CliError::new)? {
-        0 => Ok(()),
-        code => {
-            let text = String::from_utf8_lossy(&text);
-            Err(CliError::new(format!("{shown} failed with exit code {code}\n{}", text.trim_end())))
-        }
-    }
-}
-
 /// Says in the error which service it is about.
 fn of_service(service: &str, error: CliError) -> CliError {
     CliError { message: format!("{service}: {}", error.message), ..error }
 }
 
-/// What happened to files, in a few words.
+/// What happened to files, in a few words. Folders count only if no file was copied.
 fn summary(files: &FileTargets) -> String {
-    let deleted = files.values().filter(|file| file.is_none()).count();
-    match (files.len() - deleted, deleted) {
-        (0, deleted) => format!("deleted {}", counted(deleted, "file")),
-        (copied, 0) => format!("copied {}", counted(copied, "changed file")),
-        (copied, deleted) => format!("copied {}, deleted {deleted}", counted(copied, "changed file")),
+    let count =
+        |is_counted: fn(&Source) -> bool| topmost(files).filter(|(_, source)| is_counted(source)).count();
+    let copied =
+        match (count(|one| matches!(one, Source::File(_))), count(|one| matches!(one, Source::Folder(_)))) {
+            (0, 0) => None,
+            (0, folders) => Some(counted(folders, "folder")),
+            (files, _) => Some(counted(files, "changed file")),
+        };
+    match (copied, count(|one| *one == Source::Absent)) {
+        (None, deleted) => format!("deleted {}", counted(deleted, "file")),
+        (Some(copied), 0) => format!("copied {copied}"),
+        (Some(copied), deleted) => format!("copied {copied}, deleted {deleted}"),
     }
 }
 
@@ -340,40 +309,13 @@ mod tests {
 
     #[test]
     fn actions_are_told_in_a_few_words() {
-        let files = |copied: usize, deleted: usize| {
-            let copied = (0..copied).map(|number| (format!("/a{number}"), Some(PathBuf::from("/a"))));
-            copied.chain((0..deleted).map(|number| (format!("/b{number}"), None))).collect::<FileTargets>()
+        let told = |files: &[(&str, &Source)]| {
+            summary(&files.iter().map(|(target, source)| ((*target).to_owned(), (*source).clone())).collect())
         };
-        assert_eq!(summary(&files(3, 0)), "copied 3 changed files");
-        assert_eq!(summary(&files(0, 1)), "deleted 1 file");
-        assert_eq!(summary(&files(1, 2)), "copied 1 changed file, deleted 2");
-    }
-
-    #[test]
-    fn files_in_new_folders_are_found() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let path = |name: &str| folder.path().join(name);
-        fs::create_dir_all(path("src/new/sub")).expect("created");
-        fs::create_dir(path("other")).expect("created");
-        for name in ["src/new/sub/file", "src/file", "other/file"] {
-            fs::write(path(name), "").expect("written");
-        }
-        let rule = WatchRule {
-            path: path("src"),
-            action: WatchAction::Sync,
-            target: Some("/app".to_owned()),
-            ignore: Vec::new(),
-            include: Vec::new(),
-            initial_sync: false,
-        };
-        let rules = vec![Rule::new(rule, None).expect("valid")];
-        let develop = Develop { rules: BTreeMap::from([("web".to_owned(), rules)]), ..Develop::default() };
-        let changed = vec![path("src/new"), path("src/gone"), path("other")];
-        let expected = BTreeMap::from([
-            (path("src/gone"), FileChange::Removed),
-            (path("src/new/sub/file"), FileChange::Written),
-        ]);
-        assert_eq!(develop.files_at(changed), expected);
-        assert_eq!(develop.files_at(vec![folder.path().to_owned()]).len(), 2, "a folder above the rule");
+        let (file, folder, absent) =
+            (&Source::File("/x".into()), &Source::Folder("/x".into()), &Source::Absent);
+        assert_eq!(told(&[("/a", folder), ("/a/1", file), ("/a/2", file)]), "copied 2 changed files");
+        assert_eq!(told(&[("/a", absent), ("/a/1", absent)]), "deleted 1 file");
+        assert_eq!(told(&[("/a", folder), ("/ab", absent), ("/b", absent)]), "copied 1 folder, deleted 2");
     }
 }

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use notify::event::{EventKind, ModifyKind};
 use notify::{Config, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -89,8 +88,8 @@ impl FileEvents {
         Ok(())
     }
 
-    /// Waits for changes. Returns the paths of files and folders that were written, created, renamed or removed. If the
-    /// caller drops the future, the next call returns the changes.
+    /// Waits for changes. Returns the paths of files and folders that were written, created, renamed or removed, or
+    /// that have other permissions. If the caller drops the future, the next call returns the changes.
     pub(super) async fn next(&mut self) -> BTreeSet<PathBuf> {
         while self.changes.is_empty() {
             self.changes.arrived.notified().await;
@@ -142,10 +141,7 @@ impl Changes {
             return;
         }
         let is_incomplete = event.need_rescan();
-        let is_metadata = matches!(event.kind, EventKind::Modify(ModifyKind::Metadata(_)));
-        let mut paths = event.paths;
-        // The permissions of a folder say nothing about its files.
-        paths.retain(|path| !is_metadata || !path.is_dir());
+        let paths = event.paths;
         if is_incomplete || !paths.is_empty() {
             let mut group = self.lock();
             group.is_incomplete |= is_incomplete;

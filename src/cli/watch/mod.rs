@@ -3,9 +3,10 @@
 //! 1. `events::FileEvents` reports changed paths in groups.
 //! 2. If a definition is among them, [`Watch::update`] reads all definitions again, and `deployer::Deployer` deploys the
 //!    apps that changed. If a file has a mistake, the services stay as they are until the next good version.
-//! 3. `decide::decide` decides by the rules in `develop.watch` of the compose file what the changes mean for each service.
-//!    `develop::Develop` copies files into containers, runs commands and restarts services. To build an image again,
-//!    [`Watch::deploy`] deploys the same definitions once more.
+//! 3. `source_tree::SourceTree` finds out which files and folders at these paths are new, changed or gone.
+//! 4. `decide::decide` decides by the rules in `develop.watch` of the compose file what the changes mean for each service.
+//!    `develop::Develop` copies files into containers (`sync`), runs commands and restarts services. To build an image
+//!    again, [`Watch::deploy`] deploys the same definitions once more.
 
 #[cfg(feature = "docker")]
 mod decide;
@@ -13,6 +14,10 @@ mod deployer;
 #[cfg(feature = "docker")]
 mod develop;
 mod events;
+#[cfg(feature = "docker")]
+mod source_tree;
+#[cfg(feature = "docker")]
+mod sync;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -30,6 +35,7 @@ use super::services::MarathonClient;
 use super::sources::{Definitions, Sources, no_definitions};
 use super::target::Target;
 use super::{CliError, Exit};
+use crate::compose::model::FileContent;
 
 /// Interval between checks for new instances, which need the files that earlier ones got.
 const INSTANCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,12 +77,15 @@ impl Watch {
             develop: Develop::default(),
         };
         watch.follow()?;
+        #[cfg(feature = "docker")]
+        watch.develop.remember_sources(definitions);
         Ok(watch)
     }
 
     /// Follows the folders of all definitions, and what `develop.watch` names. Editors replace files, so only the folder
     /// of a file reports all its changes.
     fn follow(&mut self) -> Result<(), CliError> {
+        mounted_files(&self.definitions).for_each(|path| self.read.add(path));
         for folder in self.read.folders() {
             self.events.follow(&folder, false)?;
         }
@@ -166,4 +175,13 @@ impl Watch {
         self.develop.adopt(&self.definitions, deployer).await;
         Ok(())
     }
+}
+
+/// The files of the user that services mount as secrets and configs. Their change restarts these services.
+fn mounted_files(definitions: &Definitions) -> impl Iterator<Item = &PathBuf> {
+    let contents = definitions.compose.iter().flat_map(|loaded| {
+        let secrets = loaded.project.secrets.values().map(|secret| &secret.content);
+        secrets.chain(loaded.project.configs.values().map(|config| &config.content))
+    });
+    contents.filter_map(|content| if let FileContent::File(path) = content { Some(path) } else { None })
 }

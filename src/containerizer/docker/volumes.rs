@@ -1,4 +1,8 @@
-//! Removes volumes of the engine.
+//! Removes volumes of the engine. `creation` creates those that a container needs, and `user_access` lets a container
+//! that is not root use them.
+
+pub(super) mod creation;
+pub(super) mod user_access;
 
 use std::collections::HashMap;
 use std::time::Duration;
