@@ -84,6 +84,20 @@ fn a_directory_of_the_seventh_version_goes_on() {
 }
 
 #[test]
+fn a_directory_of_the_tenth_version_has_its_project_pod_secret_and_volume() {
+    let folder = unpacked("10-projects");
+    let dev = Dev::start(&["--data-dir", folder.path().to_str().expect("a path")]);
+    wait_for("the row of the volume and the secret, in a new task", || {
+        let read = dev.cli(&["exec", "/db", "sh", "-c", "echo $(cat data/row) $PASSWORD"]);
+        (read.stdout == b"written-by-50f317f open-sesame\n").then_some(())
+    });
+    wait_for("the pod", || (dev.get("/v2/pods/pair::status").1["status"] == "STABLE").then_some(()));
+    wait_for("both instances", || (dev.get("/v2/apps/web").1["app"]["tasksRunning"] == 2).then_some(()));
+    assert_eq!(dev.get("/v2/apps/notes/db").1["app"]["labels"]["mesita/project"], "notes");
+    assert_eq!(dev.get("/v2/info").1["frameworkId"], "2149a510-59e8-4225-b3b5-df2a7ddfdb50-0000");
+}
+
+#[test]
 fn a_directory_of_three_masters_goes_on() {
     goes_on("3-three-masters", "3", "634297a0-04fc-4f4e-9aad-22f314ee6de5-0000");
 }
