@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# The checks that take too long for each change, or whose inputs differ from run to run. Run .ci/run first: it installs
+# what the tests need.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+step() { printf '\n== %s (after %s s)\n' "$*" "$SECONDS"; }
+
+export RUSTFLAGS="-D warnings"
+export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
+
+step "each feature alone"
+for feature in dns docker tls cli; do
+    cargo check --locked --no-default-features --features "$feature"
+done
+
+step "a cluster with one node on the previous version"
+MESITA_PREVIOUS=$(scripts/previous.sh)
+MESITA_PREVIOUS=$MESITA_PREVIOUS MESITA_REQUIRE_PREVIOUS=1 cargo test --locked --test e2e mixed::
+
+step "the simulator: fresh seeds, and bugs that are planted on purpose"
+# Without a chosen bug, the build with planted bugs behaves as any other one, so both runs share it. A seed that fails is
+# printed, and belongs into testdata/sim/seeds.txt.
+MESITA_PLANTED=1 MESITA_SEED=$(date +%s) scripts/sim.sh 300
+scripts/sim.sh planted
+
+printf '\nall passed\n'
