@@ -278,7 +278,7 @@ pub mod storage;
 
 pub use cluster::Cluster;
 
-/// The README's example must compile.
+/// The manual's example must compile.
 #[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct Readme;
+#[doc = include_str!("../docs/testing.md")]
+struct Manual;

@@ -3,7 +3,7 @@
 //! A store acknowledges a commit only after it has written the commit to its journal and synced the journal. From
 //! time to time it passes all journaled commits to sled at once, flushes sled, syncs sled's file through a handle of
 //! its own, and only then starts the journal again from the beginning. (To flush and sync sled for each commit took
-//! several times as long: `benches/README.md`.) After a failed commit a store refuses every request, because the
+//! several times as long.) After a failed commit a store refuses every request, because the
 //! state of the disk is unknown.
 //!
 //! The directory of a store holds sled's files, `journal` (the commits that sled does not have yet), `mark` (a

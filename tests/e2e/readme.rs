@@ -1,8 +1,8 @@
-//! Runs every command in the `console` blocks of the README, and compares the output with every line that the README
+//! Runs every command in the `console` blocks of the manual, and compares the output with every line that the manual
 //! shows. Also runs its compose file, with an image that the test makes, and its app file.
 //!
 //! The test masks what differs between runs (ids, ports, times, the temporary directory) on both sides. A line of the
-//! README that ends in `…` is only the beginning of the real line. The cluster of the first command listens on free
+//! manual that ends in `…` is only the beginning of the real line. The cluster of the first command listens on free
 //! ports, and the test directs the other commands to it.
 
 use std::path::{Path, PathBuf};
@@ -15,15 +15,30 @@ use crate::support::{
     DEADLINE, Dev, end, file, lines_of, own_run_id, program, request, signal_process, wait_for,
 };
 
-/// A command of the README, and the output that the README shows.
+/// A command of the manual, and the output that the manual shows.
 struct Step {
     command: String,
     shown: Vec<String>,
 }
 
+/// The README and the pages of the manual, with their paths.
+fn pages() -> Vec<(PathBuf, String)> {
+    let docs = std::fs::read_dir(file("docs")).expect("a folder").map(|entry| entry.expect("a page").path());
+    let paths = docs.chain([file("README.md"), file("CHANGELOG.md")]);
+    paths.map(|path| (path.clone(), std::fs::read_to_string(path).expect("text"))).collect()
+}
+
+fn page_with(marker: &str) -> String {
+    pages()
+        .into_iter()
+        .map(|(_, text)| text)
+        .find(|text| text.contains(marker))
+        .expect("a page with the marker")
+}
+
 /// The block of code that begins with these lines.
 fn block(beginning: &str) -> String {
-    let text = std::fs::read_to_string(file("README.md")).expect("a README");
+    let text = page_with(beginning);
     let (_, block) = text.split_once(beginning).expect("the block");
     let (block, _) = block.split_once("```").expect("its end");
     block.to_owned()
@@ -31,7 +46,7 @@ fn block(beginning: &str) -> String {
 
 /// The commands from this marker to the next section.
 fn steps(marker: &str) -> Vec<Step> {
-    let text = std::fs::read_to_string(file("README.md")).expect("a README");
+    let text = page_with(marker);
     let (_, part) = text.split_once(marker).expect("the marker");
     let part = part.split("\n## ").next().unwrap_or_default();
     let mut steps: Vec<Step> = Vec::new();
@@ -50,7 +65,7 @@ fn steps(marker: &str) -> Vec<Step> {
     steps
 }
 
-/// Splits a command into words, as a shell does for the commands of this README.
+/// Splits a command into words, as a shell does for the commands of this manual.
 fn words(command: &str) -> Vec<String> {
     let (mut words, mut word, mut quoted) = (Vec::new(), String::new(), false);
     for letter in command.chars() {
@@ -101,7 +116,7 @@ fn compare(command: &str, shown: &[String], printed: &str) {
         });
     assert!(
         same,
-        "{command}\nthe README shows:\n{}\nbut it prints:\n{}",
+        "{command}\nthe manual shows:\n{}\nbut it prints:\n{}",
         wanted.join("\n"),
         lines.join("\n")
     );
@@ -141,7 +156,7 @@ impl Tour {
         Self { child, folder, lines, master, marathon, last_code: None }
     }
 
-    /// Reads as many lines as the README shows for the first command, and compares them.
+    /// Reads as many lines as the manual shows for the first command, and compares them.
     fn first(&mut self, step: &Step) {
         let mut printed = String::new();
         for _ in &step.shown {
@@ -174,7 +189,7 @@ impl Tour {
                 .output(),
             "echo" => return format!("{}\n", self.last_code.expect("a command before")),
             "curl" => return self.curl(&words),
-            other => panic!("the README runs {other}, which this test does not know"),
+            other => panic!("the manual runs {other}, which this test does not know"),
         };
         let output = output.unwrap_or_else(|error| panic!("{command}: {error}"));
         self.last_code = output.status.code();
@@ -192,6 +207,22 @@ impl Tour {
         let method = if body.is_some() { "POST" } else { "GET" };
         let (_, answer) = request(base, method, path, &headers, body.unwrap_or_default());
         String::from_utf8_lossy(&answer).into_owned()
+    }
+}
+
+#[test]
+fn links_lead_to_files_and_headings() {
+    let links = regex::Regex::new(r"\]\(([^)#]*)#?([^)]*)\)").expect("a pattern");
+    let anchor = |heading: &str| heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+    for (page, text) in pages() {
+        for (link, [path, heading]) in links.captures_iter(&text).map(|found| found.extract()) {
+            let target = if path.is_empty() { page.clone() } else { page.with_file_name(path) };
+            let content =
+                std::fs::read(&target).unwrap_or_else(|error| panic!("{link} in {page:?}: {error}"));
+            let content = String::from_utf8_lossy(&content);
+            let is_there = content.lines().any(|line| line.starts_with('#') && anchor(line) == heading);
+            assert!(heading.is_empty() || is_there, "{link} in {page:?}");
+        }
     }
 }
 

@@ -129,9 +129,9 @@ fn it_ends_with_its_parent() {
     drop(input);
 }
 
-/// Writes an example of `with` from the README to a file.
+/// Writes an example of `with` from the manual to a file.
 fn example(kind: &str, name: &str) -> tempfile::TempDir {
-    let text = std::fs::read_to_string(file("README.md")).expect("a README");
+    let text = std::fs::read_to_string(file("docs/testing.md")).expect("a page");
     let (_, after) = text.split_once(&format!("<!-- with: {kind} -->")).expect("its example");
     let block = after.split("```").nth(1).expect("a block");
     let (_, body) = block.split_once('\n').expect("its language");

@@ -1,4 +1,4 @@
-//! Machines that are set up with the flags from the README, and no others. Each has its own network, in which other
+//! Machines that are set up with the flags from the manual, and no others. Each has its own network, in which other
 //! machines can reach only the port for nodes.
 
 use std::path::{Path, PathBuf};
@@ -130,7 +130,7 @@ fn services_run_on_every_machine_and_are_found_looked_after_and_read_from_any() 
     assert_eq!(hosts, ["10.77.0.1", "10.77.0.2", "10.77.0.3", "10.77.0.4"]);
     an_app_has_one_address(&machines, [&hosts[3], &hosts[0]]);
 
-    // The app from the README, which runs on all machines. The leader runs its health checks.
+    // The app from the manual, which runs on all machines. The leader runs its health checks.
     let mut app: Value =
         serde_json::from_slice(&std::fs::read(file("testdata/apps/hello.json")).expect("there"))
             .expect("JSON");

@@ -2,7 +2,7 @@
 //! tasks record their own starts and ends in a file. Afterwards a checker reports every violated rule.
 //!
 //! `MESITA_CHAOS_KILLS` sets how often the leader is killed (the default keeps the suite short), `MESITA_SEED`
-//! repeats the random choices of a run. `tests/README.md` has the whole list.
+//! repeats the random choices of a run. `docs/contributing.md` has the whole list.
 
 pub(crate) mod checker;
 #[cfg(test)]
