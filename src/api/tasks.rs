@@ -4,6 +4,15 @@ use super::secrets::container_without_values;
 use super::v1::{self, TaskState as State};
 use crate::base::id::FrameworkId;
 
+/// Environment variable of a task. With the value `true`, its agent keeps all output until one client has read it, and
+/// the task waits for that client. The container loggers of Mesos take their settings from such variables, too.
+pub const SPOOL_VARIABLE: &str = "CONTAINER_LOGGER_SPOOL";
+/// Beginning of the virtual paths at which READ_FILE returns this output: `/spools/<framework>/<task>/stdout`. A read
+/// confirms all bytes before its offset.
+pub const SPOOLS_PATH: &str = "/spools/";
+/// The size that READ_FILE reports for such a path while more output may follow.
+pub const OPEN_SPOOL_SIZE: u64 = u64::MAX;
+
 /// Whether a state ends a task.
 #[must_use]
 pub fn is_terminal(state: State) -> bool {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::args::Explain;
-use super::follow::{LogReader, Source, Stream};
+use super::follow::{Line, LogReader, Source, Stream};
 use super::names::{Purpose, with_short_names};
 use super::output::{Report, plain};
 use super::services::{MarathonClient, Service};
@@ -120,7 +120,7 @@ async fn last_output(
     for stream in [Stream::Stdout, Stream::Stderr] {
         reader.skip_to_tail(source, stream, LAST_LINES).await?;
         let lines = reader.lines(source, stream, true).await?.lines;
-        let lines: Vec<String> = lines.into_iter().map(|line| line.text).collect();
+        let lines: Vec<String> = lines.iter().map(Line::text).collect();
         if !lines.is_empty() {
             output.push((stream, lines));
         }

@@ -14,27 +14,39 @@ pub(super) struct LineSplitter {
 }
 
 impl LineSplitter {
-    /// Splits the kept-back bytes and the new ones into whole lines. Returns each line with the number of bytes before it.
-    /// `all` includes an unfinished last line.
-    pub(super) fn split(&mut self, bytes: &[u8], all: bool) -> Vec<(u64, String)> {
+    /// Splits the kept-back bytes and the new ones into whole lines, which keep their newlines. Returns each line with the
+    /// number of bytes before it. `all` includes an unfinished last line.
+    pub(super) fn split(&mut self, bytes: &[u8], all: bool) -> Vec<(u64, Vec<u8>)> {
         let mut lines = Vec::new();
-        let mut rest = bytes;
-        while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            self.partial.extend(&rest[..end]);
-            let text = String::from_utf8_lossy(&self.partial).trim_end_matches('\r').to_owned();
-            lines.push((self.begin, text));
-            self.begin += self.partial.len() as u64 + 1;
-            self.partial.clear();
-            rest = &rest[end + 1..];
+        for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.partial.extend(piece);
+            if piece.ends_with(b"\n") {
+                lines.push(self.take(self.partial.len()));
+            }
         }
-        self.partial.extend(rest);
-        if self.partial.len() > MAX_LINE_BYTES || (all && !self.partial.is_empty()) {
-            lines.push((self.begin, String::from_utf8_lossy(&self.partial).into_owned()));
-            self.begin += self.partial.len() as u64;
-            self.partial.clear();
+        if all && !self.partial.is_empty() {
+            lines.push(self.take(self.partial.len()));
+        } else if self.partial.len() > MAX_LINE_BYTES {
+            lines.push(self.take(whole_characters(&self.partial)));
         }
         lines
     }
+
+    fn take(&mut self, length: usize) -> (u64, Vec<u8>) {
+        let (begin, rest) = (self.begin, self.partial.split_off(length));
+        self.begin += length as u64;
+        (begin, std::mem::replace(&mut self.partial, rest))
+    }
+}
+
+/// The number of bytes before a last character whose end has not arrived.
+fn whole_characters(bytes: &[u8]) -> usize {
+    let is_unfinished = |begin: &usize| {
+        str::from_utf8(&bytes[*begin..])
+            .is_err_and(|error| error.valid_up_to() == 0 && error.error_len().is_none())
+    };
+    // A character has at most four bytes.
+    (bytes.len().saturating_sub(3)..bytes.len()).find(is_unfinished).unwrap_or(bytes.len())
 }
 
 #[cfg(test)]
@@ -44,17 +56,20 @@ mod tests {
     #[test]
     fn lines_are_whole() {
         let mut splitter = LineSplitter::default();
-        let line = |begin: u64, text: &str| (begin, text.to_owned());
-        assert_eq!(splitter.split(b"a\r\nb\nc", false), [line(0, "a"), line(3, "b")]);
-        assert_eq!(splitter.split(b"d\n\ne", false), [line(5, "cd"), line(8, "")]);
-        assert_eq!(splitter.split(b"", true), [line(9, "e")]);
+        let line = |begin: u64, bytes: &[u8]| (begin, bytes.to_vec());
+        assert_eq!(splitter.split(b"a\r\n\xff\nc", false), [line(0, b"a\r\n"), line(3, b"\xff\n")]);
+        assert_eq!(splitter.split(b"d\n\ne", false), [line(5, b"cd\n"), line(8, b"\n")]);
+        assert_eq!(splitter.split(b"", true), [line(9, b"e")]);
         assert!(splitter.split("x".repeat(1_000_000).as_bytes(), false).is_empty());
         assert_eq!(splitter.split(b"\n", false).len(), 1);
-        assert_eq!(
-            splitter.split("x".repeat(MAX_LINE_BYTES + 1).as_bytes(), false).len(),
-            1,
-            "there is a limit"
-        );
-        assert!(splitter.partial.is_empty());
+    }
+
+    #[test]
+    fn a_line_above_the_limit_is_split_between_two_characters() {
+        let mut splitter = LineSplitter::default();
+        let (begin, end) = "日\n".as_bytes().split_at(2);
+        let lines = splitter.split(&[&vec![b'x'; MAX_LINE_BYTES], begin].concat(), false);
+        assert_eq!(lines.iter().map(|(_, line)| line.len()).collect::<Vec<_>>(), [MAX_LINE_BYTES]);
+        assert_eq!(splitter.split(end, false), [(MAX_LINE_BYTES as u64, "日\n".as_bytes().to_vec())]);
     }
 }

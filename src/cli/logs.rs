@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use serde_json::json;
 
 use super::follow::{EndedTask, Line, LineTimes, LogReader, NewOutput, Source, Stream};
 use super::followed_cluster::FollowedCluster;
-use super::names::{Purpose, display_name, names_task, shown_id};
-use super::output::{Paint, Printer, Tint, plain};
+use super::names::{Purpose, display_name, names_task, service_of, shown_id};
+use super::output::{LogText, Paint, Printer, Tint};
 use super::services::{Instance, MarathonClient, Service, absolute};
 use super::settings::Global;
 use super::stream_merger::StreamMerger;
@@ -125,10 +127,11 @@ pub(super) async fn logs(
     let services = MarathonClient::new(target)?;
     let framework_id = services.framework_id().await?;
     let mut reader = LogReader::new(target, framework_id.unwrap_or_default());
-    let selection = select(&services, &reader, &arguments).await?;
+    let selection = select(&services, &mut reader, &arguments).await?;
     if reader.framework_id.is_empty() && !arguments.follow {
         return Err(CliError::with(Exit::NotFound, "no service has run yet"));
     }
+    find_stored(&services, &mut reader, &selection, arguments.all).await?;
     let hidden = if arguments.all {
         BTreeSet::new()
     } else {
@@ -217,7 +220,7 @@ async fn every_service(services: &MarathonClient) -> Result<Selection, CliError>
 /// Finds the services and instances that the user named, or all if there are no names.
 async fn select(
     services: &MarathonClient,
-    reader: &LogReader,
+    reader: &mut LogReader,
     arguments: &Logs,
 ) -> Result<Selection, CliError> {
     if arguments.services.is_empty() {
@@ -236,6 +239,27 @@ async fn select(
         }
     }
     Ok(selection)
+}
+
+/// Searches the agents for ended tasks that the master has forgotten. Without `all`, they matter only for services of
+/// which no instance runs.
+async fn find_stored(
+    services: &MarathonClient,
+    reader: &mut LogReader,
+    selection: &Selection,
+    all: bool,
+) -> Result<(), CliError> {
+    let mut wanted = selection.services.clone();
+    if !all {
+        let list = services.list().await?;
+        wanted.retain(|id| list.iter().any(|service| service.id == *id && service.running == 0));
+    }
+    if !wanted.is_empty() {
+        for (host, error) in reader.find_stored(&|task_id| wanted.contains(&service_of(task_id))).await? {
+            tracing::warn!("logs of ended instances on {host} may be missing: {error}");
+        }
+    }
+    Ok(())
 }
 
 /// The ended tasks of services whose output is not printed without `--all`. While an instance of a service runs, these
@@ -278,7 +302,7 @@ fn last_runs(ended: &[EndedTask], service: &Service) -> BTreeSet<String> {
 /// `all` also finds removed services.
 async fn resolve(
     services: &MarathonClient,
-    reader: &LogReader,
+    reader: &mut LogReader,
     name: &str,
     all: bool,
 ) -> Result<(String, Option<String>), CliError> {
@@ -287,8 +311,9 @@ async fn resolve(
         Err(error) if error.exit == Exit::NotFound => error,
         Err(error) => return Err(error),
     };
-    let ended = reader.ended().await?;
     let service = absolute(name);
+    reader.find_stored(&|id| service_of(id) == service || names_task(id, name, Purpose::Show)).await?;
+    let ended = reader.ended().await?;
     if ended.iter().any(|task| task.source.service == service) {
         let removed = || CliError::with(Exit::NotFound, format!("{service} was removed"));
         let hint = format!("`mesita logs --all {name}` prints what its instances wrote");
@@ -332,6 +357,7 @@ pub(super) struct LogPrinter {
     project: Option<String>,
     paint: Paint,
     printer: Printer,
+    text: LogText,
     colours: BTreeMap<String, usize>,
     /// Length of the longest name of a service, to align the lines.
     name_width: usize,
@@ -361,6 +387,7 @@ impl LogPrinter {
             project: project.map(str::to_owned),
             paint,
             printer,
+            text: LogText::new(),
             colours: BTreeMap::new(),
             name_width: 0,
             live: BTreeMap::new(),
@@ -495,13 +522,9 @@ impl LogPrinter {
                 Err(error) => (NewOutput::default(), Some(error)),
             };
             merger.add(stream, output);
-            let mut lines = Vec::new();
-            while let Some((stream, line)) = merger.next_line() {
-                if is_within(&line, self.since, self.until) {
-                    lines.push(self.shown(source, stream, &line));
-                }
-            }
-            self.printer.write_lines(&lines).await.map_err(LogError::Output)?;
+            let mut lines: Vec<(Stream, Line)> = std::iter::from_fn(|| merger.next_line()).collect();
+            lines.retain(|(_, line)| is_within(line, self.since, self.until));
+            self.print(source, &lines).await.map_err(LogError::Output)?;
             if let Some(error) = failure {
                 return Err(LogError::Cluster(error));
             }
@@ -509,14 +532,21 @@ impl LogPrinter {
         Ok(())
     }
 
-    /// Formats a line. Control characters are escaped, because the lines of several tasks are mixed here.
-    fn shown(&mut self, source: &Source, stream: Stream, line: &Line) -> String {
-        let time = line.time.filter(|_| self.timestamps).map(Timestamp::rfc3339_millis);
+    /// Prints lines of an instance.
+    async fn print(&mut self, source: &Source, lines: &[(Stream, Line)]) -> Result<(), CliError> {
+        let timestamps = self.timestamps;
+        let time = |line: &Line| line.time.filter(|_| timestamps).map(Timestamp::rfc3339_millis);
         if self.as_json {
-            return log_event(source, stream, &line.text, time.as_deref());
+            let events = lines.iter().map(|(stream, line)| log_event(source, *stream, line, time(line)));
+            return self.printer.write_lines(&events.collect::<Vec<_>>()).await;
         }
-        let time = if self.timestamps { time.unwrap_or_else(|| "-".to_owned()) + " " } else { String::new() };
-        format!("{}{time}{}", self.prefix_of(source), plain(&line.text))
+        for (stream, line) in lines {
+            let time =
+                if timestamps { time(line).unwrap_or_else(|| "-".to_owned()) + " " } else { String::new() };
+            let prefix = self.prefix_of(source) + &time;
+            self.text.add((&source.task_id, stream.name()), &prefix, &line.bytes);
+        }
+        self.printer.write_log(self.text.take()).await
     }
 
     /// The service and the short ID of the instance: `hello 1f2e3d4c | `.
@@ -538,12 +568,15 @@ fn is_within(line: &Line, since: Option<Timestamp>, until: Option<Timestamp>) ->
     since.is_none_or(|since| time >= since) && until.is_none_or(|until| time <= until)
 }
 
-/// An event with one line of a log, for programs.
-fn log_event(source: &Source, stream: Stream, line: &str, time: Option<&str>) -> String {
+/// An event with one line of a log, for programs. JSON has only text, so other bytes come in base64, too.
+fn log_event(source: &Source, stream: Stream, line: &Line, time: Option<String>) -> String {
     let mut event = json!({
         "schema": 1, "event": "log", "service": source.service, "task": source.task_id, "stream": stream.name(),
-        "line": line,
+        "line": line.text(),
     });
+    if str::from_utf8(&line.bytes).is_err() {
+        event["line_base64"] = json!(STANDARD.encode(line.bytes.strip_suffix(b"\n").unwrap_or(&line.bytes)));
+    }
     if let Some(time) = time {
         event["time"] = json!(time);
     }
@@ -556,7 +589,7 @@ mod tests {
 
     #[test]
     fn lines_are_chosen_by_time() {
-        let line = |nanos: Option<i64>| Line { text: String::new(), time: nanos.map(Timestamp::from_nanos) };
+        let line = |nanos: Option<i64>| Line { bytes: Vec::new(), time: nanos.map(Timestamp::from_nanos) };
         let is_shown =
             |nanos| is_within(&line(nanos), Some(Timestamp::from_nanos(5)), Some(Timestamp::from_nanos(7)));
         assert_eq!(

@@ -11,20 +11,20 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::follow::LogReader;
 use super::names::{Purpose, service_of};
 use super::output::Printer;
-use super::run::{Ended, Run, agent_for_input, exit_of, variables};
+use super::run::{Ended, Run, agent_for_input, finish, variables};
 use super::run_input::{PassedInput, TaskInput};
-use super::run_output::TaskOutput;
+use super::run_output::{OutputSource, TaskOutput};
 use super::services::MarathonClient;
 use super::settings::Global;
 use super::signals::Interrupt;
 use super::sources::Definitions;
 use super::target::Target;
 use super::terminal::InputKind;
-use super::{CliError, Exit, compose_run, instances, names};
+use super::{CliError, Exit, compose_run, instances, names, project_cluster};
 use crate::api::task_labels::{DEPENDS_ON, HEALTH, ONE_OFF, RESTART, SERVICE, WITH_RESTART};
+use crate::api::tasks::SPOOL_VARIABLE;
 use crate::api::v1::{self, TaskState};
 
 /// Interval between two questions about the state of the task.
@@ -64,7 +64,7 @@ pub(super) async fn run(arguments: &Run, global: &Global, printer: Printer) -> R
     if let Some(definitions) = Definitions::of_service(name, !arguments.no_deps)? {
         return Box::pin(compose_run::run(definitions, arguments, global, printer)).await;
     }
-    let target = Target::find(global.addr.as_deref())?.with_token(global.token()?);
+    let target = project_cluster::of_current_folder(global, printer).await?;
     let services = MarathonClient::new(&target)?;
     let named = names::find(&services, name, Purpose::Change).await.map_err(|error| match error.exit {
         Exit::NotFound => {
@@ -192,6 +192,7 @@ pub(super) async fn run_app(
     }
     let input = TaskInput::new(kind, app.pointer("/container/docker").is_some())?;
     add_input(&mut app, &input)?;
+    app["env"][SPOOL_VARIABLE] = "true".into();
     let services = MarathonClient::new(target)?;
     services.deploy(&[app], false).await?;
     let run = OneOffTask { services: &services, target, id: &id };
@@ -258,11 +259,13 @@ impl OneOffTask<'_> {
             },
             () = interrupt.wait() => return Ok(Exit::Command(130)),
         };
-        let (reader, typed) = (LogReader::new(self.target, task.framework_id.value), Arc::default());
-        let (task_id, agent_id) = (&task.task_id.value, &task.agent_id.value);
-        let output = TaskOutput::new(reader, task_id, agent_id, printer, Arc::clone(&typed));
-        // As in `mesita run`, the loop never drops what was read but not yet printed.
-        let mut printing = Box::pin(output.print_next());
+        let (task_id, typed) = (&task.task_id.value, Arc::default());
+        let source = OutputSource {
+            framework_id: task.framework_id.value,
+            task_id: task_id.clone(),
+            agent_id: task.agent_id.value,
+        };
+        let mut output = TaskOutput::start(self.target, &source, printer, Arc::clone(&typed))?;
         let mut looking = Box::pin(self.next_status(task_id));
         let (mut input, mut passed_input) = (Some(input), PassedInput::default());
         let mut second_interrupt = interrupt.clone();
@@ -275,6 +278,7 @@ impl OneOffTask<'_> {
                         break ended;
                     }
                     if status.state == i32::from(TaskState::TaskRunning) && let Some(input) = input.take() {
+                        output.on_running();
                         let location = instances::location_of(task_id, task.container.as_ref(), &status);
                         passed_input = input.start(location, Arc::clone(&typed), printer).await?;
                     }
@@ -285,17 +289,12 @@ impl OneOffTask<'_> {
                     self.services.remove(self.id).await?;
                 }
                 () = second_interrupt.wait_again() => return Ok(Exit::Command(130)),
-                (output, printed) = &mut printing => {
-                    printed?;
-                    printing = Box::pin(output.print_next());
-                }
+                error = output.failure() => return Err(error),
             }
         };
-        let (output, printed) = printing.await;
-        printed?;
-        output.print_rest().await?;
-        passed_input.finish().await?;
-        exit_of(&ended, printer)
+        let interrupted =
+            async { if ending { interrupt.wait_again().await } else { interrupt.wait().await } };
+        finish(&ended, output, passed_input, printer, interrupted).await
     }
 
     /// Waits until the cluster has found an agent for the task.

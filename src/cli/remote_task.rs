@@ -81,7 +81,7 @@ impl RemoteTask {
         let parent = Some(Box::new(self.container_id.clone()));
         let id = v1::ContainerId { value: name, parent };
         let has_terminal = command.terminal.is_some();
-        let output = self.agent.open_session(launch(id.clone(), command)).await?;
+        let output = self.agent.open_checked_session(launch(id.clone(), command)).await?;
         let output = output.ok_or_else(|| CliError::new("the agent has another command with this id"))?;
         let (input, typed) = tokio::io::duplex(CHUNK_BYTES);
         let (records, receiver) = mpsc::channel(RECORD_BUFFER);
@@ -99,7 +99,8 @@ impl RemoteTask {
             records: has_terminal.then_some(records),
             jobs: [reading.abort_handle(), sending.abort_handle()],
         };
-        let output = output.filter_map(|record| std::future::ready(printed(record).map(Ok::<_, ExecError>)));
+        let output =
+            output.filter_map(|record| std::future::ready(record.map(printed).map_err(cut_off).transpose()));
         Ok(Session { input: Box::pin(input), output: output.boxed(), control: Arc::new(control) })
     }
 }
@@ -146,6 +147,12 @@ fn printed(record: ProcessIo) -> Option<Output> {
     let is_error = data.r#type() == data::Type::Stderr;
     let bytes = data.data?.into();
     Some(if is_error { Output::Stderr(bytes) } else { Output::Stdout(bytes) })
+}
+
+fn cut_off(error: ApiError) -> ExecError {
+    ExecError::Failed(format!(
+        "the output of the command is incomplete, because its agent stopped or gave up waiting for its reader: {error}"
+    ))
 }
 
 /// Sends what is typed for the command, until the session ends. Empty data closes the input of the command.

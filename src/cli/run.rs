@@ -9,16 +9,16 @@ use std::time::Duration;
 use clap::Args;
 
 use super::args::Format;
-use super::follow::LogReader;
 use super::output::Printer;
 use super::run_input::{PassedInput, TaskInput};
-use super::run_output::TaskOutput;
+use super::run_output::{OutputSource, TaskOutput};
 use super::settings::Global;
 use super::signals::Interrupt;
 use super::target::Target;
 use super::terminal::InputKind;
-use super::{CliError, Exit, dev, instances, one_off};
+use super::{CliError, Exit, dev, instances, one_off, project_cluster};
 use crate::api::task_exit::described_signal;
+use crate::api::tasks::SPOOL_VARIABLE;
 use crate::api::v1::scheduler::{self, call, event};
 use crate::api::v1::{self, TaskState, master};
 use crate::client::{ApiError, Framework, OperatorApi as _, scalar_resource};
@@ -183,7 +183,7 @@ pub(super) async fn agent_for_input(target: &Target, printer: Printer) -> Result
 
 /// Returns the running cluster, or starts a temporary one for this task.
 async fn cluster(global: &Global, printer: Printer) -> Result<(Target, Option<Node>), CliError> {
-    let target = Target::find(global.addr.as_deref())?.with_token(global.token()?);
+    let target = project_cluster::of_current_folder(global, printer).await?;
     let answers = target.client()?.get("/health").await;
     match answers {
         Ok(_) => Ok((target, None)),
@@ -215,11 +215,11 @@ fn task(arguments: &Run, input: &TaskInput) -> Result<v1::TaskInfo, CliError> {
     let resources = vec![scalar_resource("cpus", cpus), scalar_resource("mem", mem)];
     Resources::from_wire(&resources)
         .map_err(|error| usage(error.to_string()).hint("see --cpus and --mem"))?;
-    let variables = variables(&arguments.env)?.into_iter().map(|(name, value)| v1::environment::Variable {
-        name,
-        value: Some(value),
-        ..Default::default()
-    });
+    let spool = (SPOOL_VARIABLE.to_owned(), "true".to_owned());
+    let variables = variables(&arguments.env)?
+        .into_iter()
+        .chain([spool])
+        .map(|(name, value)| v1::environment::Variable { name, value: Some(value), ..Default::default() });
     let parameters = input.docker_parameters().into_iter();
     let parameters =
         parameters.map(|(key, value)| v1::Parameter { key: key.to_owned(), value: value.to_owned() });
@@ -336,12 +336,13 @@ impl Session {
         printer: Printer,
         interrupt: &mut Interrupt,
     ) -> Result<Exit, CliError> {
-        let framework = self.framework.id().map(|id| id.value.clone()).unwrap_or_default();
-        let (reader, typed) = (LogReader::new(&self.target, framework), Arc::default());
-        let output = TaskOutput::new(reader, TASK_ID, &task.agent_id.value, printer, Arc::clone(&typed));
-        // A slow reader of the output must delay neither an interrupt nor the acknowledgement of an update. So the
-        // loop never waits for the printing alone, and never drops output that was read but not yet printed.
-        let mut printing = Box::pin(output.print_next());
+        let source = OutputSource {
+            framework_id: self.framework.id().map(|id| id.value.clone()).unwrap_or_default(),
+            task_id: TASK_ID.to_owned(),
+            agent_id: task.agent_id.value.clone(),
+        };
+        let typed = Arc::default();
+        let mut output = TaskOutput::start(&self.target, &source, printer, Arc::clone(&typed))?;
         let (mut input, mut passed_input) = (Some(input), PassedInput::default());
         let mut second_interrupt = interrupt.clone();
         let mut killing = false;
@@ -354,6 +355,7 @@ impl Session {
                         break ended;
                     }
                     if status.state == i32::from(TaskState::TaskRunning) && let Some(input) = input.take() {
+                        output.on_running();
                         let location = instances::location_of(TASK_ID, task.container.as_ref(), &status);
                         passed_input = input.start(location, Arc::clone(&typed), printer).await?;
                     }
@@ -364,25 +366,14 @@ impl Session {
                     killed.map_err(call_error)?;
                 }
                 () = second_interrupt.wait_again() => return Ok(Exit::Command(130)),
-                (output, printed) = &mut printing => {
-                    printed?;
-                    printing = Box::pin(output.print_next());
-                }
+                error = output.failure() => return Err(error),
             }
         };
-        let rest = async {
-            let (output, printed) = printing.await;
-            printed?;
-            output.print_rest().await?;
-            passed_input.finish().await
-        };
-        tokio::select! {
-            printed = rest => printed?,
-            () = interrupt.wait(), if !killing => {}
-            () = second_interrupt.wait_again() => {}
-        }
+        let interrupted =
+            async { if killing { interrupt.wait_again().await } else { interrupt.wait().await } };
+        let exit = finish(&ended, output, passed_input, printer, interrupted).await?;
         self.framework.teardown().await.map_err(call_error)?;
-        exit_of(&ended, printer)
+        Ok(exit)
     }
 
     /// Waits for an offer with enough resources, and accepts it. A task with an input needs an agent on this machine.
@@ -451,8 +442,33 @@ fn call_error(error: ApiError) -> CliError {
     }
 }
 
+/// Prints the rest of the output of an ended task, and returns its exit code. `interrupted` ends the waiting for a slow
+/// reader.
+///
+/// # Errors
+/// The output is incomplete.
+pub(super) async fn finish(
+    ended: &Ended,
+    output: TaskOutput,
+    input: PassedInput,
+    printer: Printer,
+    interrupted: impl Future<Output = ()>,
+) -> Result<Exit, CliError> {
+    let rest = async {
+        output.finish(ended.state).await?;
+        input.finish().await
+    };
+    let printed = tokio::select! {
+        printed = rest => printed,
+        () = interrupted => return Ok(Exit::Command(130)),
+    };
+    // How the task ended may explain why output is missing.
+    let exit = exit_of(ended, printer);
+    printed.and(exit)
+}
+
 /// The exit code of the task: its status, or 128 plus the number of the signal that ended it.
-pub(super) fn exit_of(ended: &Ended, printer: Printer) -> Result<Exit, CliError> {
+fn exit_of(ended: &Ended, printer: Printer) -> Result<Exit, CliError> {
     if ended.state == TaskState::TaskFinished {
         return Ok(Exit::Ok);
     }

@@ -1,84 +1,309 @@
-//! Prints the output of a task that `mesita run` started.
+//! Prints the output of a task that `mesita run` started: every byte once, or else the command fails.
+//!
+//! The task asks its agent for spools ([`crate::api::tasks::SPOOL_VARIABLE`]), which keep the output until this program has read it. The
+//! reads go through a master, so they reach every agent. A read confirms the bytes before its offset, and can be repeated
+//! after any error. The next read follows only when the last bytes are printed, so a slow reader slows the task.
+//!
+//! An agent or a launcher of an earlier version has no spools. Then the output comes from the files in the sandbox,
+//! which count as complete only if they were never rotated.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::CliError;
 use super::follow::{LogReader, Stream};
-use super::output::Printer;
+use super::output::{Printer, streams_share_a_file};
+use super::target::Target;
+use crate::api::tasks::SPOOLS_PATH;
+use crate::api::v1::{TaskState, agent};
+use crate::client::{AgentApi as _, ApiError, HttpAgent};
 
-/// Pause between two reads of the output.
+/// Pause between two reads that find no output.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Pause between two reads after a person has typed something or output has arrived, so that typing feels immediate.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Number of fast reads after each of these events.
 const FAST_POLLS: u32 = 50;
+/// Interval between the reads that tell the agent that this program still waits for its own reader.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the agent may be away while output of a successful task is left, for example during a restart.
+const PATIENCE_AFTER_SUCCESS: Duration = Duration::from_secs(60);
+/// The same time for a task that failed or was lost, so that the command fails in any case.
+const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
-/// The output of one task, which is printed as it is.
+/// The task whose output is printed.
+#[derive(Clone, Debug)]
+pub(super) struct OutputSource {
+    pub(super) framework_id: String,
+    pub(super) task_id: String,
+    pub(super) agent_id: String,
+}
+
+/// How far the task is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The agent cannot tell yet whether the task gets spools.
+    Starting,
+    Running,
+    Succeeded,
+    Failed,
+}
+
+/// Prints the output of one task in the background, until it is dropped. So a slow reader delays neither an interrupt nor
+/// the acknowledgement of an update.
 pub(super) struct TaskOutput {
-    reader: LogReader,
-    task_id: String,
-    agent_id: String,
-    printer: Printer,
-    /// Notified when a person types something.
-    typed: Arc<Notify>,
-    fast_polls: u32,
+    /// `None` when all output is printed.
+    printing: Option<JoinHandle<Result<(), CliError>>>,
+    phase: watch::Sender<Phase>,
 }
 
 impl TaskOutput {
-    /// Starts at the beginning of the output.
-    pub(super) fn new(
-        reader: LogReader,
-        task_id: &str,
-        agent_id: &str,
-        printer: Printer,
-        typed: Arc<Notify>,
-    ) -> Self {
-        let (task_id, agent_id) = (task_id.to_owned(), agent_id.to_owned());
-        Self { reader, task_id, agent_id, printer, typed, fast_polls: 0 }
-    }
-
-    /// Waits a moment, and prints what the task has written since the last call. Returns this value, too, so that the
-    /// caller can keep the future while it waits for other events: no output is lost.
-    pub(super) async fn print_next(mut self) -> (Self, Result<(), CliError>) {
-        self.pause().await;
-        let forwarded = self.forward().await;
-        (self, forwarded.map(|_any| ()))
-    }
-
-    /// Prints everything that is left.
+    /// Starts at the beginning of the output. `typed` is notified when a person types something.
     ///
     /// # Errors
-    /// Stdout cannot be written.
-    pub(super) async fn print_rest(mut self) -> Result<(), CliError> {
-        while self.forward().await? {}
-        Ok(())
+    /// The address of the cluster is not valid.
+    pub(super) fn start(
+        target: &Target,
+        source: &OutputSource,
+        printer: Printer,
+        typed: Arc<Notify>,
+    ) -> Result<Self, CliError> {
+        let (phase, phases) = watch::channel(Phase::Starting);
+        let stdout = StreamReader::new(target, source, Stream::Stdout)?;
+        let stderr = StreamReader::new(target, source, Stream::Stderr)?;
+        let printing = tokio::spawn(async move {
+            let print = |readers| Box::pin(print(readers, printer, phases.clone(), &typed));
+            if streams_share_a_file() {
+                return print(vec![stdout, stderr]).await;
+            }
+            // A program may read one stream and leave the other one for later.
+            tokio::try_join!(print(vec![stdout]), print(vec![stderr])).map(drop)
+        });
+        Ok(Self { printing: Some(printing), phase })
     }
 
-    async fn pause(&mut self) {
-        if self.fast_polls > 0 {
-            self.fast_polls -= 1;
-            return tokio::time::sleep(FAST_POLL_INTERVAL).await;
-        }
-        tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
-            () = self.typed.notified() => self.fast_polls = FAST_POLLS,
+    /// Notes that the task runs.
+    pub(super) fn on_running(&self) {
+        self.phase.send_if_modified(|phase| std::mem::replace(phase, Phase::Running) != Phase::Running);
+    }
+
+    /// Completes when output was lost, or cannot be printed. The caller may drop this future and call again.
+    pub(super) async fn failure(&mut self) -> CliError {
+        match self.printed().await {
+            Ok(()) => std::future::pending().await,
+            Err(error) => error,
         }
     }
 
-    /// Forwards new output to the printer. Returns whether there was any.
-    async fn forward(&mut self) -> Result<bool, CliError> {
-        let mut any = false;
-        for stream in [Stream::Stdout, Stream::Stderr] {
-            let bytes = self.reader.read(&self.task_id, &self.agent_id, stream).await?;
-            any |= !bytes.is_empty();
-            match stream {
-                Stream::Stdout => self.printer.write(bytes).await?,
-                Stream::Stderr => self.printer.write_error(bytes).await?,
+    /// Prints everything that is left of a task that has ended in this state.
+    ///
+    /// # Errors
+    /// Output was lost, or cannot be printed.
+    pub(super) async fn finish(mut self, state: TaskState) -> Result<(), CliError> {
+        self.phase.send_replace(if state == TaskState::TaskFinished {
+            Phase::Succeeded
+        } else {
+            Phase::Failed
+        });
+        self.printed().await
+    }
+
+    async fn printed(&mut self) -> Result<(), CliError> {
+        let Some(printing) = &mut self.printing else { return Ok(()) };
+        let printed = printing.await;
+        self.printing = None;
+        printed.map_err(|error| CliError::new(format!("the output cannot be printed: {error}")))?
+    }
+}
+
+impl Drop for TaskOutput {
+    fn drop(&mut self) {
+        self.printing.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// Prints streams in turn, until all are complete.
+async fn print(
+    mut readers: Vec<StreamReader>,
+    printer: Printer,
+    mut phases: watch::Receiver<Phase>,
+    typed: &Notify,
+) -> Result<(), CliError> {
+    // An error means that the owner is gone, which also stops this function.
+    let _ = phases.wait_for(|phase| *phase != Phase::Starting).await;
+    let mut fast_polls = FAST_POLLS;
+    while !readers.iter().all(|reader| reader.is_complete) {
+        let phase = *phases.borrow_and_update();
+        let mut has_printed = false;
+        for index in 0..readers.len() {
+            let bytes = readers[index].read(phase).await?;
+            has_printed |= !bytes.is_empty();
+            let written = async {
+                match readers[index].stream {
+                    Stream::Stdout => printer.write(bytes).await,
+                    Stream::Stderr => printer.write_error(bytes).await,
+                }
+            };
+            tokio::select! {
+                written = written => written?,
+                never = send_heartbeats(&readers) => never?,
             }
         }
-        Ok(any)
+        if has_printed {
+            fast_polls = FAST_POLLS;
+        } else if readers.iter().any(|reader| !reader.is_complete) {
+            let pause = if fast_polls > 0 { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+            fast_polls = fast_polls.saturating_sub(1);
+            tokio::select! {
+                () = tokio::time::sleep(pause) => {}
+                () = typed.notified() => fast_polls = FAST_POLLS,
+                Ok(()) = phases.changed() => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Tells the agent that the spools still have a client. Never completes.
+async fn send_heartbeats(readers: &[StreamReader]) -> Result<(), CliError> {
+    loop {
+        tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+        for reader in readers {
+            // The next real read reports what is wrong.
+            let _ = reader.agent.read_file(reader.spool_path(), reader.offset, Some(0)).await;
+        }
+    }
+}
+
+/// Where a stream is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Origin {
+    Unknown,
+    Spool,
+    Sandbox,
+}
+
+/// Reads one stream of a task.
+struct StreamReader {
+    source: OutputSource,
+    stream: Stream,
+    agent: HttpAgent,
+    sandbox: LogReader,
+    origin: Origin,
+    /// Bytes that were read from the spool.
+    offset: u64,
+    is_complete: bool,
+    /// Since when the reads for an ended task have brought nothing.
+    waiting_since: Option<Instant>,
+}
+
+impl StreamReader {
+    fn new(target: &Target, source: &OutputSource, stream: Stream) -> Result<Self, CliError> {
+        Ok(Self {
+            source: source.clone(),
+            stream,
+            agent: target.agent(&source.agent_id)?,
+            sandbox: LogReader::new(target, source.framework_id.as_str()),
+            origin: Origin::Unknown,
+            offset: 0,
+            is_complete: false,
+            waiting_since: None,
+        })
+    }
+
+    fn spool_path(&self) -> String {
+        let OutputSource { framework_id, task_id, .. } = &self.source;
+        format!("{SPOOLS_PATH}{framework_id}/{task_id}/{}", self.stream.name())
+    }
+
+    /// Returns the next bytes, or none if there are none at the moment. The task was in `phase` before this call.
+    async fn read(&mut self, phase: Phase) -> Result<Vec<u8>, CliError> {
+        if self.is_complete {
+            return Ok(Vec::new());
+        }
+        let read = if self.origin == Origin::Sandbox {
+            self.read_sandbox(phase).await?
+        } else {
+            self.read_spool().await
+        };
+        let problem = match read {
+            Ok(bytes) if self.is_complete || !bytes.is_empty() => {
+                self.waiting_since = None;
+                return Ok(bytes);
+            }
+            Ok(_) => "the agent has not recorded its end".to_owned(),
+            // The master says "not found" about an agent that it has given up, which may still return.
+            Err(
+                error @ (ApiError::NotFound(_)
+                | ApiError::Unreachable(_)
+                | ApiError::Unavailable(_)
+                | ApiError::NotLeader { .. }),
+            ) => error.to_string(),
+            Err(error) => return Err(self.incomplete(&error.to_string())),
+        };
+        let patience = match phase {
+            // If the agent stays away, the master reports the end of the task.
+            Phase::Starting | Phase::Running => return Ok(Vec::new()),
+            Phase::Succeeded => PATIENCE_AFTER_SUCCESS,
+            Phase::Failed => PATIENCE_AFTER_FAILURE,
+        };
+        if self.waiting_since.get_or_insert_with(Instant::now).elapsed() < patience {
+            return Ok(Vec::new());
+        }
+        Err(self.incomplete(&problem))
+    }
+
+    async fn read_spool(&mut self) -> Result<Vec<u8>, ApiError> {
+        let mut read = self.agent.read_file(self.spool_path(), self.offset, None).await;
+        if self.origin == Origin::Unknown && matches!(read, Err(ApiError::NotFound(_))) {
+            // Make sure that the agent lacks the spool, and not the master the agent.
+            let kind = Some(agent::call::Type::GetHealth.into());
+            self.agent.read_state(agent::Call { r#type: kind, ..Default::default() }).await?;
+            read = self.agent.read_file(self.spool_path(), self.offset, None).await;
+            if matches!(read, Err(ApiError::NotFound(_))) {
+                self.origin = Origin::Sandbox;
+                return Ok(Vec::new());
+            }
+        }
+        let chunk = read?;
+        self.origin = Origin::Spool;
+        // The read at the very end lets the agent delete the rest.
+        self.is_complete = chunk.size == self.offset;
+        self.offset += chunk.data.len() as u64;
+        Ok(chunk.data)
+    }
+
+    /// Reads the files of the sandbox. The task goes on whatever happens to them, so doubts count only at its end.
+    async fn read_sandbox(&mut self, phase: Phase) -> Result<Result<Vec<u8>, ApiError>, CliError> {
+        let OutputSource { task_id, agent_id, .. } = &self.source;
+        let bytes = self.sandbox.read(task_id, agent_id, self.stream).await?;
+        if !bytes.is_empty() || matches!(phase, Phase::Starting | Phase::Running) {
+            return Ok(Ok(bytes));
+        }
+        match self.sandbox.last_error(task_id, self.stream) {
+            // A task that could not start may have no files.
+            Some(ApiError::NotFound(_)) if phase == Phase::Failed => {}
+            Some(error) => return Ok(Err(error)),
+            None if self.sandbox.has_changed_files(task_id, self.stream) => {
+                let message = format!(
+                    "the {} of the task may be incomplete: its node runs an earlier version of mesita, which passes on exact output only up to the size of one log file",
+                    self.stream.name()
+                );
+                let hint = "upgrade the node; for a task without an image, also restart it while it runs no such task";
+                return Err(CliError::new(message).hint(hint));
+            }
+            None => {}
+        }
+        self.is_complete = true;
+        Ok(Ok(bytes))
+    }
+
+    fn incomplete(&self, problem: &str) -> CliError {
+        CliError::new(format!("the {} of the task is incomplete: {problem}", self.stream.name()))
+            .hint("do not use what was printed; run the command again")
     }
 }

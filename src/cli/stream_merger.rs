@@ -138,7 +138,7 @@ mod tests {
     /// Output with these lines. A time of 0 stands for none.
     fn output(lines: &[(&str, i64)]) -> NewOutput {
         let line = |(text, nanos): &(&str, i64)| Line {
-            text: (*text).to_owned(),
+            bytes: text.as_bytes().to_vec(),
             time: Some(*nanos).filter(|nanos| *nanos > 0).map(Timestamp::from_nanos),
         };
         NewOutput { lines: lines.iter().map(line).collect(), ..NewOutput::default() }
@@ -152,7 +152,7 @@ mod tests {
     fn read(merger: &mut StreamMerger, stream: Stream, output: NewOutput) -> Vec<String> {
         assert_eq!(merger.next_read(), Some(stream));
         merger.add(stream, output);
-        std::iter::from_fn(|| merger.next_line()).map(|(_, line)| line.text).collect()
+        std::iter::from_fn(|| merger.next_line()).map(|(_, line)| line.text()).collect()
     }
 
     #[test]

@@ -7,7 +7,7 @@ use super::target::Target;
 use super::{CliError, instances};
 use crate::api::tasks::sandbox;
 
-/// The sandboxes of the tasks of pods, by task ID.
+/// The sandboxes of the tasks of pods, and of those that were found on their agents, by task ID.
 #[derive(Debug, Default)]
 pub(super) struct TaskSandboxes {
     known: BTreeMap<String, String>,
@@ -37,6 +37,11 @@ impl TaskSandboxes {
             }
         }
         Ok(format!("/frameworks/{framework_id}/executors/{task_id}/runs/latest"))
+    }
+
+    /// Remembers the sandbox of a task that was found on its agent.
+    pub(super) fn insert(&mut self, task_id: &str, sandbox: String) {
+        self.known.insert(task_id.to_owned(), sandbox);
     }
 
     /// Forgets a task whose files are never read again.

@@ -15,6 +15,7 @@ use super::HttpAgent;
 use super::http::{EventReader, Reply, parse, read_events};
 use super::{ApiError, ContainerApi, ContainerInput, ContainerOutput, LaunchOutcome};
 use crate::api::negotiate::RECORDIO;
+use crate::api::recordio::Decoder;
 use crate::api::v1::agent::call::{self, Type, attach_container_input as attach};
 use crate::api::v1::agent::response::WaitContainer;
 use crate::api::v1::agent::{Call, ProcessIo, Response as Answer};
@@ -43,11 +44,54 @@ impl HttpAgent {
         if response.status().is_success() { Ok(response) } else { Err(self.reply(response).await?.error()) }
     }
 
+    /// Like [`ContainerApi::open_session`], but the output ends with an error unless all of it has arrived.
+    ///
+    /// # Errors
+    /// The agent refuses the command, or does not answer.
+    pub async fn open_checked_session(
+        &self,
+        launch: call::LaunchNestedContainerSession,
+    ) -> Result<Option<BoxStream<'static, Result<ProcessIo, ApiError>>>, ApiError> {
+        let response = self.launch_session(launch).await?;
+        Ok(response.map(|response| {
+            stream::try_unfold((response.into_body(), Decoder::default()), next_record).boxed()
+        }))
+    }
+
+    /// Starts a session. `None` if one with this id runs already.
+    async fn launch_session(
+        &self,
+        launch: call::LaunchNestedContainerSession,
+    ) -> Result<Option<Response<Incoming>>, ApiError> {
+        let launch_nested_container_session = Some(launch);
+        let kind = Type::LaunchNestedContainerSession;
+        let response = self.send(&Call { launch_nested_container_session, ..call_of(kind) }).await?;
+        Ok(Some(response).filter(|response| response.status() != hyper::StatusCode::ACCEPTED))
+    }
+
     async fn reply(&self, response: Response<Incoming>) -> Result<Reply, ApiError> {
         let status = response.status().as_u16();
         let body = response.into_body().collect().await;
         let body = body.map_err(|error| self.client.unreachable(&error))?.to_bytes();
         Ok(Reply { status, body })
+    }
+}
+
+/// Reads the next record of a body. `None` at its regular end.
+async fn next_record(
+    (mut body, mut decoder): (Incoming, Decoder),
+) -> Result<Option<(ProcessIo, (Incoming, Decoder))>, ApiError> {
+    let malformed = |problem: String| ApiError::Internal(format!("the agent sent no record: {problem}"));
+    loop {
+        if let Some(record) = decoder.next_record().map_err(|error| malformed(error.to_string()))? {
+            let record = json::from_slice(&record).map_err(|error| malformed(error.to_string()))?;
+            return Ok(Some((record, (body, decoder))));
+        }
+        let Some(frame) = body.frame().await else { return Ok(None) };
+        let frame = frame.map_err(|error| ApiError::Unreachable(format!("the connection broke: {error}")))?;
+        if let Some(data) = frame.data_ref() {
+            decoder.push(data);
+        }
     }
 }
 
@@ -93,10 +137,7 @@ impl ContainerApi for HttpAgent {
         &self,
         launch: call::LaunchNestedContainerSession,
     ) -> Result<Option<ContainerOutput>, ApiError> {
-        let launch_nested_container_session = Some(launch);
-        let kind = Type::LaunchNestedContainerSession;
-        let response = self.send(&Call { launch_nested_container_session, ..call_of(kind) }).await?;
-        Ok((response.status() != hyper::StatusCode::ACCEPTED).then(|| output_of(response)))
+        Ok(self.launch_session(launch).await?.map(output_of))
     }
 
     async fn attach_output(&self, id: v1::ContainerId) -> Result<ContainerOutput, ApiError> {

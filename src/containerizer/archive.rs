@@ -26,7 +26,7 @@ type ArchiveBuilder = Builder<BufWriter<ChunkWriter>>;
 
 /// Packs a file, or a directory with its content. `name` becomes the name of the topmost entry; with the name `.`, the
 /// archive has only the content of the directory. Symbolic links stay links. Devices, pipes and sockets are skipped
-/// with a warning.
+/// with a warning. A file that shrinks while it is read is an error.
 #[must_use]
 pub fn pack(path: PathBuf, name: PathBuf) -> Archive {
     send(move |archive| add(archive, &path, &name, HeaderMode::Complete))
@@ -44,21 +44,6 @@ pub fn pack_reproducibly(path: &Path, name: &Path, to: impl Write) -> io::Result
     archive.mode(HeaderMode::Deterministic);
     add(&mut archive, path, name, HeaderMode::Deterministic)?;
     archive.into_inner()?.flush()
-}
-
-/// Packs several files into one archive. Each path is followed by the name of its entry. Files that do not exist any
-/// more are left out.
-#[must_use]
-pub fn pack_all(files: Vec<(PathBuf, PathBuf)>) -> Archive {
-    send(move |archive| {
-        for (path, name) in &files {
-            match add(archive, path, name, HeaderMode::Complete) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
-        }
-        Ok(())
-    })
 }
 
 /// Sends the archive that `write` fills.
@@ -104,9 +89,12 @@ fn add<W: Write>(archive: &mut Builder<W>, path: &Path, name: &Path, mode: Heade
         let metadata = file.metadata()?;
         let mut header = Header::new_gnu();
         header.set_metadata_in_mode(&metadata, mode);
-        // The archive needs as many bytes as its header says, even if the file grows or shrinks meanwhile.
-        let content = file.chain(io::repeat(0)).take(metadata.len());
-        archive.append_data(&mut header, name, content).map_err(explain)?;
+        // The archive takes as many bytes as its header says, even if the file grows meanwhile.
+        let mut content = file.take(metadata.len());
+        archive.append_data(&mut header, name, &mut content).map_err(explain)?;
+        if content.limit() > 0 {
+            return Err(explain(io::Error::other("the file became shorter while it was read")));
+        }
     } else if kind.is_symlink() {
         archive.append_path_with_name(path, name)?;
     } else {
@@ -259,14 +247,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn several_files_travel_together_without_those_that_are_gone() {
+    async fn a_file_that_shrinks_and_an_archive_that_is_cut_are_errors() {
         let folder = tempfile::tempdir().expect("a directory");
-        fs::write(folder.path().join("one"), "1").expect("written");
-        let file = |from: &str, to: &str| (folder.path().join(from), PathBuf::from(to));
-        let archive = pack_all(vec![file("none", "a/none"), file("one", "a/b/one")]);
-        unpack(archive, to(folder.path(), false)).await.expect("copied");
-        assert_eq!(fs::read_to_string(folder.path().join("a/b/one")).expect("copied"), "1");
-        assert!(!folder.path().join("a/none").exists());
+        let source = folder.path().join("source");
+        fs::write(&source, vec![1; 100 * CHUNK_BYTES]).expect("written");
+        let cut = pack(source.clone(), "copy".into()).take(3).boxed();
+        assert!(unpack(cut, to(folder.path(), false)).await.is_err());
+        let mut archive = pack(source.clone(), "copy".into());
+        let first = archive.next().await;
+        fs::write(&source, "short").expect("written");
+        let copied =
+            unpack(futures_util::stream::iter(first).chain(archive).boxed(), to(folder.path(), false)).await;
+        assert!(copied.expect_err("zeros in the copy").to_string().contains("shorter"));
     }
 
     #[tokio::test]

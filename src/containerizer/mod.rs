@@ -18,6 +18,7 @@ mod leftovers;
 mod limits;
 mod mounts;
 mod output;
+mod output_spool;
 mod output_times;
 mod probe;
 mod process;
@@ -31,14 +32,18 @@ mod statistics;
 
 pub use api::{Containerizer, Events};
 #[cfg(feature = "cli")]
-pub use archive::{Archive, pack, pack_all, pack_reproducibly, unpack};
+pub use archive::{Archive, pack, pack_reproducibly, unpack};
 #[cfg(feature = "docker")]
-pub use docker::{DataOwner, DockerConfig, DockerContainerizer, Orphan, Reaped, Reaper, rebuilt};
+pub use docker::{
+    ContainerOwner, ContainerPorts, DataOwner, DockerConfig, DockerContainerizer, Orphan, ProjectContainer,
+    Reaped, Reaper, rebuilt,
+};
 pub use error::ContainerizerError;
 pub use extract::UnpackTarget;
 pub use fake::FakeContainerizer;
 pub use leftovers::Leftovers;
 pub use output::Rotation;
+pub use output_spool::{read_spool, spool_directory};
 pub use process::{Launcher, ProcessContainerizer, Stray, end_launcher, end_strays, is_removed, strays};
 pub use reserved_ports::PortReservingContainerizer;
 #[cfg(feature = "cli")]

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use tokio::sync::oneshot;
 
-use super::{fetch, mounts, secret_files};
+use super::{fetch, mounts, output_spool, secret_files};
 use crate::agent::core::container::{LaunchFailure, LaunchSpec};
 use crate::agent::core::sandbox_paths::{CONTAINERS, LATEST, RUNS};
 use crate::os::beneath::{open_directory, path_of};
@@ -63,6 +63,7 @@ fn create(
         let mut options = OpenOptions::new();
         options.create(true).append(true).mode(0o644).open(path.join(name)).map_err(failed)?;
     }
+    output_spool::create(spec).map_err(failed)?;
     if let Some(account) = account {
         give(&path, account).map_err(failed)?;
     }

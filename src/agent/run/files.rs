@@ -1,6 +1,9 @@
 //! Lists and reads files of sandboxes. Paths are virtual
 //! (`/frameworks/<framework>/executors/<executor>/runs/latest/…`) or absolute, as in Mesos. The agent never opens a
 //! file outside its work directory.
+//!
+//! Mesos lacks two of the virtual paths: `/slaves` also has the sandboxes from times when the agent had another id, and
+//! [`SPOOLS_PATH`] has the output for `mesita run`.
 
 use std::collections::BTreeMap;
 use std::fs::{DirEntry, Metadata};
@@ -10,9 +13,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::sandboxes::sandboxes;
-use crate::agent::core::sandbox_paths::{LATEST, RUNS, frameworks_directory};
+use crate::agent::core::sandbox_paths::{EXECUTOR_SANDBOXES, LATEST, RUNS, frameworks_directory};
+use crate::api::tasks::SPOOLS_PATH;
 use crate::base::id::AgentId;
 use crate::client::{ApiError, FileChunk, FileEntry};
+use crate::containerizer::read_spool;
 use crate::os::{beneath, users};
 
 /// Maximum number of entries that one listing returns.
@@ -35,9 +40,30 @@ fn resolve(work_dir: &Path, id: Option<&AgentId>, path: &str) -> Result<PathBuf,
     if let Ok(below) = Path::new(path).strip_prefix(work_dir) {
         return resolve_latest(work_dir, below).ok_or_else(not_found);
     }
+    if let Some(below) =
+        path.strip_prefix('/').map(Path::new).filter(|below| below.starts_with(EXECUTOR_SANDBOXES))
+    {
+        return resolve_latest(work_dir, below).ok_or_else(not_found);
+    }
     let rest = path.strip_prefix("/frameworks/").ok_or_else(not_found)?;
     let id = id.ok_or_else(not_found)?;
     resolve_latest(work_dir, &frameworks_directory(id).join(rest)).ok_or_else(not_found)
+}
+
+/// Translates `<framework>/<task>/<stream>` to the sandbox, relative to the work directory, and the stream.
+fn resolve_spool<'a>(
+    work_dir: &Path,
+    id: Option<&AgentId>,
+    spool: &'a str,
+) -> Result<(PathBuf, &'a str), ApiError> {
+    let parts: Vec<&str> = spool.split('/').collect();
+    match parts[..] {
+        [framework, task, stream] if !parts.iter().any(|part| matches!(*part, "" | "." | "..")) => {
+            let sandbox = format!("/frameworks/{framework}/executors/{task}/{RUNS}/{LATEST}");
+            Ok((resolve(work_dir, id, &sandbox)?, stream))
+        }
+        _ => Err(ApiError::Invalid(format!("a spool has the path {SPOOLS_PATH}FRAMEWORK/TASK/STREAM"))),
+    }
 }
 
 /// Replaces `runs/latest` of an executor by the directory of its newest run. Directories of this name inside of a
@@ -79,6 +105,10 @@ pub(super) fn read(
     offset: u64,
     length: Option<u64>,
 ) -> Result<FileChunk, ApiError> {
+    if let Some(spool) = path.strip_prefix(SPOOLS_PATH) {
+        let (sandbox, stream) = resolve_spool(work_dir, id, spool)?;
+        return read_spool(&work_dir.join(sandbox), stream, offset, length.unwrap_or(u64::MAX));
+    }
     let below = resolve(work_dir, id, path)?;
     let mut file = beneath::open(work_dir, &below).map_err(|error| io_error(path, &error))?;
     let metadata = file.metadata().map_err(|error| io_error(path, &error))?;
@@ -167,6 +197,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_path_of_a_spool_leads_to_a_sandbox_or_nowhere() {
+        for path in ["/spools/../../stdout", "/spools/F/E/runs/x/stdout", "/spools/F//stdout", "/spools/"] {
+            let outcome = read(Path::new("/work"), Some(&AgentId::new("S")), path, 0, None);
+            assert!(matches!(outcome, Err(ApiError::Invalid(_))), "{path}");
+        }
+    }
+
+    #[test]
     fn latest_is_the_newest_run_of_an_executor() {
         let folder = tempfile::tempdir().expect("a directory");
         let runs = folder.path().join("slaves/S/frameworks/F/executors/E/runs");
@@ -178,6 +216,7 @@ mod tests {
         }
         let sandboxes = [
             "/frameworks/F/executors/E/runs/latest".to_owned(),
+            "/slaves/S/frameworks/F/executors/E/runs/latest".to_owned(),
             format!("{}/latest", runs.display()),
             format!("{}/run-1", runs.display()),
         ];

@@ -20,6 +20,7 @@ use crate::agent::core::Config;
 use crate::agent::core::sandbox_paths::{EXECUTOR_SANDBOXES, LATEST, RUNS};
 use crate::agent::core::sandboxes::{Disk, EndedSandbox, Retention, service_of};
 use crate::base::time::{Mono, Now, Timestamp};
+use crate::containerizer::spool_directory;
 use crate::os::disk::space;
 use crate::os::files::create_private;
 
@@ -235,9 +236,11 @@ fn collect(
 
 /// Removes a sandbox, and the directories above it that become empty.
 fn remove(work_dir: &Path, sandbox: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(sandbox) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+    for directory in spool_directory(sandbox).as_deref().into_iter().chain([sandbox]) {
+        match fs::remove_dir_all(directory) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
     }
     if let Some(file) = end_file(sandbox) {
         crate::os::files::remove(&file)?;
@@ -269,6 +272,7 @@ mod tests {
         let now = Timestamp::from_nanos(1_000_000_000_000_000_000);
         for task in ["left", "known", "running", "new", "old", "failed"] {
             fs::create_dir_all(sandbox(task)).expect("made");
+            fs::create_dir(spool_directory(&sandbox(task)).expect("a path")).expect("made");
             fs::write(sandbox(task).join("stdout"), task).expect("written");
             std::os::unix::fs::symlink(task, sandbox(task).with_file_name(LATEST)).expect("linked");
         }

@@ -27,6 +27,9 @@ use crate::containerizer::{
 const CLIENT_BUFFER: usize = 16;
 /// Pieces of output that other readers can leave unread. Then their streams end.
 const READER_BUFFER: usize = 256;
+/// The exit code of a command whose output was lost, as for failures of `docker exec` itself. Its own code could claim
+/// a success.
+const LOST_OUTPUT_CODE: u8 = 125;
 
 /// The command of a session while it runs.
 pub(super) struct RunningSession {
@@ -141,7 +144,7 @@ async fn run(
 }
 
 /// Passes the output on until its end, or until the client disconnects. To drop the output then ends the command.
-/// Returns the exit code if the command did not start.
+/// Returns the exit code if the command did not start, or if its output was lost.
 async fn pass_output(
     mut output: OutputStream,
     to_others: &broadcast::Sender<ProcessIo>,
@@ -155,7 +158,7 @@ async fn pass_output(
         let (record, code) = match part {
             Ok(Output::Stdout(bytes)) => (record_of(data::Type::Stdout, bytes.into()), None),
             Ok(Output::Stderr(bytes)) => (record_of(data::Type::Stderr, bytes.into()), None),
-            Err(error) => (printed(&error), exit_code_of(&error)),
+            Err(error) => (printed(&error), exit_code_of(&error).or(Some(LOST_OUTPUT_CODE))),
         };
         // Fails if there are no other readers.
         let _ = to_others.send(record.clone());

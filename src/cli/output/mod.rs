@@ -3,14 +3,17 @@
 
 use std::fs::File;
 use std::io::Write;
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 use super::log_buffer::LogBuffer;
+use crate::base::text::without_passwords;
 
 mod ago;
 mod escape;
 mod live;
+mod log_text;
 mod paint;
 mod printer;
 mod table;
@@ -18,13 +21,14 @@ mod table;
 pub(super) use ago::ago;
 pub(super) use escape::plain;
 pub(super) use live::ProgressDisplay;
+pub(super) use log_text::{LogText, line_text};
 pub(super) use paint::{Paint, Tint};
 pub(super) use printer::{Printer, Report};
 pub(super) use table::{Table, short};
 
-/// Prints a message for people to stderr.
+/// Prints a message for people to stderr, without the passwords of URLs.
 pub(super) fn say(text: &str) {
-    write_line(&escape::shown(text));
+    write_line(&escape::shown(&without_passwords(text)));
 }
 
 fn write_line(line: &str) {
@@ -38,6 +42,15 @@ fn write_line(line: &str) {
 /// The process has too many open files.
 pub(super) fn stderr_file() -> std::io::Result<File> {
     Ok(File::from(std::io::stderr().as_fd().try_clone_to_owned()?))
+}
+
+/// Whether stdout and stderr lead to the same terminal, pipe or file.
+pub(super) fn streams_share_a_file() -> bool {
+    let identify = |stream: BorrowedFd<'_>| {
+        let found = File::from(stream.try_clone_to_owned().ok()?).metadata().ok()?;
+        Some((found.dev(), found.ino()))
+    };
+    identify(std::io::stdout().as_fd()) == identify(std::io::stderr().as_fd())
 }
 
 /// Prints clap's message: help and versions to stdout, errors to stderr.

@@ -1,13 +1,19 @@
 //! Prints results in the requested output format.
 
-use std::io::Write;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
 
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
 
-use super::super::CliError;
 use super::super::args::Format;
 use super::super::settings::Global;
+use super::super::{CliError, Exit};
 use super::{Table, escape, say, write_line};
+use crate::base::text::without_passwords;
+
+/// The exit code that shells report for a program that wrote to a closed pipe: 128 plus SIGPIPE.
+const CLOSED_PIPE_CODE: u8 = 141;
 
 /// The result of a command, in every output format.
 #[derive(Clone, Debug, Default)]
@@ -40,6 +46,39 @@ fn yaml(json: &Value) -> Result<String, CliError> {
         .map_err(|error| CliError::new(format!("the result cannot be written as YAML: {error}")))?;
     // JSON is valid YAML, and can escape every character.
     Ok(if escape::is_harmless(&text) { text.trim_end().to_owned() } else { json.to_string() })
+}
+
+/// Writes all bytes, also to a stream that another program has made non-blocking.
+fn write_all(mut stream: impl Write + AsFd, mut bytes: &[u8]) -> io::Result<()> {
+    loop {
+        let written = if bytes.is_empty() { stream.flush().map(|()| 0) } else { stream.write(bytes) };
+        match written {
+            Ok(_) if bytes.is_empty() => return Ok(()),
+            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Ok(length) => bytes = &bytes[length..],
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                // After an interrupted wait, the next attempt waits again.
+                let _ = poll(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLOUT)], PollTimeout::NONE);
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Writes on a separate thread, because the reader may be slow.
+async fn on_thread(bytes: Vec<u8>, write: fn(&[u8]) -> io::Result<()>) -> io::Result<()> {
+    if bytes.is_empty() {
+        return Ok(());
+    }
+    tokio::task::spawn_blocking(move || write(&bytes)).await.map_err(io::Error::other)?
+}
+
+/// The error for data that has not reached its reader. Unlike for a list or a log, a closed pipe is a failure here.
+fn undelivered(stream: &str, error: &io::Error) -> CliError {
+    let exit =
+        if error.kind() == io::ErrorKind::BrokenPipe { Exit::Command(CLOSED_PIPE_CODE) } else { Exit::Error };
+    CliError::with(exit, format!("{stream} cannot be written, so the output is incomplete: {error}"))
 }
 
 /// Prints reports, lines and errors.
@@ -123,7 +162,16 @@ impl Printer {
     /// # Errors
     /// The same as those of [`Printer::data`].
     pub(in crate::cli) async fn write_lines(self, lines: &[String]) -> Result<(), CliError> {
-        self.write(self.text(lines).into_bytes()).await
+        self.write_log(self.text(lines).into_bytes()).await
+    }
+
+    /// Like [`Printer::write_lines`], for the bytes of a [`LogText`](super::LogText).
+    ///
+    /// # Errors
+    /// The same as those of [`Printer::data`].
+    pub(in crate::cli) async fn write_log(self, bytes: Vec<u8>) -> Result<(), CliError> {
+        let written = on_thread(bytes, |bytes| write_all(io::stdout().lock(), bytes)).await;
+        written.map_err(|error| CliError::unwritable("stdout", &error))
     }
 
     /// Writes bytes to stdout as they are.
@@ -131,41 +179,26 @@ impl Printer {
     /// # Errors
     /// Stdout cannot be written. If its pipe was closed, the error ends the program without a message.
     fn bytes(self, bytes: &[u8]) -> Result<(), CliError> {
-        let mut stdout = std::io::stdout().lock();
-        stdout
-            .write_all(bytes)
-            .and_then(|()| stdout.flush())
-            .map_err(|error| CliError::unwritable("stdout", &error))
+        write_all(io::stdout().lock(), bytes).map_err(|error| CliError::unwritable("stdout", &error))
     }
 
     /// Writes the stdout of a task unchanged, even to a terminal: `mesita run` shows the output of its command like a
     /// shell.
     ///
     /// # Errors
-    /// The same as those of [`Printer::data`].
+    /// Stdout cannot be written, or its pipe was closed.
     pub(in crate::cli) async fn write(self, bytes: Vec<u8>) -> Result<(), CliError> {
-        if bytes.is_empty() {
-            return Ok(());
-        }
-        tokio::task::spawn_blocking(move || self.bytes(&bytes))
-            .await
-            .map_err(|error| CliError::new(format!("stdout cannot be written: {error}")))?
+        let written = on_thread(bytes, |bytes| write_all(io::stdout().lock(), bytes)).await;
+        written.map_err(|error| undelivered("stdout", &error))
     }
 
     /// Writes the stderr of a task unchanged to stderr, like [`Printer::write`].
     ///
     /// # Errors
-    /// The writing thread failed.
+    /// Stderr cannot be written, or its pipe was closed.
     pub(in crate::cli) async fn write_error(self, bytes: Vec<u8>) -> Result<(), CliError> {
-        if bytes.is_empty() {
-            return Ok(());
-        }
-        tokio::task::spawn_blocking(move || {
-            // An error is ignored, as in [`say`].
-            let _ = std::io::stderr().write_all(&bytes);
-        })
-        .await
-        .map_err(|error| CliError::new(format!("stderr cannot be written: {error}")))
+        let written = on_thread(bytes, |bytes| write_all(io::stderr().lock(), bytes)).await;
+        written.map_err(|error| undelivered("stderr", &error))
     }
 
     /// Prints a message for the user to stderr.
@@ -201,7 +234,9 @@ impl Printer {
             return;
         }
         if self.is_json() {
-            let body = json!({ "code": error.exit.code(), "message": error.message, "hint": error.hint });
+            let (message, hint) =
+                (without_passwords(&error.message), error.hint.as_deref().map(without_passwords));
+            let body = json!({ "code": error.exit.code(), "message": message, "hint": hint });
             write_line(&escape::json(&json!({ "error": body }).to_string()));
             return;
         }

@@ -14,6 +14,7 @@ use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
+use super::logs::read_ahead::{EngineProcess, read_ahead};
 use super::terminal_stream;
 use crate::base::backoff::Backoff;
 use crate::containerizer::{
@@ -60,6 +61,8 @@ impl ContainerCommands {
                 StartExecResults::Detached => return Err(failed("the engine did not connect it".to_owned())),
             }
         };
+        let output =
+            read_ahead(output, EngineProcess::new(self.client.clone(), &self.name, Some(id.clone())));
         let command = Arc::new(RunningCommand { commands: self.clone(), id });
         if let Some(size) = size {
             let started = Arc::clone(&command);

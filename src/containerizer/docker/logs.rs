@@ -15,8 +15,11 @@
 //! instead. Engines before version 23 lose the newline of a `local` line that is longer than [`PIECE_BYTES`];
 //! [`Stream::take`] restores it.
 
+mod checkpoint;
+pub(super) mod read_ahead;
+mod spool;
+
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -28,16 +31,17 @@ use bollard::container::LogOutput;
 use bollard::models::HostConfigLogConfig;
 use bollard::query_parameters::{AttachContainerOptionsBuilder, LogsOptionsBuilder};
 use futures_util::{Stream as Items, StreamExt};
-use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 
+use self::checkpoint::LogCheckpoint;
+use self::spool::{Source, Spools};
 use super::terminal_stream;
 use crate::base::backoff::Backoff;
 use crate::base::time::Timestamp;
 use crate::containerizer::Output;
 use crate::containerizer::output::{OutputFile, Rotation};
 use crate::engine::{self, Engine};
-use crate::os::files::{private_directory, remove};
+use crate::os::files::remove;
 use crate::os::users::Account;
 
 /// Bytes of output between two checkpoints. After a restart the agent reads at most this much again, and the output
@@ -47,7 +51,9 @@ const CHECKPOINT_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
 const CHECKPOINT_LAG_SECONDS: i64 = 60;
 /// Size of each of the two log files that the engine keeps for a container. An agent that is more than one file
 /// behind loses the output that the engine drops.
-const ENGINE_LOG_FILE_SIZE: &str = "512m";
+const ENGINE_LOG_FILE_MIB: u64 = 512;
+/// Name of the log driver of new containers.
+const DRIVER: &str = "local";
 /// How long the agent waits for more output of an ended container before it gives up.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a container may take to end after its attached connection has closed. After that, the agent looks for
@@ -66,9 +72,10 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration
 
 /// The log driver of new containers. Its log keeps the output until the agent has copied it.
 pub(super) fn driver() -> HostConfigLogConfig {
-    let options = [("max-size", ENGINE_LOG_FILE_SIZE), ("max-file", "2"), ("compress", "false")];
+    let size = format!("{ENGINE_LOG_FILE_MIB}m");
+    let options = [("max-size", size.as_str()), ("max-file", "2"), ("compress", "false")];
     let config = options.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    HostConfigLogConfig { typ: Some("local".to_owned()), config: Some(config) }
+    HostConfigLogConfig { typ: Some(DRIVER.to_owned()), config: Some(config) }
 }
 
 /// Where the output of a container goes.
@@ -92,35 +99,6 @@ impl Target {
 
 fn start_file(checkpoint: &Path, stream: &str) -> PathBuf {
     checkpoint.with_extension(stream)
-}
-
-/// The number of bytes of each stream in the log entries before a certain second.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct LogCheckpoint {
-    /// Seconds since the Unix epoch; zero: the log is read from its beginning.
-    before_second: i64,
-    stdout: u64,
-    stderr: u64,
-}
-
-impl LogCheckpoint {
-    /// Reads a checkpoint. Returns the beginning of the log if there is no file, or one of an earlier version.
-    fn read(path: &Path) -> io::Result<Self> {
-        match fs::read(path) {
-            Ok(bytes) => Ok(serde_json::from_slice(&bytes).unwrap_or_default()),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Replaces the file as a whole, because an incomplete checkpoint would be worse than an old one.
-    fn write(&self, path: &Path) -> io::Result<()> {
-        let folder = path.parent().unwrap_or_else(|| Path::new("/"));
-        private_directory(folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        serde_json::to_writer(&mut file, self)?;
-        file.persist(path).map(drop).map_err(|error| error.error)
-    }
 }
 
 /// Output from the attached connection, or entries of the log.
@@ -380,12 +358,15 @@ pub(super) struct Copier {
     is_checkpoint_due: Notify,
     /// Last byte of each stream since the agent attached.
     last_bytes: Mutex<[Option<u8>; 2]>,
+    /// Opened before the task counts as running, when its client begins to read them.
+    spools: Mutex<Option<Spools>>,
 }
 
 impl Copier {
     /// Creates the copier for a container with this log driver.
     pub(super) fn new(target: Target, driver: Option<&str>) -> Self {
         Self {
+            spools: Mutex::new(Spools::open(&target.sandbox)),
             target,
             follow: driver != Some("json-file"),
             batches: AtomicU64::new(0),
@@ -396,6 +377,21 @@ impl Copier {
 
     /// Copies the output of a container. Completes when the files have all output from before `ended` became true.
     pub(super) async fn run(
+        &self,
+        engine: &Engine,
+        container: &str,
+        attached: Option<Attached>,
+        ended: watch::Receiver<bool>,
+    ) {
+        let spools = self.spools.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(spools) = spools else { return self.copy(engine, container, attached, ended).await };
+        let source = Source { engine, container, ended: ended.clone(), progress: &self.batches };
+        let (filling, attached) = spools.fill(source, attached);
+        tokio::join!(Box::pin(filling), Box::pin(self.copy(engine, container, attached, ended)));
+    }
+
+    /// Copies the output into the sandbox.
+    async fn copy(
         &self,
         engine: &Engine,
         container: &str,

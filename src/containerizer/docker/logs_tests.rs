@@ -1,5 +1,6 @@
 //! Reads logs of containers as an engine may return them.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 
 use super::*;
