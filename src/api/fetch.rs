@@ -93,8 +93,11 @@ fn local(path: &str) -> (Origin, Option<PathBuf>) {
 fn last_of_url(rest: &str) -> Result<Option<PathBuf>, String> {
     let path = rest.split(['?', '#']).next().unwrap_or_default();
     let (server, path) = path.split_once('/').unwrap_or((path, ""));
-    if server.contains('@') {
-        return Err("a URL with a user or a password is not supported".to_owned());
+    let server = server.rsplit('@').next().unwrap_or_default();
+    let port = server.rsplit(']').next().and_then(|end| end.split_once(':')).map(|(_, port)| port);
+    if port.is_some_and(|port| !port.is_empty() && port.parse::<u16>().is_err()) {
+        return Err("the port is no number up to 65535; in a password, write /, ? and # as %2F, %3F and %23"
+            .to_owned());
     }
     let last = path.rsplit('/').next().unwrap_or_default();
     Ok((!last.is_empty()).then(|| PathBuf::from(last)))
@@ -120,6 +123,7 @@ mod tests {
             ("/opt/a/tool", "tool"),
             ("file:///opt/a/tool", "tool"),
             ("http://host/tool", "tool"),
+            ("http://user:s:cret@[::1]:80/tool", "tool"),
             ("https://host:8443/a/b/tool?version=1/2#top", "tool"),
         ] {
             assert_eq!(name_of(uri).as_deref(), Ok(name), "{uri}");
@@ -132,7 +136,8 @@ mod tests {
             "http://host",
             "http://host/",
             "http://host/a/..",
-            "http://user:secret@host/tool",
+            "http://user:se/cret@host/tool",
+            "http://host:65536/tool",
             "hdfs://host/tool",
         ] {
             assert!(name_of(uri).is_err(), "{uri}");

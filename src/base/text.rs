@@ -1,4 +1,4 @@
-//! Decodes text files, and finds the error that says most.
+//! Decodes text files, finds the error that says most, and hides the passwords of URLs.
 
 /// Decodes UTF-8, or UTF-16 with a byte-order mark, as editors on Windows save it. The result does not contain the
 /// mark.
@@ -34,9 +34,78 @@ pub fn root_cause<'a>(
     error
 }
 
+/// Stands for a password.
+const HIDDEN: &str = "***";
+
+/// Hides the password of a URL, which may be malformed or lack its scheme. An HTTP user without a password is hidden,
+/// too, because that is how tokens are written.
+#[must_use]
+pub fn url_without_password(url: &str) -> String {
+    let start = url.find("://").map_or(0, |at| at + "://".len());
+    let (scheme, rest) = url.split_at(start);
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    let server = authority.rsplit('@').next().unwrap_or_default();
+    let port = server.rsplit(']').next().and_then(|end| end.split_once(':')).map(|(_, port)| port);
+    let is_port = |port: &str| !port.is_empty() && port.bytes().all(|digit| digit.is_ascii_digit());
+    // Many passwords contain a `/`, although URLs do not allow that. Then the password looks like a wrong port.
+    let searched = if port.is_none_or(is_port) { authority } else { rest };
+    let Some(at) = searched.rfind('@') else { return url.to_owned() };
+    let (login, end) = rest.split_at(at);
+    match login.split_once(':') {
+        Some((user, _)) => format!("{scheme}{user}:{HIDDEN}{end}"),
+        None if scheme.ends_with("http://") || scheme.ends_with("https://") => {
+            format!("{scheme}{HIDDEN}{end}")
+        }
+        None => url.to_owned(),
+    }
+}
+
+/// Hides the passwords of all URLs in a message.
+#[must_use]
+pub fn without_passwords(text: &str) -> String {
+    let (mut shown, mut rest) = (String::with_capacity(text.len()), text);
+    while let Some(at) = rest.find("://") {
+        let start = rest[..at].trim_end_matches(|letter: char| letter.is_ascii_alphanumeric()).len();
+        let after = &rest[at + "://".len()..];
+        let word =
+            after.split(|letter: char| letter.is_whitespace() || letter == '"').next().unwrap_or_default();
+        // The word may be a list of URLs.
+        let own = word
+            .split_once("://")
+            .map_or(word, |(own, _)| own.trim_end_matches(|letter: char| letter.is_ascii_alphanumeric()));
+        let end = rest.len() - after.len() + own.len();
+        shown.push_str(&rest[..start]);
+        shown.push_str(&url_without_password(&rest[start..end]));
+        rest = &rest[end..];
+    }
+    shown + rest
+}
+
 #[cfg(test)]
 mod tests {
-    use super::decode;
+    use super::*;
+
+    #[test]
+    fn passwords_of_urls_are_hidden() {
+        for (url, shown) in [
+            ("http://me:secret@host:1/a@b", "http://me:***@host:1/a@b"),
+            ("https://me:se@cr:et@[::1]:1", "https://me:***@[::1]:1"),
+            ("http://me:se/cr?et#@host/a", "http://me:***@host/a"),
+            ("http://me:/secret@host/a", "http://me:***@host/a"),
+            ("redis://:secret@host", "redis://:***@host"),
+            ("https://token@host/repository.git", "https://***@host/repository.git"),
+        ] {
+            assert_eq!(url_without_password(url), shown);
+            let message = |url: &str| format!("é {url:?} or {url},{url} failed: ask a@b");
+            assert_eq!(without_passwords(&message(url)), message(shown));
+        }
+        assert_eq!(url_without_password("me:se cret@host:5050"), "me:***@host:5050");
+        for plain in
+            ["http://host:1/@scope/a:b@c", "ssh://git@host/a", "http://[::1]/@", "://", "a:1@sha256:f", ""]
+        {
+            assert_eq!(without_passwords(plain), plain);
+        }
+    }
 
     #[test]
     fn byte_order_marks_are_understood() {

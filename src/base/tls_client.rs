@@ -1,42 +1,52 @@
 //! TLS connections to servers outside of the cluster. Their certificates must come from an authority that this machine
 //! trusts.
 
+use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use tls::connect;
+pub use tls::{Connector, connect, connector};
 
 /// A connection to a server, with or without TLS.
 pub trait ServerStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ServerStream for T {}
 
+/// Opens the TCP connections below a [`connector`], for URLs of any scheme.
+#[must_use]
+pub fn tcp() -> HttpConnector {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp
+}
+
 #[cfg(feature = "tls")]
 mod tls {
-    use std::path::{Path, PathBuf};
     use std::sync::Arc;
 
-    use rustls::pki_types::pem::PemObject as _;
-    use rustls::pki_types::{CertificateDer, ServerName};
+    use hyper::Uri;
+    use rustls::pki_types::ServerName;
     use rustls::{ClientConfig, RootCertStore};
     use tokio::net::TcpStream;
     use tokio_rustls::TlsConnector;
 
     use super::ServerStream;
 
-    /// The variable that names another file with trusted authorities, as for OpenSSL.
-    const AUTHORITIES_VARIABLE: &str = "SSL_CERT_FILE";
-    /// Where systems have the authorities that they trust: Debian, Fedora, openSUSE, and Alpine.
-    const AUTHORITIES: [&str; 4] = [
-        "/etc/ssl/certs/ca-certificates.crt",
-        "/etc/pki/tls/certs/ca-bundle.crt",
-        "/etc/ssl/ca-bundle.pem",
-        "/etc/ssl/cert.pem",
-    ];
+    /// Connects an HTTP client through `C`, with TLS if the URL begins with `https://`.
+    pub type Connector<C> = hyper_rustls::HttpsConnector<C>;
 
-    /// Begins TLS, and checks that the server has a certificate for `host`.
+    /// A connector for the server of `url`. Reads the trusted authorities only if that server needs them.
     ///
     /// # Errors
-    /// The certificate is not valid, or this machine has no list of trusted authorities. The text says why.
+    /// This machine has no trusted authorities. The text says what to do.
+    pub fn connector<C>(inner: C, url: &Uri) -> Result<Connector<C>, String> {
+        let trusted = if url.scheme_str() == Some("https") { authorities()? } else { RootCertStore::empty() };
+        Ok(Connector::from((inner, config(trusted)?)))
+    }
+
+    /// Begins TLS for another protocol than HTTP, and checks that the server has a certificate for `host`.
+    ///
+    /// # Errors
+    /// The certificate is not valid, or this machine has no trusted authorities. The text says why.
     pub async fn connect(host: &str, stream: TcpStream) -> Result<Box<dyn ServerStream>, String> {
         connect_trusting(authorities()?, host, stream).await
     }
@@ -47,48 +57,61 @@ mod tls {
         stream: TcpStream,
     ) -> Result<Box<dyn ServerStream>, String> {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(authorities)
-            .with_no_client_auth();
-        let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+        let connected = TlsConnector::from(Arc::new(config(authorities)?)).connect(name, stream).await;
         Ok(Box::new(connected.map_err(|error| error.to_string())?))
     }
 
-    /// The authorities that this machine trusts.
-    fn authorities() -> Result<RootCertStore, String> {
-        let chosen = std::env::var_os(AUTHORITIES_VARIABLE).map(PathBuf::from);
-        let known = AUTHORITIES.iter().map(PathBuf::from).find(|path| path.is_file());
-        let path = chosen.or(known).ok_or_else(|| {
-            format!("this machine has no list of trusted authorities; install the package ca-certificates, or name a file with them in {AUTHORITIES_VARIABLE}")
-        })?;
-        read(&path).map_err(|error| format!("{}: {error}", path.display()))
+    fn config(authorities: RootCertStore) -> Result<ClientConfig, String> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        Ok(config
+            .map_err(|error| error.to_string())?
+            .with_root_certificates(authorities)
+            .with_no_client_auth())
     }
 
-    fn read(path: &Path) -> std::io::Result<RootCertStore> {
-        let text = std::fs::read(path)?;
+    /// The authorities that this machine trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    fn authorities() -> Result<RootCertStore, String> {
+        let found = rustls_native_certs::load_native_certs();
         let mut authorities = RootCertStore::empty();
-        // Such lists have certificates that only other programs can read.
-        let readable = CertificateDer::pem_slice_iter(&text).filter_map(Result::ok);
-        authorities.add_parsable_certificates(readable);
-        Ok(authorities)
+        // Systems also have certificates that only other programs can read.
+        authorities.add_parsable_certificates(found.certs);
+        if !authorities.is_empty() {
+            return Ok(authorities);
+        }
+        let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+        Err(format!(
+            "this machine has no trusted authorities{cause}; install the package ca-certificates, or name a file with them in SSL_CERT_FILE"
+        ))
     }
 }
 
 #[cfg(not(feature = "tls"))]
 mod tls {
+    use hyper::Uri;
     use tokio::net::TcpStream;
 
     use super::ServerStream;
+
+    const NO_TLS: &str = "this program was built without TLS; use http";
+
+    /// Connects an HTTP client through `C`.
+    pub type Connector<C> = C;
+
+    /// A connector for the server of `url`.
+    ///
+    /// # Errors
+    /// That server needs TLS.
+    pub fn connector<C>(inner: C, url: &Uri) -> Result<Connector<C>, String> {
+        if url.scheme_str() == Some("https") { Err(NO_TLS.to_owned()) } else { Ok(inner) }
+    }
 
     /// Refuses to connect.
     ///
     /// # Errors
     /// Always.
     pub async fn connect(_host: &str, _stream: TcpStream) -> Result<Box<dyn ServerStream>, String> {
-        Err("this program was built without TLS; use http".to_owned())
+        Err(NO_TLS.to_owned())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The error of a failed command: what went wrong, what was expected, and what the user can do.
 
 use super::Exit;
+use crate::base::text::without_passwords;
 use crate::client::ApiError;
 
 /// A failed command.
@@ -22,10 +23,10 @@ impl CliError {
         Self::with(Exit::Error, message)
     }
 
-    /// A failure with a specific exit code.
+    /// A failure with a specific exit code. The passwords of URLs in the message are hidden.
     #[must_use]
     pub fn with(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into(), hint: None }
+        Self { exit, message: without_passwords(&message.into()), hint: None }
     }
 
     /// The cluster has no leader, or its leader cannot serve the request at the moment.
@@ -56,7 +57,7 @@ impl CliError {
     /// Adds a hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
-        self.hint = Some(hint.into());
+        self.hint = Some(without_passwords(&hint.into()));
         self
     }
 }

@@ -12,12 +12,12 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use prost::Message as _;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::connector::Connector;
 use super::{ApiError, OperatorApi, Principal, RecordStream, SchedulerApi, SubscriptionStream};
 use crate::api::documents::Document;
 use crate::api::json::{self, Json};
@@ -26,7 +26,8 @@ use crate::api::pieces::Pieces;
 use crate::api::recordio::Decoder;
 use crate::api::v1::{agent, master, scheduler};
 use crate::base::id::AgentId;
-use crate::base::text::root_cause;
+use crate::base::text::{root_cause, url_without_password, without_passwords};
+use crate::base::tls_client::{self, Connector};
 use crate::config::{MASTER_PORT, PEER_PORT};
 
 /// Events that a client buffers for a slow reader. The server closes the stream of a reader that stays too slow.
@@ -44,6 +45,8 @@ pub const FORWARD: &str = "mesita-forward";
 /// machine.
 pub const TOKEN_FILE: &str = "mesita-token-file";
 
+/// Header of a response that asks for a token only because the caller runs in a container.
+pub const CALLER_IN_CONTAINER: &str = "mesita-caller-in-container";
 /// Name of the file in a node's data directory with the admin token of that node.
 pub const OWN_TOKEN: &str = "api-token";
 
@@ -63,7 +66,7 @@ pub const AGENTS_PATH: &str = "/mesita/v1/agents";
 pub struct HttpClient {
     pub(super) base: String,
     timeout: Duration,
-    client: Client<Connector, Full<Bytes>>,
+    client: Client<Connector<HttpConnector>, Full<Bytes>>,
     pub(super) token: Token,
 }
 
@@ -180,18 +183,26 @@ impl HttpClient {
     /// with a path, at which the paths of all calls begin.
     ///
     /// # Errors
-    /// `base` is neither an `http://` nor an `https://` address.
+    /// `base` is neither an `http://` nor an `https://` address, or this machine has no trusted authorities for it.
     pub fn new(base: &str, timeout: Duration) -> Result<Self, ApiError> {
         let base = base.trim_end_matches('/').to_owned();
-        let uri: hyper::Uri =
-            base.parse().map_err(|_| ApiError::Unreachable(format!("{base:?} is not a valid address")))?;
+        let wrong =
+            |problem: &str| ApiError::Unreachable(format!("{:?} {problem}", url_without_password(&base)));
+        let uri: hyper::Uri = base.parse().map_err(|_| wrong("is not a valid address"))?;
         if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.host().is_none() {
-            return Err(ApiError::Unreachable(format!("{base:?} is not an http:// or https:// address")));
+            return Err(wrong("is not an http:// or https:// address"));
         }
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        let client = client.build(Connector::new(IDLE_TIMEOUT));
+        let mut tcp = tls_client::tcp();
+        tcp.set_keepalive(Some(IDLE_TIMEOUT));
+        let client = client.build(tls_client::connector(tcp, &uri).map_err(ApiError::Unreachable)?);
         Ok(Self { base, timeout, client, token: Token::default() })
+    }
+
+    /// The base URL for messages.
+    fn shown_base(&self) -> String {
+        without_passwords(&self.base)
     }
 
     /// The same client with a token.
@@ -259,7 +270,7 @@ impl HttpClient {
         tokio::time::timeout(self.timeout, work).await.unwrap_or_else(|_| {
             Err(ApiError::Unreachable(format!(
                 "{} did not answer within {} s",
-                self.base,
+                self.shown_base(),
                 self.timeout.as_secs()
             )))
         })
@@ -291,7 +302,12 @@ impl HttpClient {
         if response.status() != StatusCode::UNAUTHORIZED {
             return Ok(response);
         }
-        let found = find(&self.base, Path::new(file)).map_err(ApiError::Forbidden)?;
+        let found = match find(&self.base, Path::new(file)) {
+            Ok(found) => found,
+            // The response says why this request needs a token, and how to bring one into the container.
+            Err(_) if response.headers().contains_key(CALLER_IN_CONTAINER) => return Ok(response),
+            Err(problem) => return Err(ApiError::Forbidden(problem)),
+        };
         // Another clone may have found the same token meanwhile.
         let _ = self.token.authorization.set(bearer(&found));
         self.request_once(method, path, body, stream_id).await
@@ -326,11 +342,11 @@ impl HttpClient {
         if cause.and_then(|cause| cause.downcast_ref::<hyper::Error>()).is_some_and(hyper::Error::is_parse) {
             return ApiError::Unreachable(format!(
                 "what listens at {} does not speak HTTP. Use the port of the Mesos API (default {MASTER_PORT}); the peer port (default {PEER_PORT}) is for other nodes only",
-                self.base
+                self.shown_base()
             ));
         }
         let cause = cause.map_or_else(|| error.to_string(), ToString::to_string);
-        ApiError::Unreachable(format!("no server answers at {}: {cause}", self.base))
+        ApiError::Unreachable(format!("no server answers at {}: {cause}", self.shown_base()))
     }
 
     /// Sends a POST request whose response is a stream. Only the head of the response must arrive now.
@@ -363,7 +379,7 @@ impl HttpClient {
         tokio::time::timeout(self.timeout, work).await.unwrap_or_else(|_| {
             Err(ApiError::Unreachable(format!(
                 "{} did not answer within {} s",
-                self.base,
+                self.shown_base(),
                 self.timeout.as_secs()
             )))
         })

@@ -8,7 +8,6 @@
 pub mod archives;
 mod calls;
 pub mod cluster;
-mod connector;
 mod diagnostics;
 mod directory;
 mod framework;

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use super::kind::InvalidValue;
 use super::settings::{Place, Source};
+use crate::base::text::{url_without_password, without_passwords};
 
 /// A mistake in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,7 +38,7 @@ pub enum Problem {
         found: String,
     },
     /// A value has another type, is malformed or out of range.
-    #[error("{from}: {key} cannot be {found}: {refusal}")]
+    #[error("{from}: {key} cannot be {}: {}", shown(.found), without_passwords(&.refusal.to_string()))]
     Value {
         /// The file, variable or flag that set the value.
         from: Source,
@@ -56,6 +57,11 @@ pub enum Problem {
         /// The address.
         address: SocketAddr,
     },
+}
+
+/// A value without passwords. It can be a list of URLs, or an address without a scheme.
+fn shown(value: &str) -> String {
+    url_without_password(&without_passwords(value))
 }
 
 impl Problem {

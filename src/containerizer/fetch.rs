@@ -8,6 +8,7 @@ use std::path::Path;
 
 use bzip2::bufread::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
+use hyper_util::client::proxy::matcher::Matcher;
 use lzma_rust2::XzReader;
 use tokio::sync::oneshot;
 
@@ -16,6 +17,7 @@ use super::extract::UnpackTarget;
 use crate::agent::core::container::LaunchFailure;
 use crate::api::fetch::{ArchiveFormat, Origin, Source, source};
 use crate::api::v1::command_info::Uri;
+use crate::base::text::url_without_password;
 use crate::os::as_user;
 use crate::os::users::Account;
 
@@ -57,7 +59,7 @@ pub(super) fn unpack(uris: &[Uri], sandbox: &Path, account: Option<Account>) -> 
 }
 
 fn failed(uri: &Uri, problem: &str) -> LaunchFailure {
-    LaunchFailure::Prepare(format!("Failed to fetch {:?}: {problem}", uri.value))
+    LaunchFailure::Prepare(format!("Failed to fetch {:?}: {problem}", url_without_password(&uri.value)))
 }
 
 fn source_of(uri: &Uri) -> Result<Source, String> {
@@ -85,7 +87,7 @@ fn fetch_one(
         }
         Origin::Url(url) => {
             let mut file = File::create(&target).map_err(|error| error.to_string())?;
-            download(&url, &mut file, cancelled)?;
+            download(&url, &Matcher::from_env(), &mut file, cancelled)?;
         }
     }
     if uri.executable.unwrap_or(false) {

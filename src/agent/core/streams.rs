@@ -14,6 +14,7 @@ use crate::api::v1::{self, TaskState as State};
 use crate::base::id::{FrameworkId, TaskId, Uuid};
 #[cfg(planted)]
 use crate::base::planted::{self, Bug};
+use crate::base::text::without_passwords;
 use crate::base::time::Now;
 
 /// The parts of a new status update that depend on its cause.
@@ -52,7 +53,8 @@ impl Agent {
         let status = v1::TaskStatus {
             task_id: task.info.task_id.clone(),
             state: state.into(),
-            message,
+            // Messages quote URLs, and the errors of the Docker engine.
+            message: message.as_deref().map(without_passwords),
             source: Some(source.into()),
             reason: reason.map(Into::into),
             data,

@@ -12,6 +12,7 @@ use super::secrets::check_secrets;
 use super::sizes::check_sizes;
 use crate::api::fetch;
 use crate::api::marathon::{App, Detail, ExecutorResources, ResourceLimit, UnreachableStrategy};
+use crate::base::text::url_without_password;
 use crate::resources::{Scalar, roles};
 
 /// With this label an app never has more than one instance.
@@ -175,7 +176,7 @@ fn check_fetch(app: &App, wrong: Wrong<'_>) {
     for (index, one) in app.fetch.iter().enumerate() {
         let output = one.dest_path.as_deref();
         if let Err(problem) = fetch::source(&one.uri, output, one.executable, one.extract) {
-            wrong(&format!("/fetch({index})"), format!("{}: {problem}", one.uri));
+            wrong(&format!("/fetch({index})"), format!("{}: {problem}", url_without_password(&one.uri)));
         }
     }
 }
