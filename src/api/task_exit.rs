@@ -7,6 +7,16 @@ const EXIT_CODE: &str = "mesita.exit-code";
 /// Label of a task status: the signal that ended the process.
 const EXIT_SIGNAL: &str = "mesita.exit-signal";
 
+/// Beginning of the message of a task that the kernel ended because of its memory limit, as in Mesos.
+pub const MEMORY_LIMIT_EXCEEDED: &str = "Memory limit exceeded";
+
+/// Whether the message of a task's last status says that the task exceeded its memory limit. The records of ended
+/// instances keep the message, but not the reason.
+#[must_use]
+pub fn exceeded_memory(message: &str) -> bool {
+    message.starts_with(MEMORY_LIMIT_EXCEEDED)
+}
+
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskExit {

@@ -8,9 +8,9 @@
 //! ```
 //!
 //! The name shows whether that launcher still runs ([`end_dead`]). With version 1 the parent is the group in which
-//! the launcher started, whose limits also apply to the tasks. With version 2 it is the topmost group that this user
-//! may change, because a group that contains processes cannot limit groups below it, and because a service manager
-//! that ends the agent's group must not end its tasks.
+//! the launcher started, whose limits also apply to the tasks. With version 2 `delegation` chooses it.
+
+mod delegation;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -19,7 +19,7 @@ use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use nix::unistd::{AccessFlags, access, gettid};
+use nix::unistd::gettid;
 use serde::{Deserialize, Serialize};
 
 use super::processes;
@@ -191,7 +191,7 @@ impl TaskGroups {
         let hierarchies = own_hierarchies();
         if let Some(namespace) = own_namespace() {
             for hierarchy in &hierarchies {
-                for parent in [&hierarchy.top, &hierarchy.own] {
+                for parent in hierarchy.own.ancestors().take_while(|path| path.starts_with(&hierarchy.top)) {
                     dead_in(parent, namespace).iter().for_each(|group| remove(group));
                 }
             }
@@ -281,21 +281,9 @@ fn make(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// The topmost group of version 2 that this process may change, and into which it may move processes.
-fn changeable(hierarchy: &Hierarchy) -> Option<PathBuf> {
-    let mut parents: Vec<&Path> =
-        hierarchy.own.ancestors().take_while(|path| path.starts_with(&hierarchy.top)).collect();
-    parents.reverse();
-    let may = |path: &&Path| {
-        access(*path, AccessFlags::W_OK).is_ok()
-            && access(&path.join("cgroup.procs"), AccessFlags::W_OK).is_ok()
-    };
-    parents.into_iter().find(may).map(Path::to_owned)
-}
-
 /// Creates a group of version 2, and enables as many limits for the groups below it as the system allows.
 fn create_v2(hierarchy: &Hierarchy, name: &str) -> Option<Group> {
-    let parent = changeable(hierarchy)?;
+    let parent = delegation::parent(hierarchy)?;
     let directory = parent.join(name);
     make(&directory).ok()?;
     let offered = fs::read_to_string(parent.join("cgroup.controllers")).unwrap_or_default();
@@ -395,6 +383,13 @@ impl TaskGroup {
             let text = fs::read_to_string(group.directory.join(file)).unwrap_or_default();
             text.lines().filter_map(|line| line.strip_prefix("oom_kill ")).any(|count| count.trim() != "0")
         })
+    }
+
+    /// Kills all processes in the group, without waiting for them. Returns whether there were any.
+    #[must_use]
+    pub fn kill(&self) -> bool {
+        // `count` sends the signals in all groups; `any` would stop at the first one with processes.
+        self.0.iter().filter(|group| kill(&group.directory)).count() > 0
     }
 
     /// Kills all processes in the group and removes it. Waits for up to a second; returns false if something is left.
@@ -527,31 +522,45 @@ pub fn entrances_of(pid: i32) -> io::Result<Vec<File>> {
     groups.map(|group| OpenOptions::new().write(true).open(group.join("cgroup.procs"))).collect()
 }
 
-/// Moves this process into a group of version 2 of its own, beside those of its tasks, so that a service manager that
-/// ends the agent's group does not end this process. Returns the group that contains all of these; `None` if this
-/// system or user cannot do that.
-#[must_use]
-pub fn enter() -> Option<PathBuf> {
-    let hierarchy = own_hierarchies().into_iter().find(|one| one.version == Version::Two)?;
-    let group = changeable(&hierarchy)?.join(own_name());
-    let own = group.join(LAUNCHER);
-    let entered = fs::create_dir_all(&own).and_then(|()| join(&own));
-    if entered.is_err() {
-        remove(&group);
-    }
-    entered.ok().map(|()| group)
+/// The group of version 2 that contains a launcher and the groups of its tasks.
+#[derive(Debug)]
+pub struct LauncherGroup {
+    directory: PathBuf,
+    /// The group in which the launcher started.
+    origin: PathBuf,
 }
 
-/// Moves this process back to the parent of a group that it entered, and removes the group.
-///
-/// # Errors
-/// The group is not empty, or its parent accepts no processes. The next start removes the group.
-pub fn leave(group: &Path) -> io::Result<()> {
-    if let Some(parent) = group.parent() {
-        join(parent)?;
+impl LauncherGroup {
+    /// Moves this process into a group of its own, beside those of its tasks. That keeps a service manager from
+    /// removing their parent, and from ending this process with the agent's group. `None` if this system or user cannot
+    /// do that.
+    #[must_use]
+    pub fn enter() -> Option<Self> {
+        let hierarchy = own_hierarchies().into_iter().find(|one| one.version == Version::Two)?;
+        let directory = delegation::parent(&hierarchy)?.join(own_name());
+        let own = directory.join(LAUNCHER);
+        let entered = fs::create_dir_all(&own).and_then(|()| join(&own));
+        if entered.is_err() {
+            remove(&directory);
+        }
+        entered.ok().map(|()| Self { directory, origin: hierarchy.own })
     }
-    remove(&group.join(LAUNCHER));
-    fs::remove_dir(group)
+
+    /// The directory of the group.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Moves this process to the parent of the group, or else back to where it started, and removes the group.
+    ///
+    /// # Errors
+    /// The group is not empty, or no other group takes the process. The next start removes the group.
+    pub fn leave(self) -> io::Result<()> {
+        self.directory.parent().map_or(Ok(()), join).or_else(|_| join(&self.origin))?;
+        remove(&self.directory.join(LAUNCHER));
+        fs::remove_dir(&self.directory)
+    }
 }
 
 /// Moves this process into a group. Zero stands for the process that writes.

@@ -32,8 +32,8 @@ pub fn children_of_all() -> BTreeMap<i32, Vec<i32>> {
     children
 }
 
-/// Every process id.
-fn all() -> Vec<i32> {
+/// Every process id, in ascending order.
+pub(super) fn all() -> Vec<i32> {
     let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
     entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect()
 }
@@ -107,13 +107,22 @@ pub fn boot() -> String {
 /// All descendants of a process, without itself.
 #[must_use]
 pub fn descendants(root: i32) -> Vec<i32> {
-    let children = children_of_all();
+    descendants_of_all(&[root])
+}
+
+/// All descendants of these processes.
+#[must_use]
+pub fn descendants_of_all(roots: &[i32]) -> Vec<i32> {
+    if roots.is_empty() {
+        return Vec::new();
+    }
+    let mut children = children_of_all();
     let mut found = Vec::new();
-    let mut waiting = vec![root];
+    let mut waiting = roots.to_vec();
     while let Some(pid) = waiting.pop() {
-        for child in children.get(&pid).into_iter().flatten() {
-            found.push(*child);
-            waiting.push(*child);
+        for child in children.remove(&pid).unwrap_or_default() {
+            found.push(child);
+            waiting.push(child);
         }
     }
     found

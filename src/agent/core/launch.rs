@@ -268,6 +268,18 @@ impl Agent {
         self.record_status_update(key, running, now, effects);
     }
 
+    /// Reports that a task ran, if it ended before the agent could report that: before the other tasks of its group had
+    /// started, or while the agent was down.
+    fn report_unreported_run(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+        let state = self.tasks.get(key).map(Task::state);
+        if state == Some(State::TaskStaging) {
+            self.report_starting(key, now, effects);
+        }
+        if matches!(state, Some(State::TaskStaging | State::TaskStarting)) {
+            self.report_running(key, now, effects);
+        }
+    }
+
     /// Writes the start and kill times of a task's container to the disk.
     fn record_times(&mut self, key: &TaskKey, effects: &mut Vec<Effect>) {
         let Some(container) = self.container_of(key) else { return };
@@ -365,9 +377,14 @@ impl Agent {
         match owner {
             Owner::Task(key) => {
                 let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
-                let Some(task) = self.tasks.get_mut(&key) else { return };
-                task.exit = end.task_exit();
+                let Some(task) = self.tasks.get(&key) else { return };
                 let last = end.status_of_task(&task.info, is_partition_aware);
+                if end.cause.is_none() && end.exit != Exit::Lost {
+                    self.report_unreported_run(&key, now, effects);
+                }
+                if let Some(task) = self.tasks.get_mut(&key) {
+                    task.exit = end.task_exit();
+                }
                 self.end(&key, last, now, effects);
             }
             Owner::Executor(key) => self.on_executor_exited(&key, end, now, effects),

@@ -5,7 +5,7 @@ use super::containers::KillCause;
 use super::mesos_container::is_docker_type;
 use super::sandboxes::{disk_message, disk_milli};
 use super::streams::NewStatus;
-use crate::api::task_exit::{TaskExit, signal_description};
+use crate::api::task_exit::{MEMORY_LIMIT_EXCEEDED, TaskExit, signal_description};
 use crate::api::v1::agent::response::WaitContainer;
 use crate::api::v1::task_status::{Reason, Source};
 use crate::api::v1::{self, TaskState as State};
@@ -139,7 +139,7 @@ impl ContainerEnd {
             Exit::Lost => format!("{what} was lost: its exit status is unknown"),
         };
         if self.out_of_memory {
-            format!("Memory limit exceeded: {text}; give the task more mem")
+            format!("{MEMORY_LIMIT_EXCEEDED}: {text}; give the task more mem")
         } else {
             text
         }

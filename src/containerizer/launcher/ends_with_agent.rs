@@ -64,7 +64,7 @@ fn work(
     let clock = SystemClock::new();
     loop {
         let ready = wait(socket, tasks)?;
-        if ready.task_ends {
+        if ready.task_ends || tasks.has_ending() {
             let at = clock.now().wall.nanos();
             let mut ended = Vec::new();
             tasks.reap(|end| ended.push(end.into_event(at)));

@@ -23,10 +23,10 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use super::protocol::{LauncherEvent, LauncherRequest, Program, VERSION, read_frame, write};
 use super::records::{ExitRecord, ProcessRecord, Records};
 use super::remains;
-use super::tasks::Tasks;
+use super::tasks::{END_CHECK_INTERVAL_MS, Tasks};
 use crate::base::clock::SystemClock;
 use crate::base::time::{Clock, Mono};
-use crate::os::cgroup::{self, TaskGroups};
+use crate::os::cgroup::{LauncherGroup, TaskGroups};
 use crate::os::files::create_private;
 use crate::os::processes;
 
@@ -120,7 +120,7 @@ struct Server {
     /// with an agent by the ends that it has not recorded yet.
     exits: Records<ExitRecord>,
     /// The control group that the launcher moved itself into.
-    group: Option<PathBuf>,
+    group: Option<LauncherGroup>,
     /// Id of the current boot of the system.
     boot: String,
     clock: SystemClock,
@@ -167,9 +167,10 @@ impl Server {
         remains::end(live.entries(), &groups_of(Path::new(".")))?;
         live.remove(|_| true)?;
         let exits = Records::open(Path::new(EXITS_FILE), true)?;
-        let group = if settings.cgroup { cgroup::enter() } else { None };
+        let group = if settings.cgroup { LauncherGroup::enter() } else { None };
         let groups = if settings.cgroup { TaskGroups::create() } else { TaskGroups::default() };
-        let directories: BTreeSet<&Path> = group.as_deref().into_iter().chain(groups.directories()).collect();
+        let directories: BTreeSet<&Path> =
+            group.iter().map(LauncherGroup::directory).chain(groups.directories()).collect();
         let text: String = directories.iter().map(|group| format!("{}\n", group.display())).collect();
         create_private(Path::new(CGROUP_FILE))?.write_all(text.as_bytes())?;
         // This launcher holds the lock, so an existing socket belongs to a dead one. Removing fails if there is none.
@@ -202,7 +203,7 @@ impl Server {
             if ready.timed_out && self.is_idle() {
                 return Ok(());
             }
-            if ready.children {
+            if ready.children || self.tasks.has_ending() {
                 self.on_signals();
             }
             if ready.agent && self.read_request() {
@@ -227,6 +228,8 @@ impl Server {
         let limit = if self.is_idle() {
             let left = if is_reachable() { self.settings.idle_timeout } else { Duration::ZERO };
             PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)
+        } else if self.tasks.has_ending() {
+            PollTimeout::from(END_CHECK_INTERVAL_MS)
         } else if !self.has_groups() && !self.tasks.is_empty() {
             PollTimeout::try_from(RECORD_INTERVAL).unwrap_or(PollTimeout::MAX)
         } else {
@@ -391,7 +394,7 @@ impl Server {
         // Kill processes that outlived their tasks, because no launcher will manage them any more.
         self.tasks.destroy_all();
         if let Some(group) = self.group.take() {
-            log_failure("leaving the control group", cgroup::leave(&group));
+            log_failure("leaving the control group", group.leave());
         }
     }
 }

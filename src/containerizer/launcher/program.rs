@@ -13,7 +13,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use super::outlive::{self, Settings};
-use super::tasks::Tasks;
+use super::tasks::{END_CHECK_INTERVAL_MS, Tasks};
 use super::{ends_with_agent, with_input};
 use crate::os::cgroup::TaskGroups;
 
@@ -75,10 +75,11 @@ fn serve() -> io::Result<()> {
     children.thread_block()?;
     let signals = SignalFd::with_flags(&children, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
     let socket = own_socket()?;
-    ends_with_agent::serve(socket, Tasks::of_process(TaskGroups::create()), |socket, _| {
+    ends_with_agent::serve(socket, Tasks::of_process(TaskGroups::create()), |socket, tasks| {
         let mut waiting =
             [PollFd::new(socket.as_fd(), PollFlags::POLLIN), PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
-        let ready = ends_with_agent::wait(&mut waiting, PollTimeout::NONE)?;
+        let timeout = PollTimeout::from(tasks.has_ending().then_some(END_CHECK_INTERVAL_MS));
+        let ready = ends_with_agent::wait(&mut waiting, timeout)?;
         while let Ok(Some(_)) = signals.read_signal() {}
         Ok(ready)
     })

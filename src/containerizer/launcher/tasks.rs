@@ -4,22 +4,28 @@
 //! thread ([`Tasks::of_thread`]) shares its process with other children and adopts none: it finds such orphans by the
 //! sandbox that each process of a task has in its environment ([`SANDBOX_VARIABLES`]).
 
+mod rest;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
+use self::rest::KnownProcesses;
 use super::protocol::{LauncherEvent, Program};
 use super::pump::{Copied, Output, Pump};
 use super::records::ExitRecord;
 use super::terminal::Terminal;
+use crate::base::clock::SystemClock;
+use crate::base::time::{Clock as _, Mono};
 use crate::containerizer::sandbox::OpenSandbox;
 use crate::os::cgroup::{Control, TaskGroup, TaskGroups};
 use crate::os::terminal::{WindowSize, start_on};
@@ -31,6 +37,16 @@ use crate::os::{child, ended, exact, private_socket, processes};
 pub(in crate::containerizer) const SANDBOX_VARIABLES: [&str; 2] = ["MESOS_DIRECTORY", "MESOS_SANDBOX"];
 /// Rounds of searching and killing the processes of a task, which may fork while they are killed.
 const MAX_KILL_ROUNDS: usize = 100;
+/// How long the launcher waits for the killed processes of a task before it turns to its other work. They usually end
+/// within a millisecond.
+const QUICK_END_TIMEOUT: Duration = Duration::from_millis(50);
+/// Pause between two checks in that time.
+const QUICK_END_CHECK_INTERVAL: Duration = Duration::from_millis(1);
+/// Milliseconds between later checks ([`Tasks::has_ending`]).
+pub(super) const END_CHECK_INTERVAL_MS: u16 = 20;
+/// Time after which a task ends although its killed processes have not, because they hang in the kernel (Mesos
+/// `cgroups_destroy_timeout`).
+const END_TIMEOUT: Duration = Duration::from_secs(60);
 /// Stands for the unknown wait status of a child that other code in this process has reaped. Decodes to neither an
 /// exit code nor a signal.
 const LOST_STATUS: i32 = 0x7f;
@@ -64,13 +80,31 @@ struct Task {
     descriptor: Option<OwnedFd>,
     /// Its control group, if the launcher can create one.
     group: Option<TaskGroup>,
+    known: KnownProcesses,
     copied: Copied,
     terminal: Option<Terminal>,
     /// Unused: [`Tasks::reap`] reaps the process by its id.
     _child: Child,
 }
 
-/// A task that has ended but whose first process is not reaped yet, so that no other process can have its id.
+impl Task {
+    /// Removes the task's control group, and waits until all output is in the sandbox: it must be there before the
+    /// agent learns of the end.
+    fn close(self) {
+        // If that fails, the group is removed with the launcher's own groups.
+        self.group.as_ref().map(TaskGroup::end);
+        self.copied.wait();
+    }
+}
+
+/// A task whose first process has ended, and whose other processes are killed but have not ended yet.
+struct EndingTask {
+    task: Task,
+    end: EndedTask,
+    deadline: Mono,
+}
+
+/// A task whose processes have all ended.
 pub(super) struct EndedTask {
     pub(super) id: String,
     pub(super) pid: i32,
@@ -106,6 +140,8 @@ enum Parent {
 /// Tasks by the id of their first process.
 pub(super) struct Tasks {
     running: BTreeMap<i32, Task>,
+    ending: Vec<EndingTask>,
+    clock: SystemClock,
     parent: Parent,
     groups: TaskGroups,
     /// None before the first task.
@@ -115,12 +151,17 @@ pub(super) struct Tasks {
 impl Tasks {
     /// For a launcher process, which has no other children and adopts orphans.
     pub(super) fn of_process(groups: TaskGroups) -> Self {
-        Self { running: BTreeMap::new(), parent: Parent::Process, groups, pump: None }
+        Self::new(Parent::Process, groups)
     }
 
     /// For a launcher thread. The calling thread must live as long as the tasks.
     pub(super) fn of_thread() -> Self {
-        Self { running: BTreeMap::new(), parent: Parent::Thread, groups: TaskGroups::create(), pump: None }
+        Self::new(Parent::Thread, TaskGroups::create())
+    }
+
+    fn new(parent: Parent, groups: TaskGroups) -> Self {
+        let clock = SystemClock::new();
+        Self { running: BTreeMap::new(), ending: Vec::new(), clock, parent, groups, pump: None }
     }
 
     /// The control groups that contain those of the tasks.
@@ -145,7 +186,13 @@ impl Tasks {
 
     /// Whether no task runs.
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty()
+        self.running.is_empty() && self.ending.is_empty()
+    }
+
+    /// Whether tasks wait for the end of their killed processes. No signal announces it, so the launcher must call
+    /// [`Tasks::reap`] every [`END_CHECK_INTERVAL_MS`].
+    pub(super) fn has_ending(&self) -> bool {
+        !self.ending.is_empty()
     }
 
     /// Starts a task. Returns the id and the start time of its first process.
@@ -180,7 +227,8 @@ impl Tasks {
         let start = processes::look(first).map_or(0, |process| process.start);
         let descriptor = if self.parent == Parent::Thread { exact::open(first).ok() } else { None };
         let (id, sandbox) = (program.id.clone(), program.sandbox.clone());
-        let task = Task { id, sandbox, start, descriptor, group, copied, terminal, _child: child };
+        let known = KnownProcesses::default();
+        let task = Task { id, sandbox, start, descriptor, group, known, copied, terminal, _child: child };
         self.running.insert(first, task);
         Ok((pid, start))
     }
@@ -234,7 +282,7 @@ impl Tasks {
     }
 
     /// Sends a signal to every process of a task.
-    pub(super) fn signal(&self, id: &str, signal: Signal) {
+    pub(super) fn signal(&mut self, id: &str, signal: Signal) {
         let Some((pid, task)) = self.running.iter().find(|(_, task)| task.id == id) else { return };
         // Signal each process only once, because a program may treat a second signal differently.
         let mut all = BTreeSet::from([*pid]);
@@ -249,12 +297,17 @@ impl Tasks {
                 all.extend(processes::descendants(orphan));
             }
         }
+        let first = *pid;
+        // If the signal ends their parents, nothing else may show whose processes these are.
+        if let Some(task) = self.running.get_mut(&first).filter(|task| task.group.is_none()) {
+            task.known.add(all.iter().copied());
+        }
         for pid in all {
             processes::signal(pid, signal);
         }
         // This reaches processes that were forked in the meantime, unless they left the process group on purpose.
         if signal == Signal::SIGKILL {
-            processes::signal_group(*pid, signal);
+            processes::signal_group(first, signal);
         }
     }
 
@@ -275,23 +328,47 @@ impl Tasks {
         }
     }
 
-    /// Reaps all children that have ended. Calls `ended` for each task among them before it reaps the task's process:
-    /// until then the process id cannot be reused, and the exit status is not lost if the launcher dies.
+    /// Reaps all children that have ended, and calls `ended` for each task whose processes have all ended. Unless they
+    /// are slow to end, it does so before it reaps the task's first process: until then the process id cannot be
+    /// reused, and the exit status is not lost if the launcher dies.
     pub(super) fn reap(&mut self, mut ended: impl FnMut(EndedTask)) {
         while let Some((pid, status)) = self.find_ended_child() {
             if let Some(task) = self.running.remove(&pid) {
-                let out_of_memory =
-                    status != 0 && task.group.as_ref().is_some_and(TaskGroup::was_out_of_memory);
-                self.kill_rest((status != LOST_STATUS).then_some(pid), &task);
-                // All output must be in the sandbox before the agent learns of the end.
-                task.copied.wait();
-                ended(EndedTask { id: task.id, pid, start: task.start, status, out_of_memory });
+                self.on_first_ended(pid, status, task).into_iter().for_each(&mut ended);
             }
             if status != LOST_STATUS {
                 // The process has ended, so this does not block.
                 let _ = waitpid(Pid::from_raw(pid), None);
             }
         }
+        for mut ending in std::mem::take(&mut self.ending) {
+            let is_over = self.kill_rest(None, &mut ending.task);
+            if !is_over && self.clock.now().mono < ending.deadline {
+                self.ending.push(ending);
+                continue;
+            }
+            if !is_over {
+                tracing::warn!(task = ending.end.id, "processes of an ended task were killed and do not end");
+            }
+            ending.task.close();
+            ended(ending.end);
+        }
+    }
+
+    /// Kills the other processes of a task. Returns the end of the task, unless they are slow to end.
+    fn on_first_ended(&mut self, pid: i32, status: i32, mut task: Task) -> Option<EndedTask> {
+        let out_of_memory = status != 0 && task.group.as_ref().is_some_and(TaskGroup::was_out_of_memory);
+        let end = EndedTask { id: task.id.clone(), pid, start: task.start, status, out_of_memory };
+        let until = self.clock.now().mono.after(QUICK_END_TIMEOUT);
+        while !self.kill_rest((status != LOST_STATUS).then_some(pid), &mut task) {
+            if self.clock.now().mono >= until {
+                self.ending.push(EndingTask { task, end, deadline: until.after(END_TIMEOUT) });
+                return None;
+            }
+            std::thread::sleep(QUICK_END_CHECK_INTERVAL);
+        }
+        task.close();
+        Some(end)
     }
 
     /// Finds a child that has ended, and its raw wait status. The child is still to be reaped, unless the status is
@@ -306,23 +383,6 @@ impl Tasks {
         }
     }
 
-    /// Kills the remaining processes of a task whose first process has ended. `first` is none if that process was
-    /// already reaped, because another process may have its id now.
-    fn kill_rest(&self, first: Option<i32>, task: &Task) {
-        if let Some(first) = first {
-            processes::signal_group(first, Signal::SIGKILL);
-        }
-        for orphan in self.orphans(&task.sandbox) {
-            for pid in processes::descendants(orphan) {
-                processes::signal(pid, Signal::SIGKILL);
-            }
-            processes::signal(orphan, Signal::SIGKILL);
-        }
-        if task.group.as_ref().is_some_and(|group| !group.end()) {
-            tracing::warn!(task = task.id, "processes of an ended task were killed and have not ended yet");
-        }
-    }
-
     /// Kills every process of every task, until none is left.
     pub(super) fn destroy_all(&mut self) {
         let sandboxes: BTreeSet<String> = self.running.values().map(|task| task.sandbox.clone()).collect();
@@ -334,6 +394,7 @@ impl Tasks {
         kill_by_sandbox(&sandboxes);
         self.groups.end();
         self.running.values().for_each(|task| task.copied.wait());
+        self.ending.drain(..).for_each(|ending| ending.task.copied.wait());
         self.running.clear();
     }
 

@@ -12,10 +12,7 @@ use std::thread::{Builder, JoinHandle};
 use nix::poll::{PollFd, PollFlags, PollTimeout};
 
 use super::ends_with_agent::{self, Ready};
-use super::tasks::Tasks;
-
-/// Milliseconds between checks for ended tasks, on kernels without descriptors for processes.
-const TASK_CHECK_INTERVAL_MS: u16 = 20;
+use super::tasks::{END_CHECK_INTERVAL_MS, Tasks};
 
 /// Starts the launcher thread. `socket` is its end of a socket pair.
 ///
@@ -35,17 +32,15 @@ pub(in crate::containerizer) fn start(socket: UnixStream) -> io::Result<JoinHand
 
 fn wait(socket: &UnixStream, tasks: &Tasks) -> io::Result<Ready> {
     let mut waiting = vec![PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
-    let mut has_all_descriptors = true;
+    let mut must_poll = tasks.has_ending();
     for descriptor in tasks.descriptors() {
         match descriptor {
             Some(descriptor) => waiting.push(PollFd::new(descriptor.as_fd(), PollFlags::POLLIN)),
-            None => has_all_descriptors = false,
+            // Kernels before 5.3 have no descriptors for processes.
+            None => must_poll = true,
         }
     }
-    ends_with_agent::wait(
-        &mut waiting,
-        if has_all_descriptors { PollTimeout::NONE } else { PollTimeout::from(TASK_CHECK_INTERVAL_MS) },
-    )
+    ends_with_agent::wait(&mut waiting, PollTimeout::from(must_poll.then_some(END_CHECK_INTERVAL_MS)))
 }
 
 #[cfg(test)]
@@ -162,7 +157,7 @@ mod tests {
         until(|| sessions(one.path()) >= 2 && sessions(two.path()) >= 2);
         std::fs::write(one.path().join("gate"), "").expect("written");
         assert_eq!(end(&mut agent), ("one".to_owned(), (Some(0), None)));
-        until(|| count(one.path()) == 0);
+        assert_eq!(count(one.path()), 0, "the task has ended with its last process");
         assert!(count(two.path()) >= 2, "another task goes on");
         drop(agent);
         thread.join().expect("it ends with its agent");

@@ -10,7 +10,7 @@ use super::io::Effect;
 use super::state::Services;
 use super::updates::counts_as_ended;
 use crate::api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
-use crate::api::task_exit::TaskExit;
+use crate::api::task_exit::{TaskExit, exceeded_memory};
 use crate::api::v1::scheduler::call;
 use crate::api::v1::task_status::Reason;
 use crate::api::v1::{self, TaskState};
@@ -44,10 +44,11 @@ pub struct EndedInstance<'a> {
 /// Describes an end: "completed", or "failed (exit status 3)".
 #[must_use]
 pub fn describe(end: &InstanceEnd) -> String {
+    let cause = if exceeded_memory(&end.message) { "memory limit exceeded, " } else { "" };
     match (end.succeeded, end.exit_code, end.signal) {
         (true, ..) => "completed".to_owned(),
-        (false, Some(code), _) => format!("failed (exit status {code})"),
-        (false, None, Some(signal)) => format!("failed (signal {signal})"),
+        (false, Some(code), _) => format!("failed ({cause}exit status {code})"),
+        (false, None, Some(signal)) => format!("failed ({cause}signal {signal})"),
         (false, None, None) => format!("failed ({})", end.message),
     }
 }

@@ -266,3 +266,17 @@ fn the_tasks_of_a_group_use_the_network_of_their_executor() {
         assert!(status.message().contains(reason), "{}", status.message());
     }
 }
+
+#[test]
+fn a_task_that_ends_before_its_group_has_started_reports_that_it_ran() {
+    let mut env = TestEnv::registered();
+    let [a, _] = env.launched_group();
+    env.handle(Input::Started { container_id: a.container_id.clone(), started: started() });
+    env.exited(&a.container_id, Exit::Code(0));
+    let running = env.update("a", State::TaskRunning);
+    assert_eq!(running.labels, None, "only the last status says how the task ended");
+    env.forget(&a.container_id);
+    env.acknowledge(&running);
+    env.acknowledged("a", State::TaskFinished);
+    env.no_effects();
+}

@@ -244,3 +244,16 @@ fn a_master_with_an_earlier_term_is_ignored() {
             && env.agent.accepts_term(2, later(72))
     );
 }
+
+#[test]
+fn a_task_that_started_and_ended_unnoticed_reports_that_it_ran() {
+    let mut env = TestEnv::registered();
+    let spec = env.launched(task_info("t"), &[]);
+    env.restart(0, |_| ended(Exit::Code(0)));
+    env.forget(&spec.container_id);
+    env.reregister();
+    for state in [State::TaskStarting, State::TaskRunning, State::TaskFinished] {
+        env.acknowledged("t", state);
+    }
+    env.no_effects();
+}
