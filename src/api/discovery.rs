@@ -123,6 +123,8 @@ impl Port {
 
 /// Beginning of the labels of ports that give all tasks with the same value one address (DC/OS).
 pub const VIP_PREFIX: &str = "VIP_";
+/// The domain of virtual addresses (DC/OS).
+pub const VIRTUAL_DOMAIN: &str = "l4lb.thisdcos.directory";
 
 /// Label of a port in a DiscoveryInfo that says whether its number belongs to the host or to the task's own network
 /// (Marathon).

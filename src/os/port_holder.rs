@@ -1,5 +1,6 @@
 //! Which process listens on a port of this machine, read from `/proc`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
 
@@ -27,19 +28,34 @@ pub fn find(address: SocketAddr, is_udp: bool) -> Option<Holder> {
     let tables = if is_udp { ["udp", "udp6"] } else { ["tcp", "tcp6"] };
     let is_holder = |socket: &Socket| blocks(socket, address, is_udp);
     let socket = tables.iter().find_map(|table| socket_table::find(table, is_holder).ok().flatten())?;
-    let link = format!("socket:[{}]", socket.inode);
-    let pid = processes::snapshot().into_iter().map(|process| process.pid).find(|pid| {
-        let files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        files
-            .filter_map(|file| fs::read_link(file.path()).ok())
-            .any(|target| target.as_os_str() == link.as_str())
-    });
-    Some(match pid {
-        Some(pid) => {
-            let name = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            Holder::Process { pid, name: name.trim().to_owned() }
-        }
-        None => Holder::User(socket.user),
+    let pid = processes::all().into_iter().find(|pid| sockets_of(*pid).any(|inode| inode == socket.inode));
+    Some(pid.map_or(Holder::User(socket.user), |pid| Holder::Process { pid, name: program_of(pid) }))
+}
+
+/// The addresses on which the processes of a program listen, each with whether it is for UDP. Only processes that this
+/// one may look at count, in its network namespace. Blocks.
+#[must_use]
+pub fn listeners_of(program: &str) -> Vec<(SocketAddr, bool)> {
+    let pids = processes::all().into_iter().filter(|pid| program_of(*pid) == program);
+    let own: BTreeSet<u64> = pids.flat_map(sockets_of).collect();
+    let mut found = BTreeSet::new();
+    for (table, is_udp) in [("tcp", false), ("tcp6", false), ("udp", true), ("udp6", true)] {
+        let sockets = socket_table::all(table).unwrap_or_default().into_iter();
+        let listening = sockets.filter(|socket| socket.remote.port() == 0 && own.contains(&socket.inode));
+        found.extend(listening.map(|socket| (socket.local, is_udp)));
+    }
+    found.into_iter().collect()
+}
+
+fn program_of(pid: i32) -> String {
+    fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim().to_owned()
+}
+
+/// The inodes of the sockets that a process has open.
+fn sockets_of(pid: i32) -> impl Iterator<Item = u64> {
+    fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten().filter_map(|file| {
+        let target = fs::read_link(file.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()
     })
 }
 

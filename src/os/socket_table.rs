@@ -21,8 +21,16 @@ pub(super) struct Socket {
 /// # Errors
 /// There is no such table, or it cannot be read.
 pub(super) fn find(table: &str, is_wanted: impl Fn(&Socket) -> bool) -> io::Result<Option<Socket>> {
+    Ok(all(table)?.into_iter().find(is_wanted))
+}
+
+/// The sockets in a table. Blocks.
+///
+/// # Errors
+/// See [`find`].
+pub(super) fn all(table: &str) -> io::Result<Vec<Socket>> {
     let text = fs::read_to_string(format!("/proc/net/{table}"))?;
-    Ok(text.lines().skip(1).filter_map(Socket::parse).find(is_wanted))
+    Ok(text.lines().skip(1).filter_map(Socket::parse).collect())
 }
 
 impl Socket {

@@ -1,8 +1,10 @@
-//! What a node says about itself: its settings and its log.
+//! What a node says about itself: its settings, its log, and the firewall before it.
 
 use serde_json::{Value, json};
 
-use crate::support::{Dev, exchange, request, wait_for};
+use crate::machines::Machines;
+use crate::nodes::{Node, command};
+use crate::support::{Dev, exchange, is_root, output_of, program, request, wait_for};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
@@ -56,4 +58,40 @@ fn long_answers_are_compressed_for_clients_that_accept_it() {
     };
     assert!(head(&[("Accept-Encoding", "gzip, deflate")]).contains("\r\nContent-Encoding: gzip"));
     assert!(!head(&[]).contains("Content-Encoding"));
+}
+
+#[test]
+fn the_doctor_prints_the_rule_that_opens_a_blocked_port() {
+    let has_iptables = std::process::Command::new("iptables").arg("--version").output().is_ok();
+    if !is_root("a network namespace") || !has_iptables {
+        eprintln!("SKIPPED: a firewall needs root and iptables");
+        return;
+    }
+    let machines = Machines::create(1).expect("a machine");
+    let (machine, folder) = (&machines.all[0], tempfile::tempdir().expect("a directory"));
+    let node = Node::of(folder.path(), &mut machine.node(&command(folder.path(), &["--bootstrap"])));
+    let shell = |line: &str| {
+        let output = output_of(&mut machine.on_machine(std::process::Command::new("sh").args(["-c", line])));
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    let finding = || {
+        let output = output_of(&mut machine.on_machine(program().args([
+            "doctor",
+            "--json",
+            "--addr",
+            &node.master(),
+        ])));
+        let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let mut findings = report["findings"].as_array().into_iter().flatten();
+        findings.find(|finding| finding["check"] == "firewall").expect("a finding").clone()
+    };
+    assert_eq!(finding()["level"], "ok");
+    shell(
+        "iptables -A INPUT -i lo -j ACCEPT && iptables -A INPUT -p tcp --dport 22 -j ACCEPT && iptables -P INPUT DROP",
+    );
+    let (blocked, peer) = (finding(), node.peer());
+    let port = peer.rsplit(':').next().expect("a port");
+    assert!(blocked["text"].as_str().is_some_and(|text| text.contains(&format!("{port}/tcp"))), "{blocked}");
+    shell(blocked["remedy"].as_str().and_then(|remedy| remedy.strip_prefix("sudo ")).expect("a command"));
+    assert_eq!(finding()["level"], "ok");
 }

@@ -9,6 +9,7 @@ use super::findings::{
     CgroupFacts, ClusterFacts, ClusterState, DiskFacts, EngineFacts, Facts, MasterFacts, NamesFacts,
     PortFacts, PortState,
 };
+use super::firewall::{self, ClusterPorts};
 use crate::api::node_health::DiskStatus;
 use crate::base::clock::SystemClock;
 use crate::base::time::{Clock as _, Timestamp};
@@ -43,10 +44,29 @@ pub(super) async fn collect(
         let certificate = certificate_end(&identity).map_err(|error| error.to_string());
         (cgroups(), ports(), disk_of(&data_dir), certificate)
     });
-    let (engine, cluster, of_machine) = tokio::join!(engine(), cluster(target, &domain), of_machine);
-    let (cgroups, ports, disk, certificate) =
-        of_machine.map_err(|error| CliError::new(format!("the checks of this machine failed: {error}")))?;
-    Ok(Facts { now: SystemClock::new().now().wall, engine, cgroups, ports, disk, certificate, cluster })
+    let (engine, cluster, cluster_ports, of_machine) =
+        tokio::join!(engine(), cluster(target, &domain), cluster_ports(target.ok()), of_machine);
+    let failed = |error| CliError::new(format!("the checks of this machine failed: {error}"));
+    let (cgroups, ports, disk, certificate) = of_machine.map_err(failed)?;
+    let is_hidden = |one: &PortFacts| matches!(one.state, PortState::Hidden { mesita: Some(_), .. });
+    let has_hidden_peer_port = ports.iter().any(|one| one.port == PEER_PORT && is_hidden(one));
+    let checking = move || firewall::check(cluster_ports.as_ref(), has_hidden_peer_port);
+    let firewall = tokio::task::spawn_blocking(checking).await.map_err(failed)?;
+    let now = SystemClock::new().now().wall;
+    Ok(Facts { now, engine, cgroups, ports, firewall, disk, certificate, cluster })
+}
+
+/// `None` if no master answers. [`cluster`] reports why.
+async fn cluster_ports(target: Option<&Target>) -> Option<ClusterPorts> {
+    let client = target?.client().ok()?;
+    let get = async |path: &str| {
+        let reply = tokio::time::timeout(ANSWER_TIMEOUT, client.get(path)).await.ok()?.ok()?;
+        reply.is_success().then(|| reply.json())
+    };
+    let status: ClusterStatus = serde_json::from_value(get(PATH).await?).ok()?;
+    let addresses = status.masters.iter().map(|master| &master.peer_address);
+    let peers = addresses.filter_map(|address| address.rsplit_once(':')?.1.parse().ok()).collect();
+    Some(ClusterPorts { peers, published: firewall::published(&get("/v2/apps").await?) })
 }
 
 #[cfg(feature = "docker")]
@@ -200,7 +220,10 @@ async fn names(client: &crate::client::http::HttpClient, domain: &str) -> NamesF
                 tokio::time::timeout(ANSWER_TIMEOUT, tokio::net::lookup_host((name.as_str(), 0))).await;
             let is_found =
                 found.is_ok_and(|found| found.is_ok_and(|mut addresses| addresses.next().is_some()));
-            NamesFacts::Resolver { name, is_found }
+            let servers = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
+            let is_systemd = servers.lines().any(|line| line.starts_with("nameserver 127.0.0.53"))
+                || Path::new("/run/systemd/resolve/io.systemd.Resolve").exists();
+            NamesFacts::Resolver { domain: domain.to_owned(), is_found, is_systemd }
         }
         Some(port) => NamesFacts::OtherPort(port),
     }

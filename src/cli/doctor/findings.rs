@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::api::discovery::VIRTUAL_DOMAIN;
 use crate::api::node_health::{CertificateStatus, DiskStatus, Level};
 use crate::base::time::Timestamp;
 
@@ -108,8 +109,29 @@ pub(super) enum NamesFacts {
     NoServer,
     /// The DNS server listens on a port that the resolver of a machine cannot use.
     OtherPort(u16),
-    /// The resolver of this machine finds this name, or does not.
-    Resolver { name: String, is_found: bool },
+    /// The resolver of this machine finds the name of the leader in this domain, or does not.
+    Resolver { domain: String, is_found: bool, is_systemd: bool },
+}
+
+/// Whether the firewall lets other machines reach this machine's node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum FirewallFacts {
+    /// No node serves other machines here.
+    NoPorts,
+    /// Why the rules cannot be read.
+    Unknown(String),
+    Checked(Vec<BlockedPort>),
+}
+
+/// A port that the firewall blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct BlockedPort {
+    /// Such as `8000/tcp`.
+    pub(super) port: String,
+    pub(super) purpose: String,
+    pub(super) interfaces: Vec<String>,
+    /// The command that opens it.
+    pub(super) command: String,
 }
 
 /// Whether a cluster answers.
@@ -130,6 +152,7 @@ pub(super) struct Facts {
     pub(super) engine: Option<Result<EngineFacts, String>>,
     pub(super) cgroups: CgroupFacts,
     pub(super) ports: Vec<PortFacts>,
+    pub(super) firewall: FirewallFacts,
     pub(super) disk: DiskFacts,
     /// When the certificate of the node on this machine expires. `None` if there is no certificate.
     pub(super) certificate: Result<Option<Timestamp>, String>,
@@ -143,6 +166,7 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
     findings.push(cgroups(&facts.cgroups));
     let is_running = matches!(facts.cluster, ClusterState::Running(_));
     findings.extend(facts.ports.iter().map(|one| port(one, is_running)));
+    findings.extend(firewall(&facts.firewall));
     findings.extend(disk(&facts.disk));
     findings.push(certificate(&facts.certificate, facts.now));
     match &facts.cluster {
@@ -245,6 +269,20 @@ fn port(facts: &PortFacts, is_running: bool) -> Finding {
     }
 }
 
+fn firewall(facts: &FirewallFacts) -> Vec<Finding> {
+    let blocked = |BlockedPort { port, purpose, interfaces, command }: &BlockedPort| {
+        warning("firewall", format!("it blocks {port} ({purpose}) at {}", interfaces.join(", ")), command)
+    };
+    match facts {
+        FirewallFacts::NoPorts => Vec::new(),
+        FirewallFacts::Unknown(problem) => vec![ok("firewall", format!("it was not checked: {problem}"))],
+        FirewallFacts::Checked(ports) if ports.is_empty() => {
+            vec![ok("firewall", "no rule of this machine closes the peer port or a published port")]
+        }
+        FirewallFacts::Checked(ports) => ports.iter().map(blocked).collect(),
+    }
+}
+
 fn disk(disk: &DiskFacts) -> Vec<Finding> {
     let directory = &disk.directory;
     let speed = match &disk.sync {
@@ -341,13 +379,26 @@ fn names(names: &NamesFacts) -> Finding {
         NamesFacts::OtherPort(port) => {
             ok("dns", format!("the DNS server answers at port {port}: `dig @127.0.0.1 -p {port} NAME`"))
         }
-        NamesFacts::Resolver { name, is_found: true } => ok("dns", format!("this machine finds {name}")),
-        NamesFacts::Resolver { name, is_found: false } => warning(
+        NamesFacts::Resolver { domain, is_found: true, .. } => {
+            ok("dns", format!("this machine finds leader.{domain}"))
+        }
+        NamesFacts::Resolver { domain, is_found: false, is_systemd } => warning(
             "dns",
-            format!("programs on this machine do not find {name}"),
-            "put `nameserver 127.0.0.1` before the other servers in /etc/resolv.conf",
+            format!("programs on this machine do not find leader.{domain}"),
+            resolver_advice(domain, *is_systemd),
         ),
     }
+}
+
+/// systemd-resolved writes `/etc/resolv.conf` itself, and most programs ask it without reading that file.
+fn resolver_advice(domain: &str, is_systemd: bool) -> String {
+    if !is_systemd {
+        return "put `nameserver 127.0.0.1` before the other servers in /etc/resolv.conf".to_owned();
+    }
+    let folder = "/etc/systemd/resolved.conf.d";
+    format!(
+        r"sudo mkdir -p {folder} && printf '[Resolve]\nDNS=127.0.0.1\nDomains=~{domain} ~{VIRTUAL_DOMAIN}\n' | sudo tee {folder}/mesita.conf && sudo systemctl restart systemd-resolved"
+    )
 }
 
 #[cfg(test)]
@@ -366,7 +417,7 @@ mod tests {
             masters: vec![master("a", true), master("b", true), master("c", true)],
             warnings: Vec::new(),
             clock_difference: Some(Duration::from_millis(3)),
-            names: NamesFacts::Resolver { name: "leader.mesos".to_owned(), is_found: true },
+            names: NamesFacts::Resolver { domain: "mesos".to_owned(), is_found: true, is_systemd: false },
         }
     }
 
@@ -380,6 +431,7 @@ mod tests {
             engine: Some(Ok(engine)),
             cgroups: CgroupFacts { version: 2, has_groups: true, missing: Vec::new() },
             ports: vec![port],
+            firewall: FirewallFacts::Checked(Vec::new()),
             disk: DiskFacts {
                 directory: "/var/lib/mesita".to_owned(),
                 space: Some(DiskStatus::new(100 * 1024 * MIB, 200 * 1024 * MIB)),
@@ -468,7 +520,9 @@ mod tests {
             let difference = Some(Duration::from_secs(seconds));
             assert_eq!(in_cluster(&|cluster| cluster.clock_difference = difference), [("clock", level)]);
         }
-        let unknown = NamesFacts::Resolver { name: "leader.mesos".to_owned(), is_found: false };
+        let unknown = NamesFacts::Resolver { domain: "mesos".to_owned(), is_found: false, is_systemd: true };
+        let advice = names(&unknown).remedy.expect("a remedy");
+        assert!(advice.contains("Domains=~mesos ") && !advice.contains("resolv.conf"), "{advice}");
         assert_eq!(in_cluster(&|cluster| cluster.names = unknown.clone()), [("dns", Warning)]);
         assert_eq!(in_cluster(&|cluster| cluster.names = NamesFacts::OtherPort(8053)), NOTHING);
         let refused = ClusterState::Unknown("this API requires a token".to_owned());

@@ -1,9 +1,10 @@
 //! `mesita doctor`: checks this machine and its cluster, and says how to mend what it finds.
 //!
-//! `facts` looks at the machine and asks the cluster, and `findings` judges the facts.
+//! `facts` and `firewall` look at the machine and ask the cluster, and `findings` judges the facts.
 
 mod facts;
 mod findings;
+mod firewall;
 
 use serde_json::{Value, json};
 

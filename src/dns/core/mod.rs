@@ -10,5 +10,5 @@ pub mod zone;
 
 pub use records::{Instance, Records};
 pub use reply::{Outcome, TTL, Transport, reply};
-pub use resolvers::{MAX_SERVERS, nameservers};
+pub use resolvers::{MAX_SERVERS, is_systemd_stub, nameservers, without_systemd_stub};
 pub use zone::Zone;

@@ -46,6 +46,16 @@ pub(super) fn with_dots(text: &str) -> Option<String> {
     text.split('.').all(is_label).then(|| text.to_ascii_lowercase())
 }
 
+/// A name as SRV records have it. An underscore comes before its first label, which therefore loses its last letter if
+/// it has the maximum length.
+pub(super) fn of_service(name: &str) -> String {
+    let mut name = name.to_owned();
+    if name.split('.').next().is_some_and(|first| first.len() == MAX_LABEL_LENGTH && first.is_ascii()) {
+        name.remove(MAX_LABEL_LENGTH - 1);
+    }
+    name
+}
+
 /// The label that only one task has: its name, a hash of its id, and the end of the agent's id (`web-6uxjd-s1`).
 pub(super) fn canonical(endpoint: &Endpoint) -> String {
     let agent = endpoint.agent_id.as_str();

@@ -20,6 +20,26 @@ pub fn nameservers(text: &str, is_own: impl Fn(SocketAddr) -> bool) -> Vec<Socke
     servers.filter(|server| !is_own(*server)).collect()
 }
 
+/// Whether systemd-resolved listens at this address.
+#[must_use]
+pub fn is_systemd_stub(server: SocketAddr) -> bool {
+    matches!(server.ip(), IpAddr::V4(ip) if matches!(ip.octets(), [127, 0, 0, 53 | 54]))
+}
+
+/// Replaces systemd-resolved by the servers that it asks, which the text `behind_stub` names. This server may be one of
+/// them, and a question would then go back and forth between the two.
+pub fn without_systemd_stub(
+    servers: &[SocketAddr],
+    behind_stub: &str,
+    is_own: impl Fn(SocketAddr) -> bool,
+) -> Vec<SocketAddr> {
+    let behind = nameservers(behind_stub, |server| is_systemd_stub(server) || is_own(server));
+    let all = servers.iter().flat_map(|server| {
+        if is_systemd_stub(*server) { behind.as_slice() } else { std::slice::from_ref(server) }
+    });
+    all.copied().take(MAX_SERVERS).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -33,5 +53,14 @@ mod tests {
         let found: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(found, ["10.0.0.53:53", "[::1]:53"]);
         assert!(nameservers("", |_| false).is_empty());
+    }
+
+    #[test]
+    fn questions_do_not_return_through_systemd_resolved() {
+        let servers = nameservers("nameserver 127.0.0.53\nnameserver 10.0.0.2", |_| false);
+        let is_own = |server| server == SocketAddr::from(([127, 0, 0, 1], 53));
+        let found = without_systemd_stub(&servers, "nameserver 127.0.0.1\nnameserver 10.0.0.1", is_own);
+        assert_eq!(found.iter().map(ToString::to_string).collect::<Vec<_>>(), ["10.0.0.1:53", "10.0.0.2:53"]);
+        assert!(without_systemd_stub(&servers[..1], "nameserver 127.0.0.1", is_own).is_empty());
     }
 }

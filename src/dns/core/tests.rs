@@ -230,3 +230,31 @@ fn other_names_are_forwarded_and_nonsense_is_refused() {
     no_question.queries.clear();
     assert_eq!(ask_over(&zone, &no_question, Transport::Udp).metadata.response_code, ResponseCode::FormErr);
 }
+
+#[test]
+fn names_of_the_maximum_length_lose_a_letter_in_service_records() {
+    let (short, long) = ("a".repeat(62), "a".repeat(63));
+    let task = |number, name: &str| Endpoint {
+        name: name.to_owned(),
+        ports: vec![port(80, &long, false)],
+        ..web(number)
+    };
+    let mut zone = zone([task(2, &long)]);
+    let addresses = |zone: &Zone, name: &str| texts(&ask(zone, name, RecordType::SRV).additionals);
+    let service = format!("_{short}._tcp.marathon.mesos");
+    for name in [&service, &format!("_{short}.{service}")] {
+        assert_eq!(addresses(&zone, name), ["172.17.0.2"], "{name}");
+    }
+    assert!(ask(&zone, &format!("{short}.marathon.mesos"), RecordType::A).answers.is_empty());
+    assert!(zone.enumerate()[0].tasks[0].records.iter().any(|record| record.name == format!("{service}.")));
+    zone.apply(DirectoryChange::Task(Arc::new(task(3, &short))));
+    assert_eq!(
+        addresses(&zone, &service),
+        ["172.17.0.3"],
+        "the app with exactly this name keeps its records"
+    );
+    for number in [2, 3] {
+        zone.apply(DirectoryChange::TaskEnded("f".into(), web(number).task_id));
+    }
+    assert!(addresses(&zone, &service).is_empty());
+}

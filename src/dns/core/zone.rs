@@ -32,6 +32,8 @@ struct Task {
     endpoint: Arc<Endpoint>,
     number: u64,
     names: Vec<Arc<str>>,
+    /// Those of its names that are too long for SRV records: shortened, and after their underscore.
+    service_names: Vec<Arc<str>>,
 }
 
 /// The names of one domain.
@@ -123,17 +125,20 @@ impl Zone {
         let dotted = dotted.filter(|_| endpoint.has_discovery_name);
         let own = [names::canonical(&endpoint), name].into_iter().filter(|name| !name.is_empty());
         let reversed = |name: String| Arc::from(reversed(&format!("{name}.{framework}")));
-        let names: Vec<Arc<str>> = own.chain(dotted).map(reversed).collect();
-        for name in &names {
+        let own: Vec<String> = own.chain(dotted).collect();
+        let shortened = own.iter().map(|name| names::of_service(name)).filter(|name| !own.contains(name));
+        let service_names: Vec<Arc<str>> = shortened.map(|name| reversed(format!("_{name}"))).collect();
+        let names: Vec<Arc<str>> = own.into_iter().map(reversed).collect();
+        for name in names.iter().chain(&service_names) {
             self.names.insert((Arc::clone(name), number), Arc::clone(&endpoint));
         }
-        self.tasks.insert(endpoint.key(), Task { endpoint, number, names });
+        self.tasks.insert(endpoint.key(), Task { endpoint, number, names, service_names });
     }
 
     fn remove_task(&mut self, key: &TaskKey) {
         self.unconfirmed.tasks.remove(key);
         let Some(task) = self.tasks.remove(key) else { return };
-        for name in task.names {
+        for name in task.names.into_iter().chain(task.service_names) {
             self.names.remove(&(name, task.number));
         }
     }
@@ -201,7 +206,10 @@ impl Zone {
                     None => (None, name),
                 };
                 let question = PortQuestion { name: port, protocol, is_on_agent };
-                let tasks = self.tasks(&format!("{task}.{host}"), rng);
+                let mut tasks = self.tasks(&format!("{task}.{host}"), rng);
+                if tasks.is_empty() {
+                    tasks = self.tasks(&format!("_{task}.{host}"), rng);
+                }
                 tasks.into_iter().flat_map(|task| self.task_instances(task, &question)).collect()
             }
         };
@@ -310,7 +318,7 @@ impl Zone {
                 }));
             }
         }
-        let service = names::label(&task.endpoint.name);
+        let service = names::of_service(&names::label(&task.endpoint.name));
         let framework = names::framework(&task.endpoint.framework);
         for protocol in ["tcp", "udp"] {
             let question = PortQuestion { name: None, protocol, is_on_agent: false };
@@ -338,7 +346,9 @@ struct PortQuestion<'a> {
 impl PortQuestion<'_> {
     fn is_about(&self, port: &EndpointPort) -> bool {
         let own_name = port.name.as_deref().unwrap_or_default();
-        let has_name = self.name.is_none_or(|name| own_name.eq_ignore_ascii_case(name));
+        let has_name = self.name.is_none_or(|name| {
+            own_name.eq_ignore_ascii_case(name) || names::of_service(own_name).eq_ignore_ascii_case(name)
+        });
         let protocol = port.protocol.as_deref();
         let has_protocol = protocol.is_none_or(|protocol| protocol.eq_ignore_ascii_case(self.protocol));
         let is_there = if self.is_on_agent { port.is_host_port } else { has_protocol };

@@ -4,10 +4,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use hickory_proto::op::ResponseCode;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 
-use crate::dns::core::{Transport, nameservers};
+use crate::dns::core::{Transport, is_systemd_stub, nameservers, without_systemd_stub};
 
 /// Time that a server gets for its answer. Then the next one is asked. (mesos-dns: 5 s for all of them.)
 const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,7 +35,16 @@ impl Resolvers {
     pub(super) async fn list(&self) -> Vec<SocketAddr> {
         match self {
             Self::Fixed(servers) => servers.clone(),
-            Self::OfMachine(own) => read_servers(RESOLV_CONF, |server| is_own(server, *own)).await,
+            Self::OfMachine(own) => {
+                let servers = read_servers(RESOLV_CONF, |server| is_own(server, *own)).await;
+                if !servers.iter().copied().any(is_systemd_stub) {
+                    return servers;
+                }
+                let Ok(behind_stub) = tokio::fs::read_to_string(SYSTEMD_RESOLV_CONF).await else {
+                    return servers;
+                };
+                without_systemd_stub(&servers, &behind_stub, |server| is_own(server, *own))
+            }
         }
     }
 }
@@ -70,12 +80,14 @@ fn is_own(server: SocketAddr, own: SocketAddr) -> bool {
     server.port() == own.port() && (server.ip() == own.ip() || (own.ip().is_unspecified() && is_here()))
 }
 
-/// Asks the servers one after another. `None` if none of them answers.
+/// Asks the servers one after another. If all that answer fail or refuse, returns the last such answer. `None` if none
+/// of them answers.
 pub(super) async fn forward(
     question: &[u8],
     transport: Transport,
     servers: &[SocketAddr],
 ) -> Option<Vec<u8>> {
+    let mut failure = None;
     for server in servers {
         let asking = async {
             match transport {
@@ -84,12 +96,20 @@ pub(super) async fn forward(
             }
         };
         match tokio::time::timeout(SERVER_TIMEOUT, asking).await {
+            Ok(Ok(answer)) if is_failure(&answer) => failure = Some(answer),
             Ok(Ok(answer)) => return Some(answer),
             Ok(Err(error)) => tracing::debug!(%server, %error, "a DNS server cannot be asked"),
             Err(_) => tracing::debug!(%server, "a DNS server does not answer"),
         }
     }
-    None
+    failure
+}
+
+/// Whether an answer is about its server, and not about the name. Another server may know the name (RFC 1034 5.3.3).
+fn is_failure(answer: &[u8]) -> bool {
+    // The code is in the low half of the fourth byte.
+    let code = answer.get(3).map(|flags| ResponseCode::from_low(flags & 0x0f));
+    matches!(code, None | Some(ResponseCode::ServFail | ResponseCode::Refused | ResponseCode::NotImp))
 }
 
 /// Asks from a port and with an id of its own, so that others cannot guess them and send a wrong answer.

@@ -11,7 +11,9 @@ use tokio::sync::{Semaphore, mpsc};
 
 use super::forward::{Resolvers, forward, read_message, write_message};
 use super::metrics::QuestionCounts;
-use crate::api::discovery::{DirectoryChange, FrameworkNames, HostRecord, NameServerConfig, ServiceRecord};
+use crate::api::discovery::{
+    DirectoryChange, FrameworkNames, HostRecord, NameServerConfig, ServiceRecord, VIRTUAL_DOMAIN,
+};
 use crate::api::metrics::Metrics;
 use crate::base::rng::Rng;
 use crate::base::spawn::{BackgroundJobs, Shutdown};
@@ -30,9 +32,6 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_QUESTION_BYTES: usize = 4_096;
 /// Pause after the system refused to receive or to accept, for example because it has no more file descriptors.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// The domain of virtual addresses (DC/OS).
-const VIRTUAL_DOMAIN: &str = "l4lb.thisdcos.directory";
 
 /// The sockets of a DNS server, at the same address.
 #[derive(Debug)]

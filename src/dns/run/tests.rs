@@ -87,8 +87,8 @@ async fn start(jobs: &mut BackgroundJobs, forward: Vec<SocketAddr>) -> (SocketAd
     addresses
 }
 
-/// Another DNS server, which says NOTIMP to every question.
-async fn other_server() -> SocketAddr {
+/// Another DNS server, which answers every question with this code.
+async fn other_server(code: ResponseCode) -> SocketAddr {
     let socket = UdpSocket::bind(ANY_PORT).await.expect("a socket");
     let address = socket.local_addr().expect("an address");
     tokio::spawn(async move {
@@ -96,7 +96,7 @@ async fn other_server() -> SocketAddr {
         while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
             // The bit for answers, and the code.
             buffer[2] |= 0x80;
-            buffer[3] = 4;
+            buffer[3] = code.low();
             socket.send_to(&buffer[..length], client).await.expect("sent");
         }
     });
@@ -119,7 +119,7 @@ async fn own_names_are_answered_and_others_are_passed_on() {
     let (mut jobs, _failures) = BackgroundJobs::new();
     // Nothing listens there any more.
     let closed = UdpSocket::bind(ANY_PORT).await.expect("a socket").local_addr().expect("an address");
-    let (udp, tcp) = start(&mut jobs, vec![closed, other_server().await]).await;
+    let (udp, tcp) = start(&mut jobs, vec![closed, other_server(ResponseCode::NotImp).await]).await;
     for (server, transport) in [(udp, Transport::Udp), (tcp, Transport::Tcp)] {
         for name in ["leader.mesos", VIRTUAL_NAME] {
             assert_eq!(ask(server, transport, name).await.answers.len(), 1, "{name} {transport:?}");
@@ -131,5 +131,22 @@ async fn own_names_are_answered_and_others_are_passed_on() {
     assert_eq!(code(ask(lonely, Transport::Udp, "example.com").await), ResponseCode::ServFail);
     let (last, _) = start(&mut jobs, Vec::new()).await;
     assert_eq!(code(ask(last, Transport::Udp, "example.com").await), ResponseCode::Refused);
+    assert!(jobs.stop(DEADLINE, std::future::pending()).await);
+}
+
+#[tokio::test]
+async fn the_next_server_is_asked_after_a_failure_but_not_after_an_answer() {
+    use ResponseCode::{NXDomain, NoError, Refused, ServFail};
+
+    let (mut jobs, _failures) = BackgroundJobs::new();
+    for (codes, wanted) in [
+        ([Refused, ServFail, NoError], NoError),
+        ([ServFail, NXDomain, NoError], NXDomain),
+        ([ServFail, ServFail, Refused], Refused),
+    ] {
+        let servers = futures_util::future::join_all(codes.map(other_server)).await;
+        let (udp, _) = start(&mut jobs, servers).await;
+        assert_eq!(ask(udp, Transport::Udp, "example.com").await.metadata.response_code, wanted, "{codes:?}");
+    }
     assert!(jobs.stop(DEADLINE, std::future::pending()).await);
 }
