@@ -27,6 +27,9 @@ impl std::fmt::Debug for ExecutorCaller {
 /// The principal of a node's own admin token. No other token can have it.
 pub const ADMIN: &str = "admin";
 
+/// The principal with which a caller in a container changes services without a token. No token can have it.
+pub const CONTAINER_CALLER: &str = "(container)";
+
 /// What a caller may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permissions {
@@ -44,6 +47,9 @@ pub enum Permissions {
 impl Permissions {
     /// The permissions of an unknown caller.
     pub const NONE: Self = Self::Limited { reads: false, roles: BTreeSet::new() };
+
+    /// The permissions of a caller who may only read.
+    pub const READER: Self = Self::Limited { reads: true, roles: BTreeSet::new() };
 
     /// Checks whether a request may use this path. If the body contains a call, the server must also use
     /// [`Permissions::check_call`] or [`Permissions::check_roles`].
@@ -140,7 +146,9 @@ pub fn roles_of(info: &v1::FrameworkInfo) -> impl Iterator<Item = &str> {
     info.roles.iter().map(String::as_str).chain(single)
 }
 
-fn is_below(path: &str, name: &str) -> bool {
+/// Whether a path is `name`, or lies below it.
+#[must_use]
+pub fn is_below(path: &str, name: &str) -> bool {
     path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
@@ -149,7 +157,7 @@ fn missing(what: &str, remedy: &str) -> String {
 }
 
 fn needs_admin(what: &str) -> String {
-    format!("{what} needs an admin token, but this token is limited")
+    format!("{what} needs an admin token")
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ pub mod documents;
 mod error;
 pub mod fetch;
 pub mod history;
+pub mod host_power;
 pub mod json;
 pub mod marathon;
 pub mod mesos_duration;

@@ -51,8 +51,8 @@ pub(super) struct Environment {
     pub(super) peer_address: Option<String>,
     /// Leads containers to services on other nodes. `None` if there are no other nodes.
     pub(super) services: Option<Arc<dyn ServiceNetwork>>,
-    /// Who may use the APIs of the agents. `None`: the rules for a cluster of one user apply.
-    pub(super) access: Option<server::Access>,
+    /// Who may use the APIs of the agents.
+    pub(super) access: server::Access,
     pub(super) failures: mpsc::UnboundedSender<Fatal>,
     /// Listeners that the program around this node has bound.
     pub(super) bound_listeners: Arc<Mutex<BoundListeners>>,

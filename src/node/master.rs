@@ -94,6 +94,8 @@ pub(super) struct Environment {
     pub(super) node_reports: NodeReports,
     /// The images and files that the masters keep for the agents. Unset if other machines cannot join the cluster.
     pub(super) archives: OnceLock<Arc<dyn ArchiveSource>>,
+    /// What the listeners share if other machines cannot join the cluster.
+    own_cluster: Arc<server::OwnCluster>,
 }
 
 impl Environment {
@@ -108,6 +110,7 @@ impl Environment {
         let secret_keys = SecretKeys::open(data.root())
             .map_err(|source| StartError::DataDir { path: data.root().to_owned(), source })?;
         Ok(Self {
+            own_cluster: Arc::new(server::OwnCluster::new(data.root())),
             data,
             cluster_id: Rng::new(rand::random()).uuid().to_string(),
             master_group: MasterGroup::of(config.masters),
@@ -125,6 +128,22 @@ impl Environment {
             archives: OnceLock::new(),
             config,
         })
+    }
+
+    /// Who may use the APIs of a cluster that other machines cannot join.
+    pub(super) fn own_user(&self) -> server::Access {
+        server::Access::OwnUser(Arc::clone(&self.own_cluster))
+    }
+
+    /// Provides the token for callers in containers, if the cluster has one user. It serves all others without it.
+    pub(super) fn open_own_token(&self) {
+        if self.config.sockets
+            && self.config.peers.is_none()
+            && let Err(error) = self.own_cluster.open_token()
+        {
+            let file = self.own_cluster.token_file();
+            tracing::warn!(file = %file.display(), %error, "callers in containers cannot use a token");
+        }
     }
 
     fn listens(&self, number: usize) -> (Listen, Listen) {
@@ -264,7 +283,8 @@ impl RunningMaster {
             jobs.spawn("journal", watch_leadership(leadership, number, journal));
         }
         if let Some(listeners) = listeners {
-            serve_apis(&mut jobs, listeners, router, &config.hostnames, access.as_ref());
+            let access = access.clone().unwrap_or_else(|| environment.own_user());
+            serve_apis(&mut jobs, listeners, router, &config.hostnames, access);
         }
         Ok(Self { jobs, registry, leader_connector, directory_source, addresses, peer, access, forwarder })
     }
@@ -276,11 +296,11 @@ fn serve_apis(
     (master, marathon): (TcpListener, TcpListener),
     router: axum::Router,
     hostnames: &[String],
-    access: Option<&server::Access>,
+    access: server::Access,
 ) {
-    serve(jobs, "master server", master, router.clone(), hostnames, access.cloned(), pending());
+    serve(jobs, "master server", master, router.clone(), hostnames, access.clone(), pending());
     let router = server::at_marathon_port(router);
-    serve(jobs, "marathon server", marathon, router, hostnames, access.cloned(), pending());
+    serve(jobs, "marathon server", marathon, router, hostnames, access, pending());
 }
 
 /// Starts the job that keeps open web pages up to date. Returns the routes of the page.
@@ -330,7 +350,12 @@ fn prober(config: &NodeConfig, forwarder: Option<&Forwarder>) -> Prober {
     match config.executor {
         Executor::Fake => Prober::Simulated,
         Executor::Process | Executor::Docker => {
-            Prober::network(forwarder.map(|forwarder| Arc::new(forwarder.clone()) as Arc<dyn TaskNetwork>))
+            let prober = Prober::network(
+                forwarder.map(|forwarder| Arc::new(forwarder.clone()) as Arc<dyn TaskNetwork>),
+            );
+            #[cfg(feature = "docker")]
+            let prober = prober.with_containers(Arc::new(crate::containerizer::ContainerPorts::default()));
+            prober
         }
     }
 }

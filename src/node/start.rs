@@ -99,6 +99,7 @@ impl Node {
         // Claim the data directory only after its stores are open; until then another process may own it.
         if !masters.is_empty() {
             data.write_owner(outlives)?;
+            environment.open_own_token();
         }
         let bound: Vec<_> = masters.iter().flatten().filter_map(|master| master.addresses).collect();
 
@@ -110,7 +111,7 @@ impl Node {
             master_address: bound.first().map(|(master, _)| listen::reachable_here(*master)),
             cluster_ip: link.cluster_ip,
             peer_address: link.peer_address,
-            access: link.access,
+            access: link.access.unwrap_or_else(|| environment.own_user()),
             services: link.services,
             failures: jobs.fatal(),
             bound_listeners,
@@ -489,22 +490,20 @@ pub(super) async fn grace_skipped(mut skip_requested: watch::Receiver<bool>) {
     }
 }
 
-/// Serves one listener in a background job, until the shutdown or until `end` completes. Without `access`, the rules
-/// for a cluster of one user apply.
+/// Serves one listener in a background job, until the shutdown or until `end` completes.
 pub(super) fn serve(
     jobs: &mut BackgroundJobs,
     name: &'static str,
     listener: TcpListener,
     router: axum::Router,
     hostnames: &[String],
-    access: Option<server::Access>,
+    access: server::Access,
     end: impl Future<Output = ()> + Send + 'static,
 ) {
     let (shutdown, hostnames) = (jobs.shutdown(), hostnames.to_vec());
     jobs.spawn(name, async move {
         let served = async {
-            let own = listener.local_addr().map(server::Access::of_own_cluster)?;
-            let access = access.unwrap_or(own);
+            let access = access.at(listener.local_addr()?);
             server::serve(listener, router, server::Limits::default(), &hostnames, access, shutdown).await
         };
         let served = tokio::select! {

@@ -7,17 +7,34 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-/// Finds the user who owns the socket with this local and remote address; none if there is no such socket here, or
-/// its program has closed it (the kernel then reports root, whoever owned it). Blocks for microseconds.
+/// A socket that a program has open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OpenSocket {
+    /// The user who owns it.
+    pub user: u32,
+    /// Identifies it among the descriptors of processes.
+    pub inode: u64,
+}
+
+/// Finds the user who owns the socket with this local and remote address.
+///
+/// # Errors
+/// See [`find`].
+pub fn owner_of(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>> {
+    Ok(find(local, remote)?.map(|socket| socket.user))
+}
+
+/// Finds the socket with this local and remote address; none if there is no such socket here, or its program has closed
+/// it (the kernel then reports root, whoever owned it). Blocks for microseconds.
 ///
 /// # Errors
 /// The system does not report its sockets.
 #[cfg(target_os = "linux")]
-pub fn owner_of(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>> {
-    match netlink::owner_of(local, remote) {
-        Ok(Some(owner)) => Ok(Some(owner)),
+pub fn find(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<OpenSocket>> {
+    match netlink::find(local, remote) {
+        Ok(Some(socket)) => Ok(Some(socket)),
         // The kernel may lack the module that answers. The table has every connection.
-        _ => table::owner_of(local, remote),
+        _ => table::find(local, remote),
     }
 }
 
@@ -26,7 +43,7 @@ pub fn owner_of(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>
 /// # Errors
 /// Always.
 #[cfg(not(target_os = "linux"))]
-pub fn owner_of(_: SocketAddr, _: SocketAddr) -> io::Result<Option<u32>> {
+pub fn find(_: SocketAddr, _: SocketAddr) -> io::Result<Option<OpenSocket>> {
     Err(io::Error::from(io::ErrorKind::Unsupported))
 }
 
@@ -47,7 +64,7 @@ mod netlink {
         AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
     };
 
-    use super::{IpAddr, SocketAddr, canonical, io};
+    use super::{IpAddr, OpenSocket, SocketAddr, canonical, io};
 
     /// `SOCK_DIAG_BY_FAMILY`.
     const BY_FAMILY: u16 = 20;
@@ -60,7 +77,7 @@ mod netlink {
     /// Bytes of the answer's header.
     const HEADER: usize = 16;
 
-    pub(super) fn owner_of(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>> {
+    pub(super) fn find(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<OpenSocket>> {
         let (kind, flags) = (SockType::Datagram, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK);
         let netlink = socket(AddressFamily::Netlink, kind, flags, SockProtocol::NetlinkSockDiag)?;
         let fd = netlink.as_raw_fd();
@@ -103,8 +120,8 @@ mod netlink {
         bytes
     }
 
-    /// Reads the owner from an answer; `None` if it is an error, or if no program has the socket open.
-    fn read(answer: &[u8]) -> Option<u32> {
+    /// Reads the socket from an answer; `None` if it is an error, or if no program has the socket open.
+    fn read(answer: &[u8]) -> Option<OpenSocket> {
         let kind = answer.get(4..6).and_then(|bytes| bytes.try_into().ok()).map(u16::from_ne_bytes)?;
         let number = |at: usize| {
             answer
@@ -113,24 +130,24 @@ mod netlink {
                 .map(u32::from_ne_bytes)
         };
         let (user, inode) = (number(64)?, number(68)?);
-        (kind == BY_FAMILY && inode != 0).then_some(user)
+        (kind == BY_FAMILY && inode != 0).then_some(OpenSocket { user, inode: inode.into() })
     }
 }
 
 /// The tables `/proc/net/tcp` and `/proc/net/tcp6`.
 #[cfg(target_os = "linux")]
 mod table {
-    use super::{SocketAddr, canonical, io};
-    use crate::os::socket_table::{Socket, find};
+    use super::{OpenSocket, SocketAddr, canonical, io};
+    use crate::os::socket_table::{self, Socket};
 
-    pub(super) fn owner_of(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>> {
+    pub(super) fn find(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<OpenSocket>> {
         let (local, remote) = (canonical(local), canonical(remote));
         let is_wanted =
             |socket: &Socket| socket.local == local && socket.remote == remote && socket.inode != 0;
         // A program may speak IPv4 through an IPv6 socket.
         for table in ["tcp", "tcp6"] {
-            match find(table, is_wanted) {
-                Ok(Some(socket)) => return Ok(Some(socket.user)),
+            match socket_table::find(table, is_wanted) {
+                Ok(Some(socket)) => return Ok(Some(OpenSocket { user: socket.user, inode: socket.inode })),
                 Ok(None) => {}
                 // Without IPv6 there is no such table.
                 Err(error) if table == "tcp6" && error.kind() == io::ErrorKind::NotFound => {}
@@ -150,8 +167,9 @@ mod tests {
     /// The owner of the client's end of a connection: as [`owner_of`] finds it, and from the table alone.
     fn both(listener: &TcpListener, client: &TcpStream) -> [Option<u32>; 2] {
         let (remote, local) = (client.local_addr().expect("bound"), listener.local_addr().expect("bound"));
-        let table = table::owner_of(remote, local).expect("a table");
-        [owner_of(remote, local).expect("an answer"), table]
+        let table = table::find(remote, local).expect("a table");
+        assert_eq!(find(remote, local).expect("an answer"), table);
+        [owner_of(remote, local).expect("an answer"), table.map(|socket| socket.user)]
     }
 
     #[test]
@@ -170,7 +188,7 @@ mod tests {
             assert_eq!(both(&listener, &client), [own, own], "{connects}");
             let seen = (accepted.peer_addr().expect("a peer"), accepted.local_addr().expect("an address"));
             assert_eq!(
-                netlink::owner_of(seen.0, seen.1).ok(),
+                netlink::find(seen.0, seen.1).ok().map(|found| found.map(|socket| socket.user)),
                 Some(own),
                 "{connects}, as the server sees it"
             );

@@ -21,6 +21,7 @@ pub mod owner;
 pub mod port_holder;
 pub mod private_socket;
 pub mod processes;
+pub mod socket_holder;
 mod socket_table;
 pub mod terminal;
 pub mod usage;

@@ -6,6 +6,8 @@
 //! request without a caller has no permissions. If the token is revoked or expires later, `revocation` ends the streams
 //! that it opened.
 //!
+//! A cluster of one user requires a token only from callers in containers (`container_callers`).
+//!
 //! Custom executors have tokens that only their agent knows. [`check`] lets their requests pass without permissions,
 //! and [`executor_caller`] finds out how they prove who they are.
 
@@ -23,12 +25,15 @@ use base64::engine::general_purpose::STANDARD;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+use super::container_callers::{self, ClientSocket};
 use super::guard::refuse;
+use super::own_cluster::OwnCluster;
 use super::revocation::{end_input_with_access, end_with_access};
 use crate::api::access::{ExecutorCaller, Permissions, is_executor_api, is_open_to_all, roles_of};
 use crate::api::v1::scheduler;
 use crate::client::http::TOKEN_FILE;
-use crate::os::{connection_owner, users};
+use crate::os::connection_owner::{self, OpenSocket};
+use crate::os::users;
 
 /// Who may use the APIs of a listener.
 #[derive(Clone)]
@@ -36,17 +41,19 @@ pub enum Access {
     /// Every client that can connect.
     Open,
     /// The user of this process and root. For a listener on loopback, to which every local user can connect.
-    OwnUser,
+    /// In a container, they need the cluster's token for power over the host.
+    OwnUser(Arc<OwnCluster>),
     /// Callers with a token.
     Tokens(Arc<dyn TokenCheck>),
 }
 
 impl Access {
-    /// The rule for a cluster of one user, by the address of its listener. If other machines can connect, the user
+    /// The rule for the listener at an address. If other machines can connect to a cluster of one user, that user
     /// wanted an open listener.
     #[must_use]
-    pub fn of_own_cluster(listener: std::net::SocketAddr) -> Self {
-        if listener.ip().is_loopback() && connection_owner::IS_SUPPORTED { Self::OwnUser } else { Self::Open }
+    pub fn at(self, listener: std::net::SocketAddr) -> Self {
+        let knows_users = listener.ip().is_loopback() && connection_owner::IS_SUPPORTED;
+        if matches!(self, Self::OwnUser(_)) && !knows_users { Self::Open } else { self }
     }
 }
 
@@ -120,23 +127,23 @@ pub(super) struct Connection {
     pub(super) is_local: bool,
     /// Address of the client.
     client: IpAddr,
-    /// Why the client's user may not use the listener. Only [`Access::OwnUser`] refuses users.
-    refusal: Option<String>,
+    /// The client's socket, or why its user may not use the listener. Only for [`Access::OwnUser`].
+    socket: Option<Result<Arc<ClientSocket>, String>>,
 }
 
 impl Connection {
     /// Identifies the client of an accepted connection.
     pub(super) fn of(stream: &TcpStream, access: &Access) -> Self {
         let (Ok(remote), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else {
-            let refusal = Some("the connection has ended".to_owned());
-            return Self { is_local: false, client: IpAddr::V4(Ipv4Addr::UNSPECIFIED), refusal };
+            let socket = Some(Err("the connection has ended".to_owned()));
+            return Self { is_local: false, client: IpAddr::V4(Ipv4Addr::UNSPECIFIED), socket };
         };
         let is_local = remote.ip().to_canonical().is_loopback() || remote.ip() == local.ip();
-        let refusal = match access {
-            Access::Open | Access::Tokens(_) => None,
-            Access::OwnUser => refusal_of(connection_owner::owner_of(remote, local), users::own().uid),
-        };
-        Self { is_local, client: remote.ip().to_canonical(), refusal }
+        let socket = matches!(access, Access::OwnUser(_)).then(|| {
+            let socket = admitted(connection_owner::find(remote, local), users::own().uid)?;
+            Ok(Arc::new(ClientSocket::new(socket.inode)))
+        });
+        Self { is_local, client: remote.ip().to_canonical(), socket }
     }
 }
 
@@ -153,15 +160,15 @@ pub(super) fn address_of(request: &Parts) -> IpAddr {
     }
 }
 
-/// Why a cluster of the user `own` refuses a connection of the user `owner`.
-fn refusal_of(owner: std::io::Result<Option<u32>>, own: u32) -> Option<String> {
-    let whose = match owner {
-        Ok(Some(owner)) if owner == own || owner == 0 => return None,
-        Ok(Some(owner)) => format!("this connection to {}", users::name_of(owner)),
+/// Returns the socket of a client, or why a cluster of the user `own` refuses it.
+fn admitted(socket: std::io::Result<Option<OpenSocket>>, own: u32) -> Result<OpenSocket, String> {
+    let whose = match socket {
+        Ok(Some(socket)) if socket.user == own || socket.user == 0 => return Ok(socket),
+        Ok(Some(socket)) => format!("this connection to {}", users::name_of(socket.user)),
         Ok(None) => "this connection to no program in the same network namespace".to_owned(),
         Err(error) => format!("the system cannot find the user of this connection ({error})"),
     };
-    Some(format!(
+    Err(format!(
         "this cluster belongs to {}, and {whose}: `mesita dev`, `mesita with` and clusters in tests serve only their own user and root. For several users start `mesita node`, which takes tokens",
         users::name_of(own)
     ))
@@ -174,10 +181,10 @@ pub(super) async fn check(State(access): State<Access>, mut request: Request, ne
     let connection = request.extensions().get::<Connection>();
     let found = match &access {
         Access::Open => Ok(Caller::anybody()),
-        Access::OwnUser => match connection.map(|connection| &connection.refusal) {
-            Some(None) => Ok(Caller::anybody()),
+        Access::OwnUser(cluster) => match connection.and_then(|connection| connection.socket.clone()) {
+            Some(Ok(socket)) => return container_callers::serve(cluster, &socket, request, next).await,
             _ if needs_no_caller(path) => Ok(Caller::of(&Extensions::new())),
-            Some(Some(refusal)) => Err(refuse(path, StatusCode::FORBIDDEN, refusal.clone())),
+            Some(Err(refusal)) => Err(refuse(path, StatusCode::FORBIDDEN, refusal)),
             None => {
                 Err(refuse(path, StatusCode::FORBIDDEN, "the user of this connection is unknown".to_owned()))
             }
@@ -278,7 +285,12 @@ pub(super) fn credentials(value: &HeaderValue) -> Option<(Option<String>, String
 /// file, whose mode decides who can read it.
 fn ask_for_token(path: &str, problem: &str, own_file: Option<&Path>) -> Response<Body> {
     let remedy = "send `Authorization: Bearer TOKEN`, or basic authentication with the token's name and the token; mesita takes it from MESITA_TOKEN";
-    let mut response = refuse(path, StatusCode::UNAUTHORIZED, format!("{problem}: {remedy}"));
+    unauthorized(path, format!("{problem}: {remedy}"), own_file)
+}
+
+/// A 401 response with this message.
+pub(super) fn unauthorized(path: &str, message: String, own_file: Option<&Path>) -> Response<Body> {
+    let mut response = refuse(path, StatusCode::UNAUTHORIZED, message);
     let headers = response.headers_mut();
     for scheme in ["Bearer realm=\"mesita\"", "Basic realm=\"mesita\", charset=\"UTF-8\""] {
         headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(scheme));
@@ -305,6 +317,9 @@ mod tests {
 
     #[test]
     fn only_the_own_user_and_root_are_admitted() {
+        let refusal_of = |user: std::io::Result<Option<u32>>, own| {
+            admitted(user.map(|user| user.map(|user| OpenSocket { user, inode: 1 })), own).err()
+        };
         assert_eq!(refusal_of(Ok(Some(1_000)), 1_000), None);
         assert_eq!(refusal_of(Ok(Some(0)), 1_000), None);
         let other = refusal_of(Ok(Some(65_534)), 1_000).expect("refused");
@@ -319,10 +334,11 @@ mod tests {
 
     #[test]
     fn a_listener_for_other_machines_is_open_on_purpose() {
-        let access = |address: &str| Access::of_own_cluster(address.parse().expect("an address"));
+        let own = Access::OwnUser(Arc::new(OwnCluster::new(Path::new("/data"))));
+        let access = |address: &str| own.clone().at(address.parse().expect("an address"));
         for loopback in ["127.0.0.1:1", "[::1]:1"] {
             assert_eq!(
-                matches!(access(loopback), Access::OwnUser),
+                matches!(access(loopback), Access::OwnUser(_)),
                 connection_owner::IS_SUPPORTED,
                 "{loopback}"
             );

@@ -10,13 +10,14 @@ use axum::routing::any;
 use tokio::sync::mpsc;
 
 use super::access::Caller;
+use super::container_callers::InContainer;
 use super::error::{post_only, refusal, text};
 use super::messages::{accepted, event_stream, read_call, record};
 use super::prefix;
 use super::revocation::{ACCESS_ENDED, LastMessage};
 use crate::api::access::roles_of;
 use crate::api::v1::scheduler::{self, event};
-use crate::api::validate;
+use crate::api::{host_power, validate};
 use crate::base::rng::Rng;
 use crate::client::{ApiError, SchedulerApi, SubscriptionStream};
 
@@ -38,7 +39,7 @@ async fn handle(State(api): State<Arc<dyn SchedulerApi>>, request: Request) -> R
     if parts.method != Method::POST {
         return post_only();
     }
-    let call = match read_call::<scheduler::Call>(&parts.headers, body).await {
+    let mut call = match read_call::<scheduler::Call>(&parts.headers, body).await {
         Ok(call) => call,
         Err(response) => return *response,
     };
@@ -46,7 +47,15 @@ async fn handle(State(api): State<Arc<dyn SchedulerApi>>, request: Request) -> R
         Ok(kind) => kind,
         Err(error) => return refusal(&error, &path),
     };
-    let caller = Caller::of(&parts.extensions);
+    let mut caller = Caller::of(&parts.extensions);
+    if let Some(in_container) = parts.extensions.get::<InContainer>() {
+        if let Err(power) = host_power::check_call(&call) {
+            return in_container.refuse(&path, &format!("this call needs a token, because it has {power}"));
+        }
+        name_new_framework(&mut call);
+        // Its framework may have any role.
+        caller = Caller::anybody();
+    }
     let stream_id = parts.headers.get(STREAM_ID).map(|value| value.to_str().unwrap_or_default().to_owned());
     if kind == scheduler::call::Type::Subscribe {
         return subscribe(api, (call, caller), &parts.headers, stream_id.is_some(), &path).await;
@@ -63,6 +72,16 @@ async fn handle(State(api): State<Arc<dyn SchedulerApi>>, request: Request) -> R
         Ok(()) if kind == scheduler::call::Type::UpdateFramework => text(StatusCode::OK, ""),
         Ok(()) => text(StatusCode::ACCEPTED, ""),
         Err(error) => refusal(&error, &path),
+    }
+}
+
+/// Gives the new framework of a caller in a container an id with which it may subscribe again.
+fn name_new_framework(call: &mut scheduler::Call) {
+    let Some(subscribe) = &mut call.subscribe else { return };
+    let id = subscribe.framework_info.id.get_or_insert_default();
+    if id.value.is_empty() {
+        id.value = format!("{}{}", host_power::FRAMEWORK_PREFIX, Rng::new(rand::random()).uuid());
+        call.framework_id = Some(id.clone());
     }
 }
 

@@ -397,6 +397,8 @@ pub enum MarathonError {
     Locked(Vec<String>),
     /// This version does not support the request yet (501).
     NotImplemented(String),
+    /// The caller may not make this change (403).
+    Forbidden(String),
     /// The request cannot be served at the moment (503).
     Unavailable(String),
 }
@@ -419,6 +421,7 @@ impl std::fmt::Display for MarathonError {
             | Self::NotFound(text)
             | Self::Exists(text)
             | Self::NotImplemented(text)
+            | Self::Forbidden(text)
             | Self::Unavailable(text) => f.write_str(text),
         }
     }

@@ -121,6 +121,7 @@ fn refused(error: &MarathonError) -> Response<Body> {
             (StatusCode::CONFLICT, json!({ "message": LOCKED, "deployments": ids }))
         }
         MarathonError::NotImplemented(text) => (StatusCode::NOT_IMPLEMENTED, message(text)),
+        MarathonError::Forbidden(text) => (StatusCode::FORBIDDEN, message(text)),
         MarathonError::Unavailable(text) => (StatusCode::SERVICE_UNAVAILABLE, message(text)),
     };
     document(status, &body)

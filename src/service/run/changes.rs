@@ -92,7 +92,7 @@ mod tests {
 
     fn ask(request: Request) -> (PendingRequest, Answer) {
         let (answer, answered) = oneshot::channel();
-        (PendingRequest { request, origin: Origin::default(), answer }, answered)
+        (PendingRequest { request, origin: Origin::default(), is_confined: false, answer }, answered)
     }
 
     fn removal(id: usize) -> Request {

@@ -22,10 +22,11 @@ use crate::api::marathon::{MarathonError, Request, Response};
 use crate::api::metrics::MarathonMetrics;
 use crate::api::v1::scheduler;
 use crate::base::clock::{SystemClock, sleep_until};
+use crate::base::id::NodeId;
 use crate::base::spawn::Shutdown;
 use crate::base::time::{Clock, Mono};
 use crate::client::{EventStream, Origin, SchedulerApi, SubscriptionStream};
-use crate::registry::core::{COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, Reply};
+use crate::registry::core::{COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, Reply, Standing};
 use crate::registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use crate::secrets::SecretKeys;
 use crate::service::core::{Effect, HttpResponse, Input, ServiceMetrics, Services};
@@ -41,6 +42,8 @@ pub(super) type AnswerSender<T> = oneshot::Sender<Result<T, MarathonError>>;
 pub(super) struct PendingRequest {
     pub(super) request: Request,
     pub(super) origin: Origin,
+    /// The caller runs in a container and has no token, so it may change only ordinary containers.
+    pub(super) is_confined: bool,
     pub(super) answer: AnswerSender<Response>,
 }
 
@@ -239,6 +242,7 @@ impl ServiceLoop {
         let mut core = Services::new(Arc::clone(view.service()), rand::random());
         core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         core.set_complete_records(view.version() >= COMPLETES_SERVICES);
+        core.set_nodes(nodes_of_agents(&view));
         let unchecked = core.checked_tasks().map(str::to_owned).collect();
         let (changes, observers) = (ChangeQueue::default(), Observers::new(now.mono));
         let waiting_requests = WaitingRequests::new(view.service(), unchecked, now);
@@ -298,6 +302,7 @@ impl ServiceLoop {
         let view = self.registry.view();
         term.core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         term.core.set_complete_records(view.version() >= COMPLETES_SERVICES);
+        term.core.set_nodes(nodes_of_agents(&view));
         let state = Arc::clone(view.service());
         let tasks = term.changes.take_recorded_kills(&state);
         term.waiting_requests.refresh(&state);
@@ -374,13 +379,14 @@ impl ServiceLoop {
         let now = self.clock.now();
         let admitted =
             term.waiting_requests.admit(pending, now).and_then(|pending| term.changes.admit(pending));
-        let Some(PendingRequest { request, origin, answer }) = admitted else { return };
+        let Some(PendingRequest { request, origin, is_confined, answer }) = admitted else { return };
         let changed_group = term.observers.has_readers().then(|| requests::changed_group(&request)).flatten();
         let posted = matches!(request, Request::PutApps { .. } | Request::Pods(_)).then_some(origin);
         let view = self.registry.view();
         let (core, address) = (&term.core, self.address.as_str());
         let context = RequestContext { state: view.service(), core, registry: &view, now, address };
-        match requests::answer(request, context) {
+        let outcome = requests::answer(request, context);
+        match if is_confined { requests::confine(outcome, context) } else { outcome } {
             Answer::Now(result) => {
                 if let (Some(group_id), Err(error)) = (changed_group, &result) {
                     self.publish_refusal(term, group_id, error);
@@ -520,4 +526,9 @@ async fn next_event(stream: &mut Option<SubscriptionStream<scheduler::Event>>) -
         Some(stream) => stream.events.recv().await,
         None => std::future::pending().await,
     }
+}
+
+/// The node of each agent that may still run tasks.
+fn nodes_of_agents(view: &crate::registry::core::State) -> impl Iterator<Item = Option<NodeId>> {
+    view.agents().filter(|(_, agent)| agent.standing != Standing::Gone).map(|(_, agent)| agent.node)
 }

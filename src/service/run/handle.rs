@@ -12,6 +12,7 @@ use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequ
 use super::prober::Prober;
 use super::secrets::SecretStore;
 use crate::api::ApiError;
+use crate::api::access::CONTAINER_CALLER;
 use crate::api::discovery::ReadinessReport;
 use crate::api::marathon::{MarathonError, Request, Response, SecretRequest};
 use crate::api::metrics::{MarathonMetrics, Metrics};
@@ -103,7 +104,7 @@ impl MarathonApi for Handle {
     async fn call_from(
         &self,
         request: Request,
-        _principal: Principal,
+        principal: Principal,
         origin: Origin,
     ) -> Result<Response, MarathonError> {
         self.confirm_leadership().await?;
@@ -121,7 +122,8 @@ impl MarathonApi for Handle {
             }
             request => request,
         };
-        self.ask(|answer| LoopRequest::Call(PendingRequest { request, origin, answer })).await
+        let is_confined = principal.as_deref() == Some(CONTAINER_CALLER);
+        self.ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer })).await
     }
 
     async fn events(&self, types: Vec<String>, client: IpAddr) -> Result<EventStream, MarathonError> {

@@ -155,7 +155,12 @@ mod tests {
     }
 
     fn ask(request: Request) -> PendingRequest {
-        PendingRequest { request, origin: Origin::default(), answer: oneshot::channel().0 }
+        PendingRequest {
+            request,
+            origin: Origin::default(),
+            is_confined: false,
+            answer: oneshot::channel().0,
+        }
     }
 
     fn update(task: &str, state: TaskState) -> Event {

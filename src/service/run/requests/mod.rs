@@ -9,6 +9,7 @@ mod group_views;
 mod groups;
 #[cfg(test)]
 mod groups_tests;
+mod host_power;
 mod info;
 mod kill;
 mod pod_status;
@@ -23,4 +24,5 @@ mod volumes;
 
 pub(super) use answer::{Answer, Proposal, RequestContext, answer, change_response};
 pub(super) use events::{change_events, changed_group, deployment_event, refusal_event};
+pub(super) use host_power::confine;
 pub(super) use secrets::{check_version, no_secret};
