@@ -215,6 +215,8 @@ class Pair:
     first: str
     second: str
     is_race: bool
+    # Time between the two starts of a race, in seconds.
+    delay: float = 0
 
 
 def prepare(
@@ -262,6 +264,7 @@ def try_pair(project: Project, pair: Pair, homes: list[str]) -> list[str]:
             first.verdict(READY.get(pair.first))
             if not project.has_new_rows():
                 problems.append("the first command started no server")
+        time.sleep(pair.delay)
         second = start_second()
         verdicts = [
             first.verdict(READY.get(pair.first)),
@@ -297,6 +300,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--only", choices=COMMANDS, help="only pairs with this command")
     parser.add_argument("--races", action="store_true", help="only pairs at once")
+    parser.add_argument(
+        "--delay",
+        type=float,
+        default=0,
+        help="seconds by which the first command of a race leads, because docker-compose starts more slowly",
+    )
     parser.add_argument("--bind", action="store_true", help="keep the data in a folder")
     parser.add_argument(
         "--two-users",
@@ -307,7 +316,7 @@ def main() -> int:
     in_turn = [] if arguments.races else itertools.product(COMMANDS, repeat=2)
     at_once = itertools.combinations_with_replacement(COMMANDS, 2)
     pairs = [Pair(first, second, False) for first, second in in_turn]
-    pairs += [Pair(first, second, True) for first, second in at_once]
+    pairs += [Pair(first, second, True, arguments.delay) for first, second in at_once]
     pairs = [one for one in pairs if arguments.only in (None, one.first, one.second)]
     homes = ["one", "two"] if arguments.two_users else ["one"]
     failures = 0

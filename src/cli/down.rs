@@ -29,7 +29,7 @@ use super::running::{self, RunningCluster};
 use super::services::{MarathonClient, Service};
 use super::settings::Global;
 use super::target::Target;
-use super::{CliError, Exit, data_loss, foreign_owner, orphans, reap, stop};
+use super::{CliError, Exit, data_loss, foreign_owner, orphans, reap, stop, volume_origin};
 use crate::api::task_labels::PROJECT;
 use crate::os::host;
 
@@ -85,7 +85,7 @@ pub(super) async fn down(arguments: Down, global: &Global, printer: Printer) -> 
     let project = &subject.project;
     let _lock = ProjectLock::take(project, arguments.timeout, printer).await?;
     let cluster = Box::pin(find_cluster(project, global, printer)).await?;
-    confirm_other_folder(project, cluster.as_ref(), &arguments, printer)?;
+    confirm_other_folder(project, cluster.as_ref(), &arguments, printer).await?;
     let mut outcome = match &cluster {
         Some(cluster) => Box::pin(stop_in(cluster, &subject, &arguments, printer)).await?,
         None => Outcome::default(),
@@ -187,14 +187,17 @@ fn uses_this_engine(target: &Target) -> bool {
 }
 
 /// Tells the user that the project came from a second folder with its name, and asks before its data is destroyed.
-fn confirm_other_folder(
+async fn confirm_other_folder(
     project: &Project,
     cluster: Option<&ProjectCluster>,
     arguments: &Down,
     printer: Printer,
 ) -> Result<(), CliError> {
     let killed = || Some(ProjectState::of(project.clone()).ok()?.started?.project);
-    let origin = cluster.and_then(|cluster| cluster.origin(project)).or_else(killed);
+    let mut origin = cluster.and_then(|cluster| cluster.origin(project)).or_else(killed);
+    if origin.is_none() && arguments.volumes {
+        origin = volume_origin::in_other_folder(project).await?;
+    }
     let Some(origin) = origin.filter(|origin| arguments.project_name.is_none() && project.is_copy_of(origin))
     else {
         return Ok(());
@@ -347,6 +350,7 @@ async fn clean_up(
         outcome.removed = remove_unnamed_volumes(&reaper, name).await?;
         if arguments.volumes {
             outcome.removed.extend(remove_named_volumes(subject, name, named).await?);
+            volume_origin::forget(project);
         }
     }
     Ok(())

@@ -51,13 +51,13 @@ pub fn main() -> ExitCode {
 
 /// Prints clap's message. Help and versions count as success, anything else is a usage error.
 fn usage(error: &clap::Error) -> ExitCode {
+    let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     // The message can repeat an argument.
     let text = error.render().to_string();
     match without_passwords(&text) {
-        safe if error.use_stderr() && safe != text => output::say(safe.trim_end()),
+        safe if !is_help && safe != text => output::say(safe.trim_end()),
         _ => output::usage(error),
     }
-    let is_help = matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion);
     if !is_help { Exit::Usage.into() } else { Exit::Ok.into() }
 }
 

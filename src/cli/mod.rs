@@ -104,6 +104,7 @@ mod until_end;
 mod up;
 mod version;
 mod volume;
+mod volume_origin;
 mod wait;
 mod watch;
 mod with;

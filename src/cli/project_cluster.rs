@@ -149,16 +149,11 @@ impl Candidate {
     async fn ask(self, project: &Project, has_token: bool) -> Search {
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.runs_here(project, has_token)).await;
         let answer = answer.unwrap_or_else(|_| Err(CliError::with(Exit::TimedOut, "it does not answer")));
-        let is_elsewhere = EngineChoice::current().differs_from(self.engine.as_deref());
         match answer {
             Ok(Some(true)) => Search::Found(Box::new(ProjectCluster { target: self.target, own: None })),
             Ok(Some(false)) => Search::OtherEngine(self.target),
             Ok(None) => Search::Absent,
-            Err(error)
-                if self.may_be_node
-                    && !is_elsewhere
-                    && matches!(error.exit, Exit::NoLeader | Exit::TimedOut) =>
-            {
+            Err(error) if self.may_hide_project(&error).await => {
                 let (address, title) = (self.target.address(), project.title());
                 let message = format!("the cluster at {address} cannot say whether it runs {title}: {error}");
                 Search::Undecided(CliError { message, ..error })
@@ -169,6 +164,22 @@ impl Candidate {
                 Search::Absent
             }
         }
+    }
+
+    /// Whether this can be a node that runs the project, although it answers with an error.
+    async fn may_hide_project(&self, error: &CliError) -> bool {
+        if !self.may_be_node || EngineChoice::current().differs_from(self.engine.as_deref()) {
+            return false;
+        }
+        match error.exit {
+            // Any web server can be unavailable, but a master tells its status also without a leader.
+            Exit::NoLeader => self.engine.is_some() || self.status().await.is_ok(),
+            exit => exit == Exit::TimedOut,
+        }
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, CliError> {
+        read(&checked(self.target.client()?.get(PATH).await?)?)
     }
 
     /// Whether the cluster runs the project with the engine of this command. `None` if it does not have the project.
@@ -184,7 +195,7 @@ impl Candidate {
         if foreign_owner::has_container_here(name, &self.target).await? {
             return Ok(Some(true));
         }
-        let status: ClusterStatus = read(&checked(self.target.client()?.get(PATH).await?)?)?;
+        let status = self.status().await?;
         let has_containers =
             apps.iter().any(|app| app["container"]["docker"].is_object() && app["tasksRunning"] != 0);
         let peers: Vec<&str> = status

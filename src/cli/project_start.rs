@@ -20,12 +20,12 @@ use super::project_state::{DeploymentRecord, ProjectState};
 use super::services::MarathonClient;
 use super::settings::Global;
 use super::sources::{Definitions, no_definitions};
-use super::{CliError, Exit, deploy, reap, running};
+use super::{CliError, Exit, deploy, reap, running, volume_origin};
 
 /// Number of times that a node without a leader is asked for the project. An election takes a few seconds.
-const SEARCH_ATTEMPTS: u32 = 10;
+const SEARCH_ATTEMPTS: u32 = 3;
 /// Pause between two of these attempts.
-const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time that the cluster of a `run` needs to stop its services.
 const TEMPORARY_END_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -70,6 +70,7 @@ impl Start<'_> {
         let Some((cluster, stay)) = self.find(&project, global, printer).await? else {
             Box::pin(reap::clean_up_before_start(&project, printer)).await?;
             foreign_owner::check(self.definitions, Starter::New(self.data_dir)).await?;
+            volume_origin::take_over(self.definitions, printer).await?;
             return Ok(Destination::New(lock));
         };
         foreign_owner::check(self.definitions, Starter::Cluster(&cluster.target)).await?;
@@ -126,10 +127,11 @@ impl Start<'_> {
 /// The cluster does not answer, or its announcement cannot be changed.
 pub(super) async fn take_over(
     cluster: &ProjectCluster,
-    project: &Project,
+    definitions: &Definitions,
     global: &Global,
     printer: Printer,
 ) -> Result<(), CliError> {
+    let project = &definitions.project()?;
     let Some(name) = &project.name else { return Ok(()) };
     let (origin, address) = (cluster.origin(project), cluster.target.address());
     let is_unknown = global.addr.is_some() && running::at(&cluster.target).is_none_or(|one| !one.is_node);
@@ -140,12 +142,16 @@ pub(super) async fn take_over(
     }
     if let Some(own) = &cluster.own {
         printer.warning(&project.takeover_warning(&own.project));
+        volume_origin::record(definitions);
         if own.is_background {
             ProjectState::of(own.project.clone())?.moved_to(project.clone()).record_start()?;
         }
         return own.announce_for(project);
     }
-    if !project_cluster::apps_of(&MarathonClient::new(&cluster.target)?, name).await?.is_empty() {
+    if project_cluster::apps_of(&MarathonClient::new(&cluster.target)?, name).await?.is_empty() {
+        volume_origin::take_over(definitions, printer).await?;
+    } else {
+        volume_origin::record(definitions);
         printer.warning(&match &origin {
             Some(origin) => project.takeover_warning(origin),
             None => format!(
@@ -189,7 +195,7 @@ pub(super) async fn deploy(arguments: Deploy, global: &Global, printer: Printer)
         }
     };
     let services = MarathonClient::new(&cluster.target)?;
-    take_over(&cluster, &project, global, printer).await?;
+    take_over(&cluster, &definitions, global, printer).await?;
     let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
     let deploying = Box::pin(deploy::deploy_definitions(definitions, arguments, &cluster.target, printer));
     refusals.during(deploying).await?

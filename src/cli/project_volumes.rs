@@ -115,31 +115,39 @@ impl ProjectVolumes {
 /// The volumes of a temporary cluster to which the compose file gives no name. Their usual names follow from project and
 /// service, so parallel clusters of one project would share them.
 pub(super) struct TemporaryVolumes {
-    /// The label that they have. `None` if there are none.
-    label: Option<String>,
+    /// Identifies the cluster, and ends the names of its volumes.
+    id: String,
 }
 
 impl TemporaryVolumes {
+    /// Those of the cluster with this ready line.
+    pub(super) fn of(ready: &Value) -> Self {
+        let data_dir = ready["data_dir"].as_str().unwrap_or_default();
+        Self { id: format!("{:08x}", crc32c::crc32c(data_dir.as_bytes())) }
+    }
+
+    /// Those of the target, if it is the cluster of a `mesita with` that runs this command.
+    #[cfg(feature = "docker")]
+    pub(super) fn of_parent(target: &super::target::Target) -> Option<Self> {
+        let ready: Value = serde_json::from_str(&std::env::var("MESITA_READY").ok()?).ok()?;
+        let mut masters = ready["masters"].as_array()?.iter().filter_map(Value::as_str);
+        masters.any(|base| target.is_at(&super::target::Target::at(base))).then(|| Self::of(&ready))
+    }
+
     /// Gives the apps volumes that no other cluster has.
-    pub(super) fn give_to(apps: &mut [Value]) -> Self {
-        let id = format!("{:08x}", rand::random::<u32>());
-        let mut label = None;
+    pub(super) fn give_to(&self, apps: &mut [Value]) {
+        let own = |part: &str| match part.starts_with("source=") {
+            true => format!("{part}_{},volume-label={}", self.id, self.label()),
+            false => part.to_owned(),
+        };
         let lists =
             apps.iter_mut().filter_map(|app| app.pointer_mut("/container/docker/parameters")?.as_array_mut());
         for parameter in lists.flatten() {
-            if !volume_of(parameter).is_some_and(|(_, labels)| labels.contains(SERVICE)) {
-                continue;
+            if volume_of(parameter).is_some_and(|(_, labels)| labels.contains(SERVICE)) {
+                let parts = parameter["value"].as_str().unwrap_or_default().split(',');
+                parameter["value"] = parts.map(own).collect::<Vec<_>>().join(",").into();
             }
-            let own = label.insert(format!("{TEMPORARY_LABEL}={id}"));
-            let parts = parameter["value"].as_str().unwrap_or_default().split(',');
-            let renamed =
-                parts.map(
-                    |part| if part.starts_with("source=") { format!("{part}_{id}") } else { part.to_owned() },
-                );
-            parameter["value"] =
-                renamed.chain([format!("volume-label={own}")]).collect::<Vec<_>>().join(",").into();
         }
-        Self { label }
     }
 
     /// Removes the volumes. The cluster must have ended.
@@ -147,8 +155,11 @@ impl TemporaryVolumes {
     /// # Errors
     /// The engine cannot remove one.
     pub(super) async fn remove(self) -> Result<(), CliError> {
-        let Some(label) = self.label else { return Ok(()) };
-        remove_from_engine(&unused_with_label(&label).await?).await.map(drop)
+        remove_from_engine(&unused_with_label(&self.label()).await?).await.map(drop)
+    }
+
+    fn label(&self) -> String {
+        format!("{TEMPORARY_LABEL}={}", self.id)
     }
 }
 
@@ -260,9 +271,8 @@ mod tests {
         assert_eq!(unnamed_volumes(&definition(2)), ["shop_db_1a", "shop_db_1a_2"]);
         assert_eq!(named_volumes(&definition(2)), ["shop_logs"]);
         let mut apps = [definition(1)];
-        let label = TemporaryVolumes::give_to(&mut apps).label.expect("it has such a volume");
-        let (_, id) = label.split_once('=').expect("a value");
-        assert_eq!(unnamed_volumes(&apps[0]), [format!("shop_db_1a_{id}")]);
+        TemporaryVolumes { id: "2b".to_owned() }.give_to(&mut apps);
+        assert_eq!(unnamed_volumes(&apps[0]), ["shop_db_1a_2b"]);
         assert_eq!(named_volumes(&apps[0]), ["shop_logs"]);
         assert_eq!(unnamed_volumes(&definition(0)), ["shop_db_1a"], "the service was stopped before");
         assert!(unnamed_volumes(&json!({ "id": "/shop/web", "cmd": "serve" })).is_empty());

@@ -17,6 +17,8 @@ use super::orphans::OrphanPolicy;
 use super::output::Printer;
 use super::project::{self, Project, ReadFiles};
 use super::project_state::ProjectState;
+#[cfg(feature = "docker")]
+use super::project_volumes::TemporaryVolumes;
 use super::running::{self, RunningCluster};
 #[cfg(feature = "docker")]
 use super::several_machines::{self, Shipment};
@@ -202,6 +204,14 @@ impl Definitions {
         GeneratedFiles::hold(Project::of_compose(project.name.clone(), &project.folder))
     }
 
+    /// Whether the compose project defines volumes that belong to it, and that outlive `mesita down`.
+    pub(super) fn has_named_volumes(&self) -> bool {
+        self.compose
+            .iter()
+            .flat_map(|loaded| loaded.project.volumes.values())
+            .any(|volume| !volume.is_external)
+    }
+
     /// Whether the definitions are a compose project.
     pub(super) fn are_compose(&self) -> bool {
         self.compose.is_some()
@@ -282,7 +292,13 @@ impl Definitions {
             Some(target) => several_machines::archives_of(target).await?,
             None => None,
         };
-        let (Some(archives), Some(target)) = (archives, target) else { return self.into_apps(printer).await };
+        let (Some(archives), Some(target)) = (archives, target) else {
+            let mut apps = self.into_apps(printer).await?;
+            if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {
+                volumes.give_to(&mut apps);
+            }
+            return Ok(apps);
+        };
         if let Some(loaded) = &mut self.compose {
             several_machines::prepare_secrets(&mut loaded.project, target).await?;
         }

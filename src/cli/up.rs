@@ -151,7 +151,7 @@ pub(super) async fn update(
 ) -> Result<Exit, CliError> {
     let (project, target) = (definitions.project()?, &cluster.target);
     let services = MarathonClient::new(target)?;
-    Box::pin(project_start::take_over(cluster, &project, global, printer)).await?;
+    Box::pin(project_start::take_over(cluster, &definitions, global, printer)).await?;
     let mut interrupt = Interrupt::install()?;
     let files = definitions.hold_files();
     let apps = tokio::select! {

@@ -20,7 +20,7 @@ use super::signals::Interrupt;
 use super::sources::{Definitions, Sources};
 use super::target::Target;
 use super::wait::DeploymentFailure;
-use super::{CliError, Exit, dev, ready, reap, wait};
+use super::{CliError, Exit, dev, ready, reap, volume_origin, wait};
 use crate::config::{Executor, FAKE_RESOURCES, HostAccess, NodeCommand, NodeConfig, Settings};
 use crate::node::Node;
 use crate::os::ended::exit_code;
@@ -73,16 +73,19 @@ pub(super) async fn with(arguments: With, printer: Printer) -> Result<Exit, CliE
         },
         None => Vec::new(),
     };
-    let volumes = TemporaryVolumes::give_to(&mut apps);
     let started = Box::pin(Node::start(config)).await;
     let mut node = started.map_err(|error| as_own_failure(CliError::new(error.to_string())))?;
+    let volumes = TemporaryVolumes::of(&ready::line(&node));
+    volumes.give_to(&mut apps);
+    // The command may deploy a compose project, too.
+    let may_have_volumes = !arguments.fake && (compose.is_some() || passes_on);
     let outcome =
         run_with_cluster(&mut node, apps, compose, arguments, printer, &mut parent, &mut interrupt).await;
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
     if let Err(left) = stopped {
         printer.error(&CliError::not_cleaned_up(&left));
     }
-    if let Err(error) = volumes.remove().await {
+    if may_have_volumes && let Err(error) = volumes.remove().await {
         printer.error(&error);
     }
     outcome.map_err(as_own_failure)
@@ -97,6 +100,7 @@ async fn prepare(
     if definitions.are_compose() && !is_simulated {
         reap::clean_up_before_start(&definitions.project()?, printer).await?;
         foreign_owner::check(&definitions, Starter::New(None)).await?;
+        volume_origin::take_over(&definitions, printer).await?;
     }
     definitions.into_apps(printer).await
 }

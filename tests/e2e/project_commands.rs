@@ -10,7 +10,7 @@ use mesita::os::terminal::{PseudoTerminal, WindowSize, start_on};
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{engine, remove_containers_with};
+use crate::engine::{engine, remove_containers_of};
 use crate::nodes::{self, Node};
 use crate::support::{DEADLINE, end, lines_of, output_of, own_run_id, signal_process, wait_for};
 
@@ -113,6 +113,9 @@ fn racing_commands_and_other_folders_find_one_cluster() {
     assert_eq!((listed(&shop).len(), starts(&shop)), (1, 1));
     assert_eq!(says_in(&shop, &renamed, &["down"]).0, "stopped db\n");
     assert!(listed(&shop).is_empty());
+    // The volume has outlived the project.
+    let (_, said) = says_in(&shop, &shop.path(), &["run", "--no-deps", "job"]);
+    assert!(said.contains(&format!("have the data of the project in {}", renamed.display())), "{said}");
 }
 
 #[test]
@@ -134,23 +137,30 @@ fn commands_find_the_node_that_runs_their_project() {
     assert!(stopped.contains("stopped db\n") && !has_volume(&shop), "{stopped}");
 }
 
+/// Creates the container of the database as Docker Compose would, and returns its name.
+fn create_as_compose(shop: &ComposeFolder, binds: &[&str]) -> String {
+    let label = |name: &str| format!("com.docker.compose.{name}");
+    let labels = json!({
+        label("project"): shop.name, label("service"): "db", label("oneoff"): "False", "MESITA_RUN_ID": own_run_id(),
+    });
+    let body = json!({
+        "Image": shop.name, "Cmd": ["sleep", "1000"], "Labels": labels, "Volumes": { "/unnamed": {} },
+        "HostConfig": { "Binds": binds, "NetworkMode": "none" },
+    });
+    let name = format!("{}-db-1", shop.name);
+    let (status, answer) =
+        engine("POST", &format!("/containers/create?name={name}"), body.to_string().as_bytes());
+    assert_eq!(status, 201, "{answer}");
+    name
+}
+
 #[test]
 fn nothing_starts_or_is_removed_beside_docker_compose() {
     let Some(shop) = shop() else { return };
     shop.says(&["up", "-d"]);
     shop.says(&["down"]);
-    let label = |name: &str| format!("com.docker.compose.{name}");
-    let labels = json!({
-        label("project"): shop.name, label("service"): "db", label("oneoff"): "False", "MESITA_RUN_ID": own_run_id(),
-    });
-    // Without the volume, only mesita's own care keeps it.
-    let body =
-        json!({ "Image": shop.name, "Cmd": ["sleep", "1000"], "Labels": labels, "NetworkDisabled": true });
-    let container = format!("{}-db-1", shop.name);
-    assert_eq!(
-        engine("POST", &format!("/containers/create?name={container}"), body.to_string().as_bytes()).0,
-        201
-    );
+    // Without a mount of the volume, only mesita's own care keeps it.
+    let container = create_as_compose(&shop, &[]);
     assert_eq!(engine("POST", &format!("/containers/{container}/start"), b"").0, 204);
     let with = ["with", "compose.yaml", "--", "true"];
     for command in
@@ -163,7 +173,24 @@ fn nothing_starts_or_is_removed_beside_docker_compose() {
     }
     assert!(listed(&shop).is_empty() && shop.containers("db").is_empty() && has_volume(&shop));
     assert_eq!(engine("GET", &format!("/containers/{container}/json"), b"").1["State"]["Running"], true);
-    remove_containers_with(&format!("{}={}", label("project"), shop.name));
+    remove_containers_of(&own_run_id());
+}
+
+#[test]
+fn a_refusal_of_the_agent_ends_a_command_and_its_cluster() {
+    let Some(shop) = shop() else { return };
+    // Only the agent looks at stopped containers. It must not replace this one, which has a volume without a name.
+    let container = create_as_compose(&shop, &[&format!("{}_data:/data", shop.name)]);
+    for action in ["start", "kill", "wait"] {
+        assert!(engine("POST", &format!("/containers/{container}/{action}"), b"").0 < 300, "{action}");
+    }
+    for command in [&["up", "-d"][..], &["dev"], &["run", "job"]] {
+        let refused = shop.run(command);
+        let is_explained = errors(&refused).contains(&format!("{container} is stopped"));
+        assert!(!refused.status.success() && is_explained, "{command:?}: {refused:?}");
+        assert!(listed(&shop).is_empty(), "{command:?}");
+    }
+    remove_containers_of(&own_run_id());
 }
 
 #[test]
@@ -191,7 +218,9 @@ fn with_runs_in_parallel_unless_data_is_shared() {
     assert!(first.finish());
 
     shop.save(&json!({ "services": { "db": shop.service(SLEEP, json!({ "volumes": ["/data"] })) } }));
-    let (mut first, mut second) = (with("compose.yaml"), with("compose.yaml"));
+    let deploy = format!("{} deploy && cat", env!("CARGO_BIN_EXE_mesita"));
+    let mut first = with("compose.yaml");
+    let mut second = Foreground::start(shop.command(&["with", "--", "sh", "-c", &deploy])).0;
     let volume = |container: &Value| {
         let mut mounts = container["Mounts"].as_array().expect("mounts").iter();
         mounts.find_map(|mount| mount["Name"].as_str()).expect("a volume").to_owned()
