@@ -73,6 +73,7 @@ impl SourceTree {
                 }
             }
         }
+        changes.retain(|path, _| rules.iter().any(|rule| path.starts_with(&rule.definition().path)));
         changes
     }
 }

@@ -16,6 +16,8 @@ use tar::EntryType;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::decide::{FileTargets, Source};
+use crate::base::clock::SystemClock;
+use crate::base::time::Clock as _;
 use crate::cli::CliError;
 use crate::cli::attach::start_error;
 use crate::cli::compose_apps::user_of;
@@ -255,11 +257,14 @@ impl ContainerTree<'_> {
 /// Writes an archive into a temporary file. Leaves out what does not exist any more: its removal is reported next.
 fn pack(entries: &[Entry]) -> io::Result<File> {
     let mut archive = tar::Builder::new(BufWriter::new(tempfile::tempfile()?));
+    let now = u64::try_from(SystemClock::new().now().wall.nanos() / 1_000_000_000).unwrap_or(0);
     for Entry { target, source, owner } in entries {
         // The names in the archive start at the root of the container.
         let name = target.strip_prefix("/").unwrap_or(target);
         let Some(source) = source else {
-            archive.append_data(&mut owner.header(EntryType::Directory, FOLDER_MODE), name, io::empty())?;
+            let mut header = owner.header(EntryType::Directory, FOLDER_MODE);
+            header.set_mtime(now);
+            archive.append_data(&mut header, name, io::empty())?;
             continue;
         };
         match add(&mut archive, source, name, *owner) {

@@ -50,17 +50,20 @@ impl Reaper {
                 return Ok(Vec::new());
             }
         };
-        let mut labels = vec![format!("{PROJECT}={project}")];
-        if !with_named {
-            // Only volumes without a name in the file have the name of a service.
-            labels.push(SERVICE.to_owned());
-        }
-        let filters = HashMap::from([("label", labels), ("dangling", vec!["true".to_owned()])]);
+        // Podman lists the volumes that match any of several filters, and Docker those that match all.
+        let filters = HashMap::from([("dangling", vec!["true"])]);
         let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
         let found = client.list_volumes(Some(options)).await.map_err(|error| explain(&error))?;
-        let names: Vec<String> = found.volumes.into_iter().flatten().map(|volume| volume.name).collect();
-        remove(client, &names).await
+        let volumes = found.volumes.into_iter().flatten();
+        let own = volumes.filter(|volume| ends_with_project(&volume.labels, project, with_named));
+        remove(client, &own.map(|volume| volume.name).collect::<Vec<_>>()).await
     }
+}
+
+/// Whether the volume with these labels is removed with a project.
+fn ends_with_project(labels: &HashMap<String, String>, project: &str, with_named: bool) -> bool {
+    // Only volumes without a name in the file have the name of a service.
+    labels.get(PROJECT).is_some_and(|own| own == project) && (with_named || labels.contains_key(SERVICE))
 }
 
 /// Removes a volume that was created for a compose project. A volume that does not exist is no error.
@@ -105,5 +108,20 @@ async fn remove_one(client: &bollard::Docker, name: &str) -> Result<bool, String
             }
             Err(error) => return Err(explain(&error)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn named_volumes_and_those_of_other_projects_stay() {
+        let named = HashMap::from([(PROJECT.to_owned(), "shop".to_owned())]);
+        let mut unnamed = named.clone();
+        unnamed.insert(SERVICE.to_owned(), "db".to_owned());
+        assert!(!ends_with_project(&named, "shop", false) && ends_with_project(&named, "shop", true));
+        assert!(ends_with_project(&unnamed, "shop", false) && !ends_with_project(&unnamed, "notes", true));
+        assert!(!ends_with_project(&HashMap::new(), "shop", true));
     }
 }
