@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::path::{Component, Path};
 
 use super::discovery::VIP_PREFIX;
-use super::docker::{DROPPED_CAPABILITIES, MountSource, Parameter};
+use super::docker::{MountSource, Parameter};
 use super::marathon::{App, LinuxInfo, Pod, Volume};
 use super::task_labels::{self, NETWORKS};
 use super::v1::offer::operation::Type as OperationType;
@@ -56,7 +56,9 @@ pub fn check_app(app: &App) -> Result<(), String> {
     let keeps_response = app.readiness_checks.iter().any(|check| check.preserve_last_response);
     refuse_if(keeps_response, "a readiness check that keeps its response")?;
     container.volumes.iter().try_for_each(|volume| check_volume(app, volume))?;
-    docker.parameters.iter().try_for_each(|one| check_parameter(&one.key, &one.value))?;
+    let is_host_network =
+        app.is_host_mode() || app.networks.iter().any(|network| network.name.as_deref() == Some("host"));
+    check_parameters(docker.parameters.iter().map(|one| (&*one.key, &*one.value)), is_host_network)?;
     let ports = app.port_definitions.iter().flatten().map(|port| &port.labels);
     let ports = ports.chain(app.mappings().iter().map(|port| &port.labels));
     ports.chain([&app.labels]).try_for_each(check_labels)
@@ -157,7 +159,9 @@ fn check_container(container: &v1::ContainerInfo) -> Result<(), String> {
     refuse_if(!container.linux_info.iter().all(is_default) || container.rlimit_info.is_some(), ISOLATION)?;
     let Some(docker) = &container.docker else { return Ok(()) };
     refuse_if(docker.privileged(), PRIVILEGED)?;
-    docker.parameters.iter().try_for_each(|one| check_parameter(&one.key, &one.value))
+    let is_host_network = docker.network() == v1::container_info::docker_info::Network::Host
+        || container.network_infos.iter().any(|network| network.name() == "host");
+    check_parameters(docker.parameters.iter().map(|one| (&*one.key, &*one.value)), is_host_network)
 }
 
 fn check_resources(resources: &[v1::Resource]) -> Result<(), String> {
@@ -166,11 +170,24 @@ fn check_resources(resources: &[v1::Resource]) -> Result<(), String> {
     refuse_if(resources.iter().any(|resource| resource.name == "gpus"), GPUS)
 }
 
-fn check_parameter(key: &str, value: &str) -> Result<(), String> {
-    let parameter = Parameter::parse(key, value).ok();
-    let is_ordinary = parameter.as_ref().is_some_and(|parameter| {
+fn check_parameters<'a>(
+    parameters: impl Iterator<Item = (&'a str, &'a str)>,
+    is_host_network: bool,
+) -> Result<(), String> {
+    let parsed = parameters.map(|(key, value)| check_parameter(key, value)).collect::<Result<Vec<_>, _>>()?;
+    // Compose services have this capability. In the network of the host, it shows the tokens of other callers.
+    let reads_packets = parsed.iter().any(|one| matches!(one, Parameter::CapAdd(name) if name == "NET_RAW"));
+    let shares_network =
+        is_host_network || parsed.iter().any(|one| matches!(one, Parameter::NetworkOfService(_)));
+    refuse_if(
+        reads_packets && shares_network,
+        "the capability NET_RAW in the network of the host or of another service",
+    )
+}
+
+fn check_parameter(key: &str, value: &str) -> Result<Parameter, String> {
+    let is_ordinary = |parameter: &Parameter| {
         let has_ordinary_value = match parameter {
-            Parameter::CapAdd(name) => !DROPPED_CAPABILITIES.contains(&name.as_str()),
             Parameter::Ulimit { name, .. } => ORDINARY_ULIMITS.contains(&name.as_str()),
             // A volume with a name may exist already, with the data of others or as a directory of the host.
             Parameter::Mount(mount) => match &mount.source {
@@ -182,9 +199,10 @@ fn check_parameter(key: &str, value: &str) -> Result<(), String> {
             _ => true,
         };
         has_ordinary_value && parameter.needed_permission().is_none()
-    });
+    };
     let is_listed = ORDINARY_PARAMETERS.split_whitespace().any(|listed| listed == key);
-    refuse_if(!is_listed || !is_ordinary, &format!("the parameter {key}={value}"))
+    let parameter = Parameter::parse(key, value).ok().filter(|parameter| is_listed && is_ordinary(parameter));
+    parameter.ok_or_else(|| format!("the parameter {key}={value}"))
 }
 
 fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {

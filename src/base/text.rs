@@ -41,8 +41,7 @@ const HIDDEN: &str = "***";
 /// too, because that is how tokens are written.
 #[must_use]
 pub fn url_without_password(url: &str) -> String {
-    let start = url.find("://").map_or(0, |at| at + "://".len());
-    let (scheme, rest) = url.split_at(start);
+    let (scheme, rest) = url.split_at(find_scheme_end(url).map_or(0, |(_, end)| end));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let server = authority.rsplit('@').next().unwrap_or_default();
     let port = server.rsplit(']').next().and_then(|end| end.split_once(':')).map(|(_, port)| port);
@@ -53,26 +52,36 @@ pub fn url_without_password(url: &str) -> String {
     let (login, end) = rest.split_at(at);
     match login.split_once(':') {
         Some((user, _)) => format!("{scheme}{user}:{HIDDEN}{end}"),
-        None if scheme.ends_with("http://") || scheme.ends_with("https://") => {
-            format!("{scheme}{HIDDEN}{end}")
-        }
+        None if is_http(scheme.trim_end_matches([':', '/'])) => format!("{scheme}{HIDDEN}{end}"),
         None => url.to_owned(),
     }
+}
+
+/// The start and the end of the first `://`. A URL that was taken for the path of a file has lost a slash.
+fn find_scheme_end(text: &str) -> Option<(usize, usize)> {
+    text.match_indices(":/").find_map(|(at, _)| {
+        let slashes = if text[at..].starts_with("://") { 2 } else { 1 };
+        (slashes == 2 || is_http(&text[..at])).then_some((at, at + 1 + slashes))
+    })
+}
+
+fn is_http(up_to_colon: &str) -> bool {
+    up_to_colon.ends_with("http") || up_to_colon.ends_with("https")
 }
 
 /// Hides the passwords of all URLs in a message.
 #[must_use]
 pub fn without_passwords(text: &str) -> String {
     let (mut shown, mut rest) = (String::with_capacity(text.len()), text);
-    while let Some(at) = rest.find("://") {
+    while let Some((at, after)) = find_scheme_end(rest) {
         let start = rest[..at].trim_end_matches(|letter: char| letter.is_ascii_alphanumeric()).len();
-        let after = &rest[at + "://".len()..];
+        let after = &rest[after..];
         let word =
             after.split(|letter: char| letter.is_whitespace() || letter == '"').next().unwrap_or_default();
         // The word may be a list of URLs.
-        let own = word
-            .split_once("://")
-            .map_or(word, |(own, _)| own.trim_end_matches(|letter: char| letter.is_ascii_alphanumeric()));
+        let own = find_scheme_end(word).map_or(word, |(next, _)| {
+            word[..next].trim_end_matches(|letter: char| letter.is_ascii_alphanumeric())
+        });
         let end = rest.len() - after.len() + own.len();
         shown.push_str(&rest[..start]);
         shown.push_str(&url_without_password(&rest[start..end]));
@@ -92,6 +101,7 @@ mod tests {
             ("https://me:se@cr:et@[::1]:1", "https://me:***@[::1]:1"),
             ("http://me:se/cr?et#@host/a", "http://me:***@host/a"),
             ("http://me:/secret@host/a", "http://me:***@host/a"),
+            ("http:/me:secret@host", "http:/me:***@host"),
             ("redis://:secret@host", "redis://:***@host"),
             ("https://token@host/repository.git", "https://***@host/repository.git"),
         ] {

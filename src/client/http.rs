@@ -294,9 +294,11 @@ impl HttpClient {
         body: Option<Content>,
         stream_id: Option<&str>,
     ) -> Result<Response<Incoming>, ApiError> {
+        // Before the request: a clone may find the token while this request is under way without it.
+        let known = self.token.authorization.get();
         let response = self.request_once(method.clone(), path, body.clone(), stream_id).await?;
         let file = response.headers().get(TOKEN_FILE).and_then(|file| file.to_str().ok());
-        let (Some(find), Some(file), None) = (self.token.find, file, self.token.authorization.get()) else {
+        let (Some(find), Some(file), None) = (self.token.find, file, known) else {
             return Ok(response);
         };
         if response.status() != StatusCode::UNAUTHORIZED {

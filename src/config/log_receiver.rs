@@ -70,8 +70,9 @@ impl LogReceiver {
     /// The text is no receiver. The error says why.
     pub fn parse(text: &str) -> Result<Self, String> {
         let (scheme, rest) = text.split_once("://").unwrap_or((text, ""));
-        if rest.contains('@') && scheme != "file" {
+        if text.contains('@') && scheme != "file" {
             // The text is not part of the error, because it may contain a password.
+            let scheme = if scheme.contains('@') { "KIND" } else { scheme };
             return Err(format!("receivers have no user and no password: write only {scheme}://HOST:PORT"));
         }
         let (format, transport, port) = match scheme {

@@ -95,7 +95,7 @@ pub(super) struct Environment {
     /// The images and files that the masters keep for the agents. Unset if other machines cannot join the cluster.
     pub(super) archives: OnceLock<Arc<dyn ArchiveSource>>,
     /// What the listeners share if other machines cannot join the cluster.
-    own_cluster: Arc<server::OwnCluster>,
+    pub(super) own_cluster: Arc<server::OwnCluster>,
 }
 
 impl Environment {
@@ -133,17 +133,6 @@ impl Environment {
     /// Who may use the APIs of a cluster that other machines cannot join.
     pub(super) fn own_user(&self) -> server::Access {
         server::Access::OwnUser(Arc::clone(&self.own_cluster))
-    }
-
-    /// Provides the token for callers in containers, if the cluster has one user. It serves all others without it.
-    pub(super) fn open_own_token(&self) {
-        if self.config.sockets
-            && self.config.peers.is_none()
-            && let Err(error) = self.own_cluster.open_token()
-        {
-            let file = self.own_cluster.token_file();
-            tracing::warn!(file = %file.display(), %error, "callers in containers cannot use a token");
-        }
     }
 
     fn listens(&self, number: usize) -> (Listen, Listen) {
@@ -283,8 +272,7 @@ impl RunningMaster {
             jobs.spawn("journal", watch_leadership(leadership, number, journal));
         }
         if let Some(listeners) = listeners {
-            let access = access.clone().unwrap_or_else(|| environment.own_user());
-            serve_apis(&mut jobs, listeners, router, &config.hostnames, access);
+            serve_apis(&mut jobs, listeners, router, environment, access.clone());
         }
         Ok(Self { jobs, registry, leader_connector, directory_source, addresses, peer, access, forwarder })
     }
@@ -295,9 +283,11 @@ fn serve_apis(
     jobs: &mut BackgroundJobs,
     (master, marathon): (TcpListener, TcpListener),
     router: axum::Router,
-    hostnames: &[String],
-    access: server::Access,
+    environment: &Environment,
+    access: Option<server::Access>,
 ) {
+    let (hostnames, access) =
+        (&environment.config.hostnames, access.unwrap_or_else(|| environment.own_user()));
     serve(jobs, "master server", master, router.clone(), hostnames, access.clone(), pending());
     let router = server::at_marathon_port(router);
     serve(jobs, "marathon server", marathon, router, hostnames, access, pending());

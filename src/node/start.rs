@@ -98,8 +98,7 @@ impl Node {
         let masters = start_masters(&environment).await?;
         // Claim the data directory only after its stores are open; until then another process may own it.
         if !masters.is_empty() {
-            data.write_owner(outlives)?;
-            environment.open_own_token();
+            claim_data(&environment, outlives)?;
         }
         let bound: Vec<_> = masters.iter().flatten().filter_map(|master| master.addresses).collect();
 
@@ -466,6 +465,21 @@ fn open_data(config: &NodeConfig) -> Result<Data, StartError> {
         data.check_master_count(config.masters)?;
     }
     Ok(data)
+}
+
+/// Records this process as the owner of its data directory. A cluster of one user also puts the token for callers in
+/// containers there, but serves all other callers without it.
+fn claim_data(environment: &master::Environment, outlives: bool) -> Result<(), StartError> {
+    let master::Environment { config, data, own_cluster, .. } = environment;
+    data.write_owner(outlives)?;
+    if config.sockets
+        && config.peers.is_none()
+        && let Err(error) = own_cluster.open_token()
+    {
+        let file = own_cluster.token_file();
+        tracing::warn!(file = %file.display(), %error, "callers in containers cannot use a token");
+    }
+    Ok(())
 }
 
 /// Starts the masters. The first of several campaigns at once, without an election timeout, because no master leads

@@ -201,6 +201,17 @@ fn a_container_runs_containers_but_no_processes() {
         "{said}"
     );
 
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = folder.path().join("compose.yaml");
+    let service = json!({ "image": image.name, "command": "sleep 1000", "stop_grace_period": "0s" });
+    let name = format!("caller{}", std::process::id());
+    std::fs::write(&file, json!({ "name": name, "services": { "plain": service } }).to_string())
+        .expect("written");
+    let mut deploy = program();
+    deploy.args(["deploy", "--addr", &relay.address]).arg(&file).env("MESITA_TOKEN", "unknown");
+    let deployed = output_of(deploy.stdin(Stdio::null()));
+    assert!(deployed.status.success(), "{deployed:?}");
+
     // Root in a real container on the host network, even in the PID namespace of the host.
     let post = format!(
         "wget -q --header Content-Type:application/json --post-data '{}' {}/v2/apps",

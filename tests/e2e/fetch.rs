@@ -149,6 +149,8 @@ fn no_error_shows_the_password_of_a_url() {
         (&["ps"][..], "MESITA_ADDR", url.as_str()),
         (&["ps"], "MESITA_ADDR", "me:hunter2@host:5050"),
         (&["config", "show"], "MESITA_AGENT_FORWARD_LOGS", "syslog+tcp://me:hunter2@host"),
+        (&["config", "show"], "MESITA_AGENT_FORWARD_LOGS", "me:hunter2@host:514"),
+        (&["ps", "--color", &url], "MESITA_ADDR", &dev.master()),
         (&["import", "marathon", &url], "MESITA_ADDR", &dev.master()),
         (&["deploy", &url], "MESITA_ADDR", &dev.master()),
     ] {

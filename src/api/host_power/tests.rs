@@ -64,12 +64,13 @@ fn an_app_may_not_change_the_host() {
 
 #[test]
 fn parameters_are_ordinary_only_if_they_are_known_to_be() {
-    let check =
-        |text: &str| text.split_once('=').map(|(key, value)| check_parameter(key, value)).expect("a pair");
+    let check = |text: &str| {
+        text.split_once('=').map(|(key, value)| check_parameter(key, value).map(drop)).expect("a pair")
+    };
     let ordinary = "env=A=1 publish=80:80 volume=/cache mount=type=tmpfs,target=/t cap-add=CHOWN ipc=private \
                     ulimit=nofile=9 security-opt=no-new-privileges";
     ordinary.split_whitespace().for_each(|text| assert_eq!(check(text), Ok(()), "{text}"));
-    let others = "pid=host ipc=host userns=host cap-add=SYS_ADMIN cap-add=net_raw device=/dev/sda v=shop_db:/d \
+    let others = "pid=host ipc=host userns=host cap-add=SYS_ADMIN device=/dev/sda v=shop_db:/d \
                   mount=target=/d,volume-opt=o=bind,volume-opt=device=/ security-opt=seccomp=unconfined gpus=all \
                   sysctl=a=1 ulimit=rtprio=99 oom-score-adj=-1 runtime=x cgroup-parent=x unknown=1";
     others.split_whitespace().for_each(|text| assert_eq!(check(text), Err(format!("the parameter {text}"))));
@@ -123,4 +124,12 @@ fn a_framework_may_only_launch_ordinary_containers() {
     );
     assert!(group(&with(executor, "type", json!("CUSTOM")), task()).is_err());
     assert_eq!(accept(&json!({ "type": "DESTROY" })), Err("the operation DESTROY".to_owned()));
+}
+
+#[test]
+fn only_a_network_of_its_own_lets_a_container_read_packets() {
+    let raw = ("cap-add", "net_raw");
+    assert_eq!(check_parameters([raw].into_iter(), false), Ok(()));
+    assert!(check_parameters([raw, ("network", "service:vpn")].into_iter(), false).is_err());
+    assert!(app("container/docker/parameters", json!([{ "key": raw.0, "value": raw.1 }])).is_err());
 }

@@ -6,6 +6,7 @@ use axum::response::IntoResponse;
 use serde_json::{Value, json};
 
 use crate::api::marathon::{self, Detail, Done, MarathonError};
+use crate::base::text::without_passwords;
 use crate::server::error::text;
 
 /// What Marathon says when a deployment locks an app. The placeholder is part of Marathon's text.
@@ -98,10 +99,13 @@ fn success(answer: &marathon::Response) -> Response<Body> {
 }
 
 fn refused(error: &MarathonError) -> Response<Body> {
+    // Errors quote the values of definitions, which can be URLs.
+    let errors =
+        |detail: &Detail| detail.errors.iter().map(|text| without_passwords(text)).collect::<Vec<_>>();
     let list = |details: &[Detail]| -> Vec<Value> {
-        details.iter().map(|detail| json!({ "path": detail.path, "errors": detail.errors })).collect()
+        details.iter().map(|detail| json!({ "path": detail.path, "errors": errors(detail) })).collect()
     };
-    let message = |text: &str| json!({ "message": text });
+    let message = |text: &str| json!({ "message": without_passwords(text) });
     let (status, body) = match error {
         MarathonError::BadJson(problem) => {
             (StatusCode::BAD_REQUEST, json!({ "message": "Invalid JSON", "details": problem }))
