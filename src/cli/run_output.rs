@@ -307,3 +307,47 @@ impl StreamReader {
             .hint("do not use what was printed; run the command again")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use axum::Router;
+    use axum::http::StatusCode;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Reads the stdout of a successful task from an agent without spools, whose sandbox has these files. Each holds `hi`.
+    async fn read_from_earlier_agent(names: &'static [&'static str]) -> Result<Vec<u8>, CliError> {
+        let answer = move |body: String| async move {
+            let call: Value = serde_json::from_str(&body).expect("JSON");
+            let path = call["read_file"]["path"].as_str().unwrap_or_default();
+            if path.starts_with(SPOOLS_PATH) {
+                return (StatusCode::NOT_FOUND, "there is no file".to_owned());
+            }
+            let file = |name: &&str| json!({ "path": format!("/frameworks/F/executors/T/runs/latest/{name}"), "size": 2 });
+            let files: Vec<Value> = names.iter().map(file).collect();
+            let answer =
+                json!({ "list_files": { "file_infos": files }, "read_file": { "size": 2, "data": "aGk=" } });
+            (StatusCode::OK, answer.to_string())
+        };
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let target = Target::at(format!("http://{}", listener.local_addr().expect("an address")));
+        tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
+        let source =
+            OutputSource { framework_id: "F".to_owned(), task_id: "T".to_owned(), agent_id: "S".to_owned() };
+        let mut reader = StreamReader::new(&target, &source, Stream::Stdout)?;
+        let mut bytes = Vec::new();
+        while !reader.is_complete {
+            bytes.extend(reader.read(Phase::Succeeded).await?);
+        }
+        Ok(bytes)
+    }
+
+    #[tokio::test]
+    async fn the_files_of_an_earlier_agent_count_only_if_they_were_not_rotated() {
+        assert_eq!(read_from_earlier_agent(&["stdout"]).await, Ok(b"hi".to_vec()));
+        let error =
+            read_from_earlier_agent(&["stdout", "stdout.1"]).await.expect_err("output may be missing");
+        assert!(error.message.contains("earlier version"), "{error}");
+    }
+}

@@ -180,3 +180,35 @@ impl ContainerApi for HttpAgent {
         if reply.is_success() { Ok(()) } else { Err(reply.error()) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::super::http::HttpClient;
+    use super::*;
+
+    #[tokio::test]
+    async fn output_that_is_cut_off_ends_with_an_error() {
+        for (end, is_whole) in [("0\r\n\r\n", true), ("", false)] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let base = format!("http://{}", listener.local_addr().expect("an address"));
+            let agent = HttpAgent::new(HttpClient::new(&base, Duration::from_secs(60)).expect("a client"));
+            tokio::spawn(async move {
+                let (mut client, _) = listener.accept().await.expect("a client");
+                let mut request = vec![client.read_u8().await.expect("a request")];
+                let answer =
+                    format!("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\n2\n{{}}\r\n{end}");
+                client.write_all(answer.as_bytes()).await.expect("sent");
+                client.shutdown().await.expect("closed");
+                client.read_to_end(&mut request).await
+            });
+            let launch = call::LaunchNestedContainerSession::default();
+            let output = agent.open_checked_session(launch).await.expect("an answer").expect("a session");
+            let records: Vec<bool> = output.map(|record| record.is_ok()).collect().await;
+            assert_eq!(records, if is_whole { vec![true] } else { vec![true, false] });
+        }
+    }
+}
