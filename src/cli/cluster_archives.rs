@@ -1,5 +1,6 @@
 //! Sends images and files of this machine to the masters of a cluster, which keep them for all machines.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -56,16 +57,16 @@ impl ClusterArchives {
         self.status.images.iter().find(|kept| kept.aliases.contains(&alias))
     }
 
-    /// Whether a task of an app runs an image under this very name.
+    /// The images of the apps that have a running task. Each has a tag.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub(super) async fn runs_image(&self, image: &str) -> Result<bool, CliError> {
+    pub(super) async fn running_images(&self) -> Result<BTreeSet<String>, CliError> {
         let listed: Value = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
         let apps = listed["apps"].as_array().into_iter().flatten();
         let running = apps.filter(|app| app["tasksRunning"].as_u64() > Some(0));
-        let mut names = running.filter_map(|app| app.pointer("/container/docker/image")?.as_str());
-        Ok(names.any(|name| with_tag(name) == with_tag(image)))
+        let names = running.filter_map(|app| app.pointer("/container/docker/image")?.as_str());
+        Ok(names.map(with_tag).collect())
     }
 
     /// Gives the masters an image of the local engine, unless they have it. Returns the name under which every machine has

@@ -71,6 +71,8 @@ pub(super) struct Shipment<'a> {
     pins: BTreeMap<String, Option<String>>,
     /// The images that the machines pull.
     pulled: BTreeSet<String>,
+    /// The images that run in the cluster. `None` until they are needed.
+    running_images: Option<BTreeSet<String>>,
     /// What works differently than the user may expect.
     warnings: Vec<String>,
 }
@@ -112,6 +114,7 @@ impl<'a> Shipment<'a> {
             display: None,
             pins,
             pulled: BTreeSet::new(),
+            running_images: None,
             warnings,
         })
     }
@@ -194,7 +197,18 @@ impl<'a> Shipment<'a> {
     }
 
     /// Whether the user built or loaded an image, so that other machines would look for it in a registry in vain.
+    ///
+    /// Another name for the same image would restart its services. So an image that runs keeps its name when its registry
+    /// goes away or comes back.
     async fn is_only_here(&mut self, image: &str) -> Result<bool, CliError> {
+        let running = match &self.running_images {
+            Some(known) => known,
+            None => self.running_images.insert(self.archives.running_images().await?),
+        };
+        if local_pin(&self.engine, image).await.ok().flatten().is_some_and(|pinned| running.contains(&pinned))
+        {
+            return Ok(true);
+        }
         let origin =
             async { origin_of(self.engine.client().await?, image, &RegistryLogins::of_user()).await };
         let problem = match origin.await {
@@ -207,8 +221,7 @@ impl<'a> Shipment<'a> {
                 return Ok(false);
             }
         };
-        // Another name would restart the services, and an outage of the registry is no reason for that.
-        let runs = self.archives.runs_image(image).await?;
+        let runs = running.contains(&with_tag(image));
         if runs {
             self.warnings.push(format!(
                 "the machines keep their own {image}, because its registry does not say whether the image of this machine is the same ({problem}); `mesita image load {image}` sends this one"

@@ -37,10 +37,9 @@ pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, String> {
         })?;
     }
     let instructions = fs::read(dockerfile).map_err(|error| format!("{}: {error}", dockerfile.display()))?;
-    // The builder prefers this file to those of the context. It keeps `COPY . .` from copying both additions.
-    let (own_ignore_file, own_patterns) = (format!("{DOCKERFILE}.dockerignore"), format!("{DOCKERFILE}*\n"));
-    for (name, content) in
-        [(DOCKERFILE, instructions.as_slice()), (&own_ignore_file, own_patterns.as_bytes())]
+    // Podman prefers this file to `.dockerignore`. It keeps `COPY . .` from copying both additions.
+    let own_patterns = format!("{DOCKERFILE}\n{}\n", IGNORE_FILES[0]);
+    for (name, content) in [(DOCKERFILE, instructions.as_slice()), (IGNORE_FILES[0], own_patterns.as_bytes())]
     {
         let mut header = header(0o644, 0);
         header.set_size(content.len() as u64);
@@ -151,7 +150,7 @@ mod tests {
             };
             archive.entries().expect("valid").map(describe).collect::<Vec<_>>()
         };
-        let own = [".mesita.Dockerfile FROM a", ".mesita.Dockerfile.dockerignore .mesita.Dockerfile*"];
+        let own = [".mesita.Dockerfile FROM a", ".containerignore .mesita.Dockerfile\n.containerignore"];
         assert_eq!(packed(), ["keys", "keys/public", "run code", "start ./run", own[0], own[1]]);
         fs::write(at("Recipe.dockerignore"), "*\n!run").expect("written");
         assert_eq!(packed(), ["run code", own[0], own[1]]);

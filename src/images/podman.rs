@@ -110,7 +110,7 @@ fn query(order: &BuildOrder<'_>, limits: &[String]) -> String {
         ("remote", source.remote.clone()),
         ("target", build.target.clone()),
         ("platform", order.platform.map(str::to_owned)),
-        ("networkmode", build.network.clone()),
+        network(build.network.as_deref()),
         ("nocache", flag(build.no_cache)),
         ("pull", flag(build.pull)),
         ("forcerm", flag(true)),
@@ -123,6 +123,18 @@ fn query(order: &BuildOrder<'_>, limits: &[String]) -> String {
     let mut query = Serializer::new(String::new());
     query.extend_pairs(order.names.iter().map(|name| ("t", name)));
     query.extend_pairs(parameters.into_iter().filter_map(|(key, value)| Some((key, value?)))).finish()
+}
+
+/// The parameter for the network of the steps. Podman ignores Docker's names in `networkmode`.
+fn network(name: Option<&str>) -> (&'static str, Option<String>) {
+    let namespace = match name {
+        None | Some("" | "default") => return ("networkmode", None),
+        // Buildah's number for no network.
+        Some("none") => return ("networkmode", Some("1".to_owned())),
+        Some("host") => json!({ "Name": "network", "Host": true }),
+        Some(name) => json!({ "Name": "network", "Path": name }),
+    };
+    ("nsoptions", Some(json!([namespace]).to_string()))
 }
 
 /// A message of the engine.
@@ -192,6 +204,8 @@ impl Progress {
         match problem.strip_prefix("building at STEP ").and_then(|rest| rest.split_once("\": ")) {
             Some((_, reason)) => {
                 let reason = reason.rfind("exit status ").map_or(reason, |at| &reason[at..]);
+                // After an unknown instruction, the engine prints its internal data.
+                let reason = reason.split(" &imagebuilder.").next().unwrap_or(reason);
                 let (step, output) = (self.step.clone(), self.last_lines.clone().into());
                 BuildFailure::Step { step, problem: reason.to_owned(), output }
             }
@@ -225,6 +239,7 @@ mod tests {
             "shmsize 1048576",
         ];
         assert_eq!(pairs.collect::<Vec<_>>(), expected);
+        assert_eq!(network(Some("none")), ("networkmode", Some("1".to_owned())));
     }
 
     #[test]

@@ -313,7 +313,7 @@ fn only_the_name_under_which_an_image_was_pulled_leads_to_a_registry() {
 fn health_checks_need_no_route_to_the_container() {
     let Some(image) = Image::make().filter(|_| is_root("a namespace without routes")) else { return };
     let (folder, _cleanup) = (tempfile::tempdir().expect("a folder"), ContainerCleanup);
-    let check = |protocol: &str| json!({ "protocol": protocol, "path": "/", "portIndex": 0, "intervalSeconds": 2, "timeoutSeconds": 1.9, "gracePeriodSeconds": 300 });
+    let check = |protocol: &str| json!({ "protocol": protocol, "path": "/", "portIndex": 0, "intervalSeconds": 2, "timeoutSeconds": 1.9, "gracePeriodSeconds": 300, "delaySeconds": 0 });
     let app = json!({
         "id": "/web", "cmd": "echo page >/www/index.html; exec httpd -f -p 80 -h /www", "cpus": 0.1, "mem": 32,
         "taskKillGracePeriodSeconds": 0,

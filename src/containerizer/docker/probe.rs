@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -147,6 +148,8 @@ impl Network for ContainerNetwork<'_> {
 #[derive(Debug, Default)]
 pub struct ContainerPorts {
     engine: Engine,
+    /// True once a container has shown that this machine reaches those of the engine. Checks then do not wait for it.
+    has_routes: AtomicBool,
 }
 
 impl ContainerPorts {
@@ -173,7 +176,7 @@ impl ContainerPorts {
 #[async_trait]
 impl TaskNetwork for ContainerPorts {
     async fn connect_to_task(&self, port: &TaskPort) -> Option<io::Result<TaskConnection>> {
-        if port.is_host_port {
+        if port.is_host_port || self.has_routes.load(Ordering::Relaxed) {
             return None;
         }
         let (client, target) = tokio::time::timeout(LOOKUP_TIMEOUT, self.find(port)).await.ok()??;
@@ -182,7 +185,10 @@ impl TaskNetwork for ContainerPorts {
         let address =
             SocketAddr::new(target.address.unwrap_or_else(|| Ipv4Addr::LOCALHOST.into()), port.number);
         let connected = match target.entrance() {
-            Entrance::Host | Entrance::Namespace(_) | Entrance::Address => return None,
+            Entrance::Host | Entrance::Namespace(_) | Entrance::Address => {
+                self.has_routes.store(true, Ordering::Relaxed);
+                return None;
+            }
             Entrance::Command => connect_inside(client, &target.engine_id, address)
                 .await
                 .transpose()?
