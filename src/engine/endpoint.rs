@@ -135,7 +135,9 @@ impl Endpoint {
                 (text.to_owned(), Route::Ssh(arguments))
             }
             (scheme, _) => {
-                return Err(format!("begins with {scheme}://, but must begin with unix://, tcp:// or ssh://"));
+                return Err(format!(
+                    "begins with {scheme}://, but must begin with unix://, tcp:// or ssh://"
+                ));
             }
         };
         Ok(Self { address, context: None, route })
@@ -166,7 +168,8 @@ fn tcp(text: &str, tls: Option<TlsFiles>) -> Option<(String, Route)> {
     }
     let default_host = if text.is_empty() || text.starts_with(':') { "localhost" } else { "" };
     let uri: Uri = format!("tcp://{default_host}{text}").parse().ok()?;
-    let port = port_of(&uri).ok()?.unwrap_or(if tls.is_some() { TLS_PORT } else { PLAIN_PORT });
+    let usual_port = if tls.is_some() { TLS_PORT } else { PLAIN_PORT };
+    let port = port_of(&uri).ok()?.unwrap_or(usual_port);
     let (authority, base_path) =
         (format!("{}:{port}", uri.host()?), uri.path().trim_end_matches('/').to_owned());
     Some((format!("tcp://{authority}{base_path}"), Route::Tcp { authority, base_path, tls }))

@@ -19,11 +19,7 @@ pub(super) mod health {
     include!(concat!(env!("OUT_DIR"), "/grpc.health.v1.rs"));
 }
 
-#[expect(
-    unreachable_pub,
-    clippy::allow_attributes,
-    reason = "generated from the .proto file, whose comments are the documentation"
-)]
+#[expect(unreachable_pub, reason = "generated from the .proto file, whose comments are the documentation")]
 pub(super) mod control {
     include!(concat!(env!("OUT_DIR"), "/moby.buildkit.v1.rs"));
 }
