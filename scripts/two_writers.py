@@ -3,7 +3,8 @@
 
 The commands are `docker-compose up` and mesita's `up`, `dev`, `with`, `run` and `deploy`. Each pair runs one after the
 other, and at the same moment. A pair fails if two servers use the data at once, if an acknowledged row is missing
-afterwards, if a command neither starts nor ends, or if a container is left. All pairs take about a quarter of an hour.
+afterwards, if a command neither starts nor ends, or if a container or a network is left. All pairs take
+about a quarter of an hour.
 
 MESITA and COMPOSE name the programs (default: `mesita` and `docker-compose`). Needs `docker` and the image postgres:15.
 """
@@ -106,6 +107,15 @@ class Project:
         filters = [f"volume={self.source}", f"name={self.name}"]
         return [i for one in filters for i in docker("ps", "-aqf", one).stdout.split()]
 
+    def remove_networks(self) -> list[str]:
+        """Removes the networks of the project, of which an engine has only about 30. Returns their names."""
+        shown = ["--format={{.ID}} {{.Name}}", f"--filter=name={self.name}"]
+        lines = docker("network", "ls", *shown).stdout.splitlines()
+        networks = dict(line.split() for line in lines)
+        for network in networks:
+            docker("network", "rm", network)
+        return list(networks.values())
+
     def inspect(self, query: str) -> tuple[list[str], list[str]]:
         """Starts a server of the script's own. Returns its answer, and the servers that found the data in use."""
         variables = [f"--env={key}={value}" for key, value in SERVER_VARIABLES.items()]
@@ -157,6 +167,7 @@ class Project:
     def remove(self) -> None:
         for container in self.containers():
             docker("rm", "-fv", container)
+        self.remove_networks()
         # The files belong to the server's user.
         mount = f"--volume={self.source}:{DATA}"
         docker("run", "--rm", "--network=none", mount, IMAGE, "rm", "-r", f"{DATA}/pg")
@@ -236,6 +247,9 @@ def prepare(
         data = tempfile.mkdtemp(dir=project.top)
         options = ["--json", "--bootstrap", "--data-dir", data]
         node = Program(project, home, [MESITA, "node", *options])
+        # A node leaves its tasks and networks when it stops.
+        reap = [MESITA, "reap", "--data-dir", data]
+        stack.callback(lambda: Program(project, home, reap).verdict())
         stack.callback(node.end)
         if node.verdict(READY["dev"]) != "ran":
             raise RuntimeError(f"the node does not start: {node.output()}")
@@ -277,6 +291,8 @@ def try_pair(project: Project, pair: Pair, homes: list[str]) -> list[str]:
         problems.append("a command hangs")
     if not wait_until(lambda: not project.containers()):
         problems.append("containers are left")
+    if networks := project.remove_networks():
+        problems.append(f"networks are left: {', '.join(networks)}")
     rows, second_servers = project.inspect("select number from rows")
     missing = project.acknowledged - {int(row) for row in rows}
     if missing:
@@ -318,6 +334,8 @@ def main() -> int:
     pairs = [Pair(first, second, False) for first, second in in_turn]
     pairs += [Pair(first, second, True, arguments.delay) for first, second in at_once]
     pairs = [one for one in pairs if arguments.only in (None, one.first, one.second)]
+    # Two runs of docker-compose say nothing about mesita.
+    pairs = [one for one in pairs if {one.first, one.second} != {"compose"}]
     homes = ["one", "two"] if arguments.two_users else ["one"]
     failures = 0
     print("| start | first | second | rows | result |\n|---|---|---|---|---|")

@@ -171,11 +171,15 @@ impl TemporaryVolumes {
 pub(super) async fn unused_with_label(label: &str) -> Result<Vec<String>, CliError> {
     let engine = crate::engine::Engine::default();
     let Ok(client) = engine.client().await else { return Ok(Vec::new()) };
-    let filters = std::collections::HashMap::from([("label", vec![label]), ("dangling", vec!["true"])]);
+    // Podman lists the volumes that match any one of several filters, so the label is compared here.
+    let filters = std::collections::HashMap::from([("dangling", vec!["true"])]);
     let options = bollard::query_parameters::ListVolumesOptionsBuilder::new().filters(&filters).build();
     let found = client.list_volumes(Some(options)).await;
     let found = found.map_err(|error| CliError::new(crate::engine::explain(&error)))?;
-    Ok(found.volumes.into_iter().flatten().map(|volume| volume.name).collect())
+    let (name, value) = label.split_once('=').unwrap_or((label, ""));
+    let volumes = found.volumes.into_iter().flatten();
+    let labelled = volumes.filter(|volume| volume.labels.get(name).is_some_and(|own| own == value));
+    Ok(labelled.map(|volume| volume.name).collect())
 }
 
 #[cfg(not(feature = "docker"))]
