@@ -138,7 +138,7 @@ fn add_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount, con
         // The reader of the file has reported those without content.
         None => return,
         Some(FileContent::File(path)) => {
-            draft.require(place.clone(), RequiredThing::HostPath(path.clone()));
+            draft.require(place, RequiredThing::HostPath(path.clone()));
             path.clone()
         }
         Some(FileContent::Text(text)) => written_file(draft, section, mount, text),

@@ -1,6 +1,6 @@
 //! Keeps other owners from starting a service of a compose project while this cluster runs it.
 //!
-//! Before each start, [`Shared::claim`] lists the containers of the service, and `ownership::judge` decides. That alone
+//! Before each start, [`Shared::claim`] lists the containers of the project, and `ownership::judge` decides. That alone
 //! would let two owners start at the same moment, and Docker Compose does not ask at all. But an engine gives each name
 //! to one container only. So for a service that writes data, the agent also creates *claims*: containers that never
 //! start, with the names that Compose gives to the service's first container. Then it lists the containers again. Of two
@@ -24,6 +24,7 @@ use crate::agent::core::container::LaunchSpec;
 use crate::api::discovery::ProjectService;
 use crate::api::docker::{OTHER_OWNER, is_name};
 use crate::api::task_labels::TaskService;
+use crate::base::clock::SystemClock;
 use crate::base::id::ContainerId;
 use crate::base::time::Clock as _;
 use crate::client::ServiceGuard;
@@ -185,9 +186,10 @@ impl Shared {
         data: &[UsedData],
     ) -> Result<bool, String> {
         let (project, framework) = (&service.own.project, spec.framework_id.as_str());
-        let containers = of_service(client, &service.own).await?;
-        let now = self.clock.now().wall.nanos() / 1_000_000_000;
-        let newcomer = Newcomer { node: &self.config.owner, framework, data, now };
+        let (name, is_one_off, now) =
+            (service.own.service.as_str(), service.is_one_off, seconds(&self.clock));
+        let containers = of_project(client, project, now).await?;
+        let newcomer = Newcomer { node: &self.config.owner, framework, service: name, is_one_off, data, now };
         let verdict = ownership::judge(&newcomer, &containers, &ownership::state_of);
         for obsolete in verdict.map_err(|holder| holder.refusal(project))? {
             if obsolete.role == Role::Stopped {
@@ -209,7 +211,8 @@ impl Shared {
                 Ok(()) => {}
             }
         }
-        Ok(containers.iter().any(|found| found.role == Role::Claim && found.is_of_framework(framework)))
+        let mut claims = containers.iter().filter(|found| found.role == Role::Claim);
+        Ok(claims.any(|found| found.is_of(name) && found.is_of_framework(framework)))
     }
 
     /// Returns false if the name is taken.
@@ -246,8 +249,8 @@ impl Shared {
         if is_used() {
             return Ok(());
         }
-        let mut own = of_service(self.engine.client().await?, service).await?;
-        own.retain(|found| found.is_of_framework(framework));
+        let mut own = of_project(self.engine.client().await?, &service.project, seconds(&self.clock)).await?;
+        own.retain(|found| found.is_of(&service.service) && found.is_of_framework(framework));
         if own.iter().all(|found| found.role != Role::Active) {
             for claim in own.iter().filter(|found| found.role == Role::Claim) {
                 self.end(&claim.id).await;
@@ -296,7 +299,7 @@ impl Reaper {
                 return Ok(Vec::new());
             }
         };
-        let mut found = of_project(client, project).await?;
+        let mut found = of_project(client, project, seconds(&SystemClock::new())).await?;
         found.retain(|container| container.role == Role::Active);
         Ok(found)
     }
@@ -312,19 +315,18 @@ fn compose_names(service: &TaskService) -> Vec<String> {
     names.into_iter().filter(|name| is_name(name)).collect()
 }
 
-async fn of_service(client: &Docker, service: &ProjectService) -> Result<Vec<ProjectContainer>, String> {
-    let mut found = of_project(client, &service.project).await?;
-    found.retain(|container| container.is_of(&service.service));
-    Ok(found)
+/// Seconds since 1970.
+fn seconds(clock: &SystemClock) -> i64 {
+    clock.now().wall.nanos() / 1_000_000_000
 }
 
-async fn of_project(client: &Docker, project: &str) -> Result<Vec<ProjectContainer>, String> {
+async fn of_project(client: &Docker, project: &str, now: i64) -> Result<Vec<ProjectContainer>, String> {
     let of_compose = format!("{COMPOSE_PROJECT}={project}");
     let (of_mesita, of_compose) = ([labels::OWNER], [of_compose.as_str()]);
     let (mut listed, more) = tokio::try_join!(list(client, &of_mesita), list(client, &of_compose))?;
     listed.extend(more);
     let mut found: Vec<ProjectContainer> =
-        listed.iter().filter_map(|container| ProjectContainer::read(container, project)).collect();
+        listed.iter().filter_map(|container| ProjectContainer::read(container, project, now)).collect();
     found.sort_by(|one, other| one.name.cmp(&other.name));
     found.dedup_by(|one, other| one.id == other.id);
     Ok(found)

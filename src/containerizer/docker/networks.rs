@@ -337,7 +337,21 @@ impl Networks {
             let label = request.ipam.is_some().then(|| (labels::FREE_SUBNET.to_owned(), "true".to_owned()));
             request.labels.get_or_insert_default().extend(label);
         }
-        client.create_network(request).await.map(drop).map_err(|error| explain(&error))
+        let name = request.name.clone();
+        let id = client.create_network(request).await.map_err(|error| explain(&error))?.id;
+        // Docker before version 25 gives a name twice, and then finds neither network by it. Docker Compose may just
+        // have created its own.
+        if list(client, "name", &name)
+            .await?
+            .iter()
+            .filter(|other| other.name.as_ref() == Some(&name))
+            .count()
+            > 1
+        {
+            remove(client, &id).await?;
+            return Err(format!("a network with the name {name} already exists"));
+        }
+        Ok(())
     }
 
     /// Replaces the network with earlier settings, if the engine cannot have the new one beside it. Returns its name.

@@ -20,6 +20,9 @@ pub(super) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// Seconds after which a claim without a container is void, if this process cannot see whether its owner runs. An owner
 /// creates its container right after the claim.
 const UNUSED_CLAIM_SECONDS: i64 = 120;
+/// Seconds after which a container that Docker Compose has created, but not started, counts as stopped. A
+/// `docker compose up` that failed at a claim leaves such containers of the other services.
+const UNSTARTED_SECONDS: i64 = 15;
 
 /// A container of a compose project in the engine.
 #[derive(Clone, Debug)]
@@ -159,14 +162,19 @@ fn identify(labels: &HashMap<String, String>, project: &str) -> Option<(String, 
 }
 
 impl ProjectContainer {
-    /// Reads a container in a list of the engine. `None` if it does not belong to the project.
-    pub(super) fn read(container: &ContainerSummary, project: &str) -> Option<Self> {
+    /// Reads a container in a list of the engine. `None` if it does not belong to the project. `now` is in seconds
+    /// since 1970.
+    pub(super) fn read(container: &ContainerSummary, project: &str, now: i64) -> Option<Self> {
         let labels = container.labels.as_ref()?;
         let (service, is_one_off, owner) = identify(labels, project)?;
         let claimed = labels.get(labels::CLAIM);
+        let created = container.created.unwrap_or_default();
+        let is_abandoned = matches!(owner, ContainerOwner::Compose { .. })
+            && now.saturating_sub(created) > UNSTARTED_SECONDS;
         let role = match container.state {
             _ if claimed.is_some() => Role::Claim,
             Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD) => Role::Stopped,
+            Some(ContainerSummaryStateEnum::CREATED) if is_abandoned => Role::Stopped,
             _ => Role::Active,
         };
         let mounted = || container.mounts.iter().flatten().filter_map(UsedData::of_mount).collect();
@@ -180,7 +188,7 @@ impl ProjectContainer {
             owner,
             id,
             role,
-            created: container.created.unwrap_or_default(),
+            created,
             data: claimed.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_else(mounted),
         })
     }
@@ -252,12 +260,14 @@ fn describe_node(node: &DataOwner, place: &str, project: &str) -> (String, Strin
 pub(super) struct Newcomer<'a> {
     pub(super) node: &'a DataOwner,
     pub(super) framework: &'a str,
+    pub(super) service: &'a str,
+    pub(super) is_one_off: bool,
     pub(super) data: &'a [UsedData],
     /// Seconds since 1970.
     pub(super) now: i64,
 }
 
-/// Decides whether a container may start beside the containers of its service. Returns those that must be removed
+/// Decides whether a container may start beside the containers of its project. Returns those that must be removed
 /// before. `state_of` tells whether a node runs.
 ///
 /// # Errors
@@ -273,8 +283,14 @@ pub(super) fn judge<'a>(
         let is_temporary = matches!(&other.owner, ContainerOwner::Mesita { node, .. } if node.is_temporary);
         is_temporary && newcomer.node.is_temporary && !shares_data(other)
     };
-    let others =
-        || containers.iter().filter(|other| !other.is_of_framework(newcomer.framework) && !is_apart(other));
+    // In another version of the file, the same server may have another name.
+    let is_renamed = |other: &ProjectContainer| {
+        other.role != Role::Stopped && !other.is_one_off && !newcomer.is_one_off && shares_data(other)
+    };
+    let others = || {
+        let foreign = containers.iter().filter(|other| !other.is_of_framework(newcomer.framework));
+        foreign.filter(|other| (other.is_of(newcomer.service) || is_renamed(other)) && !is_apart(other))
+    };
     if let Some(active) = others().find(|other| other.role == Role::Active) {
         return Err(active);
     }
@@ -309,12 +325,13 @@ mod tests {
     use super::*;
 
     fn container(labels: Value, state: &str, volumes: &[&str]) -> Option<ProjectContainer> {
+        let (state, now) = state.strip_suffix(" long ago").map_or((state, 1_000), |state| (state, 9_000));
         let mounts: Vec<Value> =
             volumes.iter().map(|name| json!({ "Name": name, "Destination": "/data", "RW": true })).collect();
         let listed = json!({
             "Id": "1", "Names": ["/web/db", "/found"], "Labels": labels, "State": state, "Mounts": mounts, "Created": 1_000,
         });
-        ProjectContainer::read(&serde_json::from_value(listed).expect("a container"), "my_shop")
+        ProjectContainer::read(&serde_json::from_value(listed).expect("a container"), "my_shop", now)
     }
 
     fn of_compose(state: &str, volumes: &[&str]) -> ProjectContainer {
@@ -336,7 +353,8 @@ mod tests {
     fn verdict(is_temporary: bool, other: ProjectContainer, state: Owner, now: i64) -> Option<usize> {
         let node = DataOwner { directory: "/own".into(), is_temporary };
         let data = [UsedData { source: "data".to_owned(), is_written: true }];
-        let newcomer = Newcomer { node: &node, framework: "own", data: &data, now };
+        let newcomer =
+            Newcomer { node: &node, framework: "own", service: "db", is_one_off: false, data: &data, now };
         judge(&newcomer, &[other], &|_, _| state).ok().map(|obsolete| obsolete.len())
     }
 
@@ -351,6 +369,9 @@ mod tests {
             (true, of_mesita("other", true, &["data2"]), true),
             (true, of_compose("running", &[]), false),
             (false, of_compose("created", &["data"]), false),
+            (false, of_compose("created long ago", &["data"]), true),
+            (false, ProjectContainer { service: "pg".to_owned(), ..of_compose("running", &["data"]) }, false),
+            (false, ProjectContainer { service: "web".to_owned(), ..of_compose("running", &[]) }, true),
             (false, of_compose("paused", &["data"]), false),
             (false, of_compose("restarting", &["data"]), false),
         ] {
