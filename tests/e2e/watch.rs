@@ -154,24 +154,26 @@ services:
     has(None);
 }
 
+fn chmod(path: &Path, mode: u32) {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("changed");
+}
+
+/// Creates files, and folders for the names that end with a slash.
+fn create_in(folder: &Path, names: &[&str]) {
+    for name in names {
+        let (path, is_folder) = (folder.join(name), name.ends_with('/'));
+        if is_folder { fs::create_dir(&path) } else { fs::write(&path, name) }.expect("created");
+        chmod(&path, if is_folder { 0o755 } else { 0o644 });
+    }
+}
+
 #[test]
 fn the_target_stays_equal_to_the_source() {
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
     let folder = tempfile::tempdir().expect("a directory");
     let path = |name: &str| folder.path().join(name);
-    let chmod = |name: &str, mode: u32| {
-        fs::set_permissions(path(name), fs::Permissions::from_mode(mode)).expect("changed")
-    };
-    // A name with a slash at its end is a folder.
-    let create = |names: &[&str]| {
-        for name in names {
-            let is_folder = name.ends_with('/');
-            if is_folder { fs::create_dir(path(name)) } else { fs::write(path(name), name) }
-                .expect("created");
-            chmod(name, if is_folder { 0o755 } else { 0o644 });
-        }
-    };
+    let create = |names: &[&str]| create_in(folder.path(), names);
     create(&["src/", "src/a", "src/b/", "src/b/x", "src/c/", "src/c/old", "src/d/", "src/d/x", "src/kept"]);
     create(&["src/cache/", "next/", "next/new"]);
     let name = &image.name;
@@ -208,7 +210,7 @@ services:
     fs::rename(path("src/c"), path("away")).expect("renamed");
     fs::rename(path("src/d"), path("src/e")).expect("renamed");
     fs::rename(path("next"), path("src/d")).expect("renamed");
-    chmod("src/kept", 0o600);
+    chmod(&path("src/kept"), 0o600);
     let mut wanted = vec![
         "a drwxr-xr-x 70:71",
         "a/inner -rw-r--r-- 70:71",
@@ -227,7 +229,7 @@ services:
     fs::remove_dir(path("src/empty")).expect("removed");
     create(&["src/empty"]);
     fs::rename(path("src/e/x"), path("src/e/y")).expect("renamed");
-    chmod("src/d", 0o700);
+    chmod(&path("src/d"), 0o700);
     (wanted[2], wanted[3]) = ("b drwxr-xr-x 70:71", "d drwx------ 70:71");
     (wanted[6], wanted[7]) = ("e/y -rw-r--r-- 70:71", "empty -rw-r--r-- 70:71");
     becomes(&wanted);

@@ -7,6 +7,8 @@
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle};
 use serde::de::IgnoredAny;
 
+use crate::compose::spacing;
+
 /// A line, from 1, and a column in characters, from 0.
 type Place = (usize, usize);
 
@@ -39,6 +41,10 @@ pub(super) fn unusual_space(text: &str) -> Option<Lookalike> {
     if !text.contains(is_unusual_space) {
         return None;
     }
+    // The parser stops early in a file that lacks white space which docker compose does not need.
+    let error = Parser::new_from_str(text).find_map(Result::err);
+    let spaced = error.and_then(|error| spacing::add_missing(text, &error));
+    let text = spaced.as_ref().map_or(text, |(spaced, _)| spaced);
     let scalars = Scalars::of(text);
     let last_line = scalars.error_line.unwrap_or(usize::MAX);
     let (place, space) = (1..=last_line).zip(text.lines()).find_map(|(number, line)| {
@@ -57,7 +63,9 @@ pub(super) fn unusual_space(text: &str) -> Option<Lookalike> {
         "{name} (U+{:04X}), which does not count as white space; replace it with an ordinary space, or put the text in quotes",
         u32::from(space)
     );
-    Some(Lookalike { place, message })
+    let marker = Marker::new(0, place.0, place.1);
+    let column = spaced.as_ref().map_or(place.1, |(_, moved)| moved.original_column(&marker));
+    Some(Lookalike { place: (place.0, column), message })
 }
 
 fn is_unusual_space(letter: char) -> bool {
@@ -141,6 +149,7 @@ mod tests {
             ("a:~\n  b: 1\n", "f:1:3: a no-break space"),
             ("a:\n  -~x\n", "f:2:4: a no-break space"),
             ("a: [x,~y]\n", "f:1:7: a no-break space"),
+            ("a:\n  b: [\n\"x:~y\",~z\n]\n", "f:3:8: a no-break space"),
             ("a: \"x\"~\n", "f:1:7: a no-break space"),
             ("a: |\n  x\n~~b: 1\n", "f:3:1: a no-break space"),
             ("{\n~~\"a\": 1\n}", "f:2:1: a no-break space"),
