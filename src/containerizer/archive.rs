@@ -46,6 +46,21 @@ pub fn pack_reproducibly(path: &Path, name: &Path, to: impl Write) -> io::Result
     archive.into_inner()?.flush()
 }
 
+/// Packs several files into one archive. Each path is followed by the name of its entry. Files that do not exist any
+/// more are left out.
+#[must_use]
+pub fn pack_all(files: Vec<(PathBuf, PathBuf)>) -> Archive {
+    send(move |archive| {
+        for (path, name) in &files {
+            match add(archive, path, name, HeaderMode::Complete) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
+    })
+}
+
 /// Sends the archive that `write` fills.
 fn send(write: impl FnOnce(&mut ArchiveBuilder) -> io::Result<()> + Send + 'static) -> Archive {
     let (sender, chunks) = mpsc::channel(WAITING_CHUNKS);
@@ -244,6 +259,17 @@ mod tests {
             assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
         }
         assert!(!folder.path().join("file").exists());
+    }
+
+    #[tokio::test]
+    async fn several_files_travel_together_without_those_that_are_gone() {
+        let folder = tempfile::tempdir().expect("a directory");
+        fs::write(folder.path().join("one"), "1").expect("written");
+        let file = |from: &str, to: &str| (folder.path().join(from), PathBuf::from(to));
+        let archive = pack_all(vec![file("none", "a/none"), file("one", "a/b/one")]);
+        unpack(archive, to(folder.path(), false)).await.expect("copied");
+        assert_eq!(fs::read_to_string(folder.path().join("a/b/one")).expect("copied"), "1");
+        assert!(!folder.path().join("a/none").exists());
     }
 
     #[tokio::test]

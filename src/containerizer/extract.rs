@@ -10,6 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use tar::EntryType;
 use zip::ZipArchive;
 
+use crate::base::text::root_cause;
 use crate::os::users::Account;
 
 /// Most bytes of the path to which a symbolic link leads (Linux).
@@ -48,7 +49,10 @@ impl UnpackTarget {
                     continue;
                 }
                 EntryType::Link => self.link(&entry.link_name()?.unwrap_or_default(), &path)?,
-                _ => drop(entry.unpack(&path)?),
+                // The library's own message hides the cause, such as a full disk.
+                _ => drop(entry.unpack(&path).map_err(|error| {
+                    io::Error::new(error.kind(), format!("{}: {}", path.display(), root_cause(&error)))
+                })?),
             }
             self.give(&path)?;
         }

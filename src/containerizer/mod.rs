@@ -32,7 +32,7 @@ mod statistics;
 
 pub use api::{Containerizer, Events};
 #[cfg(feature = "cli")]
-pub use archive::{Archive, pack, pack_reproducibly, unpack};
+pub use archive::{Archive, pack, pack_all, pack_reproducibly, unpack};
 #[cfg(feature = "docker")]
 pub use docker::{
     ContainerOwner, ContainerPorts, DataOwner, DockerConfig, DockerContainerizer, Orphan, ProjectContainer,
