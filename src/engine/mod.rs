@@ -44,7 +44,7 @@ pub use existing::{has_network, has_volume};
 pub use origin::{ImageOrigin, origin_of};
 pub use platform::{find_image_for, platform_of};
 pub use port_tunnel::connect_inside;
-pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull};
+pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull, pull_for};
 pub use raw_connection::RawConnection;
 #[cfg(feature = "cli")]
 pub use whole_images::save_image;

@@ -86,7 +86,7 @@ async fn ask_podman(
 ) -> Result<(), String> {
     let mut problem = String::new();
     for digest in digests {
-        match pull(client, &format!("{}@{digest}", repository(image)), None, logins, |_| {}).await {
+        match pull(client, &format!("{}@{digest}", repository(image)), logins, |_| {}).await {
             Ok(()) => return Ok(()),
             Err(error) => problem = error.problem,
         }

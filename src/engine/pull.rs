@@ -149,12 +149,25 @@ pub async fn check_source(
     }
 }
 
+/// Pulls an image for the platform of the engine ([`pull_for`]).
+///
+/// # Errors
+/// As [`pull_for`].
+pub async fn pull(
+    client: &bollard::Docker,
+    image: &str,
+    logins: &RegistryLogins,
+    on_progress: impl FnMut(&PullProgress) + Send,
+) -> Result<(), PullError> {
+    pull_for(client, image, None, logins, on_progress).await
+}
+
 /// Pulls an image, also if the engine already has it: for `platform`, such as `linux/arm64`, or else for that of the
 /// engine. Passes the progress on whenever it changes. If this future is dropped, the engine stops the download.
 ///
 /// # Errors
 /// The registry does not give the image, or the engine reports no progress for ten minutes.
-pub async fn pull(
+pub async fn pull_for(
     client: &bollard::Docker,
     image: &str,
     platform: Option<&str>,

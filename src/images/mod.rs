@@ -41,7 +41,7 @@ use self::plan::{Job, Origin};
 use crate::api::docker::check_image;
 use crate::compose::model::{Build, PullPolicy, Service};
 use crate::engine::{
-    Engine, PullError, PullProgress, RegistryLogins, find_image, find_image_for, platform_of, pull,
+    Engine, PullError, PullProgress, RegistryLogins, find_image, find_image_for, platform_of, pull_for,
 };
 use crate::project::{ImageFacts, image_name};
 
@@ -229,7 +229,7 @@ impl Preparation<'_> {
             (self.events)(ImageEvent::Pulling { image: image.to_owned(), progress: progress.clone() });
         };
         report(&PullProgress::default());
-        pull(self.client, image, job.platform.as_deref(), self.logins, report).await?;
+        pull_for(self.client, image, job.platform.as_deref(), self.logins, report).await?;
         (self.events)(ImageEvent::Pulled { image: image.to_owned() });
         Ok(())
     }

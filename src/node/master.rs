@@ -132,7 +132,7 @@ impl Environment {
 
     /// Who may use the APIs of a cluster that other machines cannot join.
     pub(super) fn own_user(&self) -> server::Access {
-        server::Access::OwnUser(Arc::clone(&self.own_cluster))
+        server::Access::OwnCluster(Arc::clone(&self.own_cluster))
     }
 
     fn listens(&self, number: usize) -> (Listen, Listen) {

@@ -563,6 +563,22 @@ impl LauncherGroup {
     }
 }
 
+/// Moves this process into a group of its own, and returns the directory of that group.
+#[deprecated(note = "use `LauncherGroup::enter`")]
+#[must_use]
+pub fn enter() -> Option<PathBuf> {
+    LauncherGroup::enter().map(|group| group.directory)
+}
+
+/// Moves this process to the parent of a group that it entered, and removes the group.
+///
+/// # Errors
+/// The group is not empty, or its parent accepts no processes.
+#[deprecated(note = "use `LauncherGroup::leave`")]
+pub fn leave(group: &Path) -> io::Result<()> {
+    LauncherGroup { directory: group.to_owned(), origin: group.parent().unwrap_or(group).to_owned() }.leave()
+}
+
 /// Moves this process into a group. Zero stands for the process that writes.
 fn join(group: &Path) -> io::Result<()> {
     fs::write(group.join("cgroup.procs"), "0")

@@ -41,19 +41,26 @@ pub enum Access {
     /// Every client that can connect.
     Open,
     /// The user of this process and root. For a listener on loopback, to which every local user can connect.
-    /// In a container, they need the cluster's token for power over the host.
-    OwnUser(Arc<OwnCluster>),
+    OwnUser,
+    /// The same users, but in a container they need the cluster's token for power over the host.
+    OwnCluster(Arc<OwnCluster>),
     /// Callers with a token.
     Tokens(Arc<dyn TokenCheck>),
 }
 
 impl Access {
+    /// [`Access::OwnUser`] for the listener at an address ([`Access::at`]).
+    #[must_use]
+    pub fn of_own_cluster(listener: std::net::SocketAddr) -> Self {
+        Self::OwnUser.at(listener)
+    }
+
     /// The rule for the listener at an address. If other machines can connect to a cluster of one user, that user
     /// wanted an open listener.
     #[must_use]
     pub fn at(self, listener: std::net::SocketAddr) -> Self {
         let knows_users = listener.ip().is_loopback() && connection_owner::IS_SUPPORTED;
-        if matches!(self, Self::OwnUser(_)) && !knows_users { Self::Open } else { self }
+        if matches!(self, Self::OwnUser | Self::OwnCluster(_)) && !knows_users { Self::Open } else { self }
     }
 }
 
@@ -127,7 +134,7 @@ pub(super) struct Connection {
     pub(super) is_local: bool,
     /// Address of the client.
     client: IpAddr,
-    /// The client's socket, or why its user may not use the listener. Only for [`Access::OwnUser`].
+    /// The client's socket, or why its user may not use the listener. Only for the rules that admit one user.
     socket: Option<Result<Arc<ClientSocket>, String>>,
 }
 
@@ -139,7 +146,7 @@ impl Connection {
             return Self { is_local: false, client: IpAddr::V4(Ipv4Addr::UNSPECIFIED), socket };
         };
         let is_local = remote.ip().to_canonical().is_loopback() || remote.ip() == local.ip();
-        let socket = matches!(access, Access::OwnUser(_)).then(|| {
+        let socket = matches!(access, Access::OwnUser | Access::OwnCluster(_)).then(|| {
             let socket = admitted(connection_owner::find(remote, local), users::own().uid)?;
             Ok(Arc::new(ClientSocket::new(socket.inode)))
         });
@@ -181,8 +188,15 @@ pub(super) async fn check(State(access): State<Access>, mut request: Request, ne
     let connection = request.extensions().get::<Connection>();
     let found = match &access {
         Access::Open => Ok(Caller::anybody()),
-        Access::OwnUser(cluster) => match connection.and_then(|connection| connection.socket.clone()) {
-            Some(Ok(socket)) => return container_callers::serve(cluster, &socket, request, next).await,
+        Access::OwnUser | Access::OwnCluster(_) => match connection
+            .and_then(|connection| connection.socket.clone())
+        {
+            Some(Ok(socket)) => match &access {
+                Access::OwnCluster(cluster) => {
+                    return container_callers::serve(cluster, &socket, request, next).await;
+                }
+                _ => Ok(Caller::anybody()),
+            },
             _ if needs_no_caller(path) => Ok(Caller::of(&Extensions::new())),
             Some(Err(refusal)) => Err(refuse(path, StatusCode::FORBIDDEN, refusal)),
             None => {
@@ -334,11 +348,11 @@ mod tests {
 
     #[test]
     fn a_listener_for_other_machines_is_open_on_purpose() {
-        let own = Access::OwnUser(Arc::new(OwnCluster::new(Path::new("/data"))));
+        let own = Access::OwnCluster(Arc::new(OwnCluster::new(Path::new("/data"))));
         let access = |address: &str| own.clone().at(address.parse().expect("an address"));
         for loopback in ["127.0.0.1:1", "[::1]:1"] {
             assert_eq!(
-                matches!(access(loopback), Access::OwnUser(_)),
+                matches!(access(loopback), Access::OwnCluster(_)),
                 connection_owner::IS_SUPPORTED,
                 "{loopback}"
             );

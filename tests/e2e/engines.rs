@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
-use mesita::engine::{Engine, ImageOrigin, RegistryLogins, origin_of, pull, tag_image};
+use mesita::engine::{Engine, ImageOrigin, RegistryLogins, origin_of, pull_for, tag_image};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -301,7 +301,7 @@ fn only_the_name_under_which_an_image_was_pulled_leads_to_a_registry() {
         let client = engine.client().await.expect("an engine");
         let origin = async |image: &str| origin_of(client, image, &logins).await.expect("an answer");
         assert_eq!(origin(&pulled.name).await, ImageOrigin::Registry, "the engine does not have it");
-        pull(client, &pulled.name, Some(OTHER_ARCHITECTURE), &logins, |_| {}).await.expect("pulled");
+        pull_for(client, &pulled.name, Some(OTHER_ARCHITECTURE), &logins, |_| {}).await.expect("pulled");
         tag_image(client, &pulled.name, &renamed).await.expect("named");
         assert_eq!(origin(&pulled.name).await, ImageOrigin::Registry);
         assert_eq!(origin(&renamed).await, ImageOrigin::Local);

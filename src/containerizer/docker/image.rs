@@ -14,7 +14,7 @@ use crate::agent::core::container::{LaunchFailure, LaunchSpec};
 use crate::api::secrets::{SecretValue, registry_login, value_of};
 use crate::base::time::{Clock, Mono};
 use crate::containerizer::sandbox::OpenSandbox;
-use crate::engine::{Engine, RegistryLogins, explain, find_image, find_image_for, pull};
+use crate::engine::{Engine, RegistryLogins, explain, find_image, find_image_for, pull_for};
 use crate::os::beneath;
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
@@ -76,7 +76,7 @@ impl Pulls {
         let recent = last_failure.as_ref().filter(|failure| is_recent(failure));
         let problem = match recent {
             Some((_, problem)) => problem.clone(),
-            None => match pull(client, name, platform, &logins(login.as_deref())?, |_| {}).await {
+            None => match pull_for(client, name, platform, &logins(login.as_deref())?, |_| {}).await {
                 Ok(()) => {
                     pulls().remove(&key);
                     return Ok(());
