@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::output::Printer;
 use super::project_cluster::apps_of;
 use super::project_state::ProjectState;
 use super::services::MarathonClient;
@@ -80,6 +81,33 @@ pub(super) async fn containers(project: &str) -> Result<Vec<RunningContainer>, C
 #[cfg(not(feature = "docker"))]
 pub(super) async fn containers(_project: &str) -> Result<Vec<RunningContainer>, CliError> {
     Ok(Vec::new())
+}
+
+/// Names the stopped containers of Docker Compose that the agent will replace.
+///
+/// # Errors
+/// The engine does not list its containers.
+#[cfg(feature = "docker")]
+pub(super) async fn announce_replacements(
+    definitions: &Definitions,
+    printer: Printer,
+) -> Result<(), CliError> {
+    let Some(ComposeServices { project, ids }) = definitions.compose_services() else { return Ok(()) };
+    let found = crate::containerizer::Reaper::default().replaceable_containers(&project).await;
+    for container in found.map_err(CliError::new)? {
+        if ids.contains(&crate::project::app_id(&project, &container.service)) {
+            printer.warning(&format!(
+                "{} takes over the data of the stopped container {} of Docker Compose, and removes that container",
+                container.service, container.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(not(feature = "docker"))]
+pub(super) async fn announce_replacements(_: &Definitions, _: Printer) -> Result<(), CliError> {
+    Ok(())
 }
 
 /// Whether a cluster has a container of the project on the engine of this command.

@@ -70,10 +70,12 @@ impl Start<'_> {
         let Some((cluster, stay)) = self.find(&project, global, printer).await? else {
             Box::pin(reap::clean_up_before_start(&project, printer)).await?;
             foreign_owner::check(self.definitions, Starter::New(self.data_dir)).await?;
+            foreign_owner::announce_replacements(self.definitions, printer).await?;
             volume_origin::take_over(self.definitions, printer).await?;
             return Ok(Destination::New(lock));
         };
         foreign_owner::check(self.definitions, Starter::Cluster(&cluster.target)).await?;
+        foreign_owner::announce_replacements(self.definitions, printer).await?;
         Ok(Destination::Running(cluster, stay))
     }
 

@@ -80,9 +80,15 @@ fn a_container_of_docker_compose_keeps_its_service_until_it_is_stopped() {
 fn docker_compose_cannot_create_its_container_while_the_service_runs() {
     let Some(folder) = folder_with_database() else { return };
     let project = &folder.name;
-    folder.says(&["up", "-d"]);
-    folder.says(&["restart", "db"]);
     let names = [format!("{project}-db-1"), format!("{project}_db_1")];
+    assert_eq!(create_as_compose(project, &names[1]), 201);
+    for action in ["start", "stop?t=0"] {
+        assert_eq!(engine("POST", &format!("/containers/{}/{action}", names[1]), b"").0, 204);
+    }
+    let started = folder.run(&["up", "-d"]);
+    let said = String::from_utf8_lossy(&started.stderr);
+    assert!(started.status.success() && said.contains(&format!("stopped container {}", names[1])), "{said}");
+    folder.says(&["restart", "db"]);
     for name in &names {
         assert_eq!(create_as_compose(project, name), 409, "{name}");
     }

@@ -292,6 +292,22 @@ impl Reaper {
     /// # Errors
     /// The engine does not list its containers.
     pub async fn project_containers(&self, project: &str) -> Result<Vec<ProjectContainer>, String> {
+        self.find_in_project(project, |container| container.role == Role::Active).await
+    }
+
+    /// The stopped containers of Docker Compose that agents replace when they start the same services on the same data.
+    ///
+    /// # Errors
+    /// The engine does not list its containers.
+    pub async fn replaceable_containers(&self, project: &str) -> Result<Vec<ProjectContainer>, String> {
+        self.find_in_project(project, ProjectContainer::may_be_replaced).await
+    }
+
+    async fn find_in_project(
+        &self,
+        project: &str,
+        is_wanted: fn(&ProjectContainer) -> bool,
+    ) -> Result<Vec<ProjectContainer>, String> {
         let client = match self.engine.client().await {
             Ok(client) => client,
             Err(problem) => {
@@ -300,7 +316,7 @@ impl Reaper {
             }
         };
         let mut found = of_project(client, project, seconds(&SystemClock::new())).await?;
-        found.retain(|container| container.role == Role::Active);
+        found.retain(is_wanted);
         Ok(found)
     }
 }

@@ -198,6 +198,13 @@ impl ProjectContainer {
         plain(&self.service) == plain(service)
     }
 
+    /// Whether this is a stopped container of Docker Compose that a service on the same data would replace.
+    pub(super) fn may_be_replaced(&self) -> bool {
+        let is_stopped = self.role == Role::Stopped && matches!(self.owner, ContainerOwner::Compose { .. });
+        let has_data = self.data.iter().any(|data| data.is_written);
+        is_stopped && has_data && !self.is_one_off && !self.data.iter().any(UsedData::is_anonymous)
+    }
+
     /// Whether the container belongs to the cluster with this framework.
     pub(super) fn is_of_framework(&self, own: &str) -> bool {
         matches!(&self.owner, ContainerOwner::Mesita { framework, .. } if framework == own)

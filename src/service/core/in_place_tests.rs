@@ -50,7 +50,8 @@ fn service(name: &str, instances: u32, version: u32, endpoint: &str) -> Value {
     let parameters = json!([{ "key": "network", "value": format!("name=shop,alias={name}{endpoint}") }]);
     let more = json!({
         "container": { "type": "DOCKER", "docker": { "image": "x", "parameters": parameters } },
-        "labels": { "mesita/project": "shop", "mesita/service": name }, "env": { "V": version.to_string() },
+        "labels": { "mesita/project": "shop", "mesita/service": name, "mesita/networks": r#"{"shop":{}}"# },
+        "env": { "V": version.to_string() },
     });
     app(&format!("/shop/{name}"), instances, more)
 }
@@ -73,6 +74,19 @@ fn on_one_node_a_service_with_clients_is_replaced_one_instance_after_another() {
         script.put(&[service("api", 2, 2, "")]);
         assert_eq!(script.take_kills().len(), kills, "{nodes} nodes, a client: {has_client}");
     }
+}
+
+#[test]
+fn a_service_in_an_external_network_may_have_clients_there() {
+    let external = |version: u32| {
+        let mut app = service("api", 1, version, "");
+        app["labels"]["mesita/networks"] = "{}".into();
+        app
+    };
+    let (mut script, old) = Script::running(&[external(1)]);
+    script.core.set_nodes([None].into_iter());
+    script.put(&[external(2)]);
+    assert_eq!(script.take_kills(), old);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::state::Services;
 use super::task_group::InstanceLaunch;
 use crate::api::marathon::App;
 use crate::api::service_names::{NetworkNames, names_of_others, network_names};
-use crate::api::task_labels::{ONE_OFF, PROJECT, SERVICE, SERVICE_NAMES, ServiceNames};
+use crate::api::task_labels::{NETWORKS, ONE_OFF, PROJECT, SERVICE, SERVICE_NAMES, ServiceNames, networks};
 use crate::api::v1;
 use crate::base::id::NodeId;
 use crate::service::model::{AppSpec, ids};
@@ -42,9 +42,11 @@ impl Services {
     /// Whether other services may know the addresses of the containers of an app. On several nodes they know an address
     /// of their node instead, which leads to any instance.
     pub(super) fn is_known_by_address(&self, app: &AppSpec) -> bool {
+        let labels = &app.definition.labels;
+        let is_service = labels.contains_key(PROJECT) && !labels.contains_key(ONE_OFF);
         self.has_one_node
-            && !app.definition.labels.contains_key(ONE_OFF)
-            && !self.service_names(app.id()).is_empty()
+            && is_service
+            && (is_named_in_external_network(&app.definition) || !self.service_names(app.id()).is_empty())
     }
 
     fn service_names(&self, app_id: &str) -> ServiceNames {
@@ -66,6 +68,12 @@ fn names_of<'a>(own: &App, others: impl Iterator<Item = &'a App>) -> ServiceName
     let others: Vec<(&str, NetworkNames)> =
         others.filter_map(|other| Some((other.labels.get(SERVICE)?.as_str(), own_names(other)))).collect();
     names_of_others(&own_names(own), others.iter().map(|(service, names)| (*service, names)))
+}
+
+/// Whether containers outside of its project, such as a common proxy, can find an app by name.
+fn is_named_in_external_network(app: &App) -> bool {
+    let own = app.labels.get(NETWORKS).and_then(|text| networks(text).ok()).unwrap_or_default();
+    own_names(app).iter().any(|(network, names)| !names.is_empty() && !own.contains_key(network))
 }
 
 /// The networks that an app joins, with its names there.
