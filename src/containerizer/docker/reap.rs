@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveContainerOptionsBuilder};
 
@@ -10,6 +11,11 @@ use crate::containerizer::Leftovers;
 use crate::containerizer::process::is_removed;
 use crate::engine::{Engine, explain, is_absent, is_conflict};
 use crate::os::owner::{self, Owner};
+
+/// Pause before another attempt to remove a container that the engine is still creating or removing.
+const REMOVAL_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of these attempts.
+const MAX_REMOVAL_ATTEMPTS: u32 = 300;
 
 /// A container whose node is gone for good.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,15 +73,9 @@ impl Reaper {
             let (Some(id), true) = (container.id, is_leftover) else { continue };
             let names = container.names.unwrap_or_default();
             let name = names.first().map_or(id.as_str(), |name| name.trim_start_matches('/')).to_owned();
-            if !dry_run {
-                let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-                match client.remove_container(&id, Some(options)).await {
-                    Err(error) if !is_absent(&error) && !is_conflict(&error) => {
-                        reaped.problems.push(format!("the container {name} stays: {}", explain(&error)));
-                        continue;
-                    }
-                    _ => {}
-                }
+            if !dry_run && let Err(problem) = remove(client, &id).await {
+                reaped.problems.push(format!("the container {name} stays: {problem}"));
+                continue;
             }
             if labels.contains_key(labels::CLAIM) {
                 continue;
@@ -120,6 +120,27 @@ impl Reaper {
         let nodes = nodes.into_iter();
         Ok(nodes.map(|(directory, is_temporary)| DataOwner { directory, is_temporary }).collect())
     }
+}
+
+/// Removes a container, and returns when the engine no longer lists it. The engine completes the requests of a killed
+/// node, and it lists a new container before it accepts requests for it.
+async fn remove(client: &bollard::Docker, id: &str) -> Result<(), String> {
+    for _ in 0..MAX_REMOVAL_ATTEMPTS {
+        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+        match client.remove_container(id, Some(options)).await {
+            Ok(()) => return Ok(()),
+            Err(error) if is_absent(&error) || is_conflict(&error) => {}
+            Err(error) => return Err(explain(&error)),
+        }
+        let filters = HashMap::from([("label", vec![labels::OWNER])]);
+        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        let listed = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
+        if listed.iter().all(|container| container.id.as_deref() != Some(id)) {
+            return Ok(());
+        }
+        tokio::time::sleep(REMOVAL_INTERVAL).await;
+    }
+    Err("the engine is still busy with it; try again".to_owned())
 }
 
 /// As [`Reaper::reap`], but only for networks. Returns the names of the networks that it removed, or found in a dry run,
