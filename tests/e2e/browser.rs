@@ -67,8 +67,22 @@ impl Browser {
         let attach = json!({ "targetId": target["targetId"], "flatten": true });
         browser.session =
             browser.call("Target.attachToTarget", attach)["sessionId"].as_str().map(str::to_owned);
-        browser.go_to(url);
+        wait_for("the scripts of the page", || browser.load(url).then_some(()));
         Some(browser)
+    }
+
+    /// Loads a page anew, and returns whether its scripts have arrived. Chromium cancels its requests whenever a network
+    /// device of the machine changes, as one does for each container of another test.
+    fn load(&mut self, url: &str) -> bool {
+        self.go_to("about:blank");
+        if self.call("Page.navigate", json!({ "url": url }))["errorText"] == "net::ERR_NETWORK_CHANGED" {
+            return false;
+        }
+        // A module runs only once, and a second import has the outcome of the first.
+        let imports = "new Promise((done) => document.readyState === 'loading' ? addEventListener('DOMContentLoaded', done) : done())
+            .then(() => Promise.all([...document.querySelectorAll('script[type=module][src]')].map((one) => import(one.src))))
+            .then(() => true, () => false)";
+        self.evaluate(imports) == true
     }
 
     /// Makes a call of the DevTools protocol, and returns its result.
