@@ -56,7 +56,7 @@ impl RunningContainer {
     }
 }
 
-/// Lists the containers of a project, whoever owns them. Without an engine, there are none.
+/// Lists the containers that any owner runs for a project. Without an engine, there are none.
 ///
 /// # Errors
 /// The engine does not list its containers.

@@ -25,7 +25,7 @@ pub fn owner_of(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<u32>
 }
 
 /// Finds the socket with this local and remote address; none if there is no such socket here, or its program has closed
-/// it (the kernel then reports root, whoever owned it). Blocks for microseconds.
+/// it (the kernel then reports root for every socket). Blocks for microseconds.
 ///
 /// # Errors
 /// The system does not report its sockets.

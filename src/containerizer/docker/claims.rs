@@ -286,7 +286,7 @@ impl Shared {
 }
 
 impl Reaper {
-    /// The containers of a compose project that run or are about to start, whoever owns them. Without an engine, there
+    /// The containers of a compose project that any owner runs or is about to start. Without an engine, there
     /// are none.
     ///
     /// # Errors

@@ -1,6 +1,6 @@
 //! Decides whether a service may start on an engine where others may run the same compose project.
 //!
-//! A project is its name on its engine, as in Docker Compose: its volumes are named after it, whoever starts it. So a
+//! A project is its name on its engine, as in Docker Compose: all its owners name its volumes after it. So a
 //! service starts only if no other owner has a container of it there. [`ProjectContainer::read`] recognizes such
 //! containers by their labels, and [`judge`] decides. `claims` asks the engine, and excludes races.
 

@@ -82,7 +82,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Whether the task finds something in its sandbox. Other sandboxes stay with the agent: they have the output of the
-/// task, and the ID of its user may be that of somebody else on the host.
+/// task, and the ID of its user may belong to another account on the host.
 fn needs_sandbox(spec: &LaunchSpec) -> bool {
     let mounts = spec.mounts.iter().map(|mount| &mount.container_path);
     let mut paths = mounts.chain(spec.secrets.files.iter().map(|file| &file.container_path));
