@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::discovery::{NETWORK_SCOPE, ProjectService};
 use super::docker::{is_name, is_own_label};
 use super::v1;
+use crate::kept_container::{CONTAINER_NUMBER, HOOKS, Hooks, KEPT_CONTAINER, KeptContainer};
 
 /// Label of a task: settings of its health check, as JSON ([`HealthSettings`]).
 pub const HEALTH: &str = "mesita/health";
@@ -83,6 +84,12 @@ pub struct TaskService {
     pub container_name: Option<String>,
     /// The mounts whose files the engine labels.
     pub selinux_labels: SelinuxLabels,
+    /// Set if its container outlives the task.
+    pub kept: Option<Box<KeptContainer>>,
+    /// The number of such a container.
+    pub number: u32,
+    /// What runs around its program.
+    pub hooks: Hooks,
 }
 
 impl TaskService {
@@ -210,6 +217,9 @@ impl TaskLabels {
         let own = text(PROJECT).zip(text(SERVICE));
         let names = find(SERVICE_NAMES).map(|names| json(SERVICE_NAMES, names)).transpose()?;
         let selinux_labels = find(SELINUX_LABELS).map(selinux_labels).transpose()?.unwrap_or_default();
+        let kept = find(KEPT_CONTAINER).map(|text| json(KEPT_CONTAINER, text)).transpose()?;
+        let number = find(CONTAINER_NUMBER).map(|text| json(CONTAINER_NUMBER, text)).transpose()?;
+        let hooks = find(HOOKS).map(|text| json(HOOKS, text)).transpose()?.unwrap_or_default();
         Ok(Self {
             health: find(HEALTH).map(health).transpose()?,
             networks: find(NETWORKS).map(networks).transpose()?.unwrap_or_default(),
@@ -221,6 +231,9 @@ impl TaskLabels {
                 is_one_off: find(ONE_OFF).is_some(),
                 container_name: text(CONTAINER_NAME),
                 selinux_labels,
+                kept,
+                number: number.unwrap_or(1),
+                hooks,
             }),
             keeps_logs: find(FORWARD_LOGS).map(forward_logs).transpose()? == Some(false),
         })

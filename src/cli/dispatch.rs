@@ -23,6 +23,9 @@ use crate::{config_layers, output, own_log, suggestions};
 /// Runs the program and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
+    if let Some(arguments) = crate::compose::entry::arguments(std::env::args_os()) {
+        return crate::compose::entry::main(arguments);
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(mut error) => {

@@ -7,6 +7,7 @@
 
 mod args;
 mod commands;
+mod compose;
 mod config_layers;
 mod dispatch;
 mod interaction;

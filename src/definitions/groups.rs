@@ -427,6 +427,7 @@ mod tests {
             steps: vec![apps.iter().chain(removed).map(action).collect()],
             force: true,
             create: false,
+            release: None,
             group_changes: Some(groups),
         };
         assert_eq!(state.apply(Command::Put(Box::new(plan)), at(version)), Reply::Done);

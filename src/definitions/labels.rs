@@ -1,6 +1,7 @@
 //! App labels with the prefix `mesita/`. They tell the service framework what Marathon has no key for, so that every
 //! app stays a valid Marathon definition.
 
+use mesita_api::kept_container::{HOOKS, Hooks, KEPT_CONTAINER, KeptContainer};
 use mesita_api::marathon::App;
 use mesita_api::task_labels::{
     DEPENDS_ON, FORWARD_LOGS, HEALTH, HOST_IP, HealthSettings, NETWORKS, RESTART, SELINUX_LABELS,
@@ -61,13 +62,20 @@ pub(super) struct AppLabels {
     pub(super) restart: RestartPolicy,
     pub(super) depends_on: Vec<Dependency>,
     pub(super) health: Option<HealthSettings>,
+    pub(super) kept: Option<Box<KeptContainer>>,
 }
 
 impl AppLabels {
     /// Reads the labels of an app. Ignores malformed values, which only data of earlier versions can hold.
     pub(super) fn of(app: &App) -> Self {
         let value = |name: &str| app.labels.get(name);
+        let kept = value(KEPT_CONTAINER).and_then(|text| KeptContainer::parse(text).ok()).map(Box::new);
+        if kept.as_ref().is_some_and(|kept| kept.is_create_only) {
+            // A container that is only created waits for nothing, and its task runs once.
+            return Self { restart: RestartPolicy::Never, kept, ..Self::default() };
+        }
         Self {
+            kept,
             restart: value(RESTART).and_then(|text| restart(text).ok()).unwrap_or_default(),
             depends_on: value(DEPENDS_ON)
                 .and_then(|text| dependencies(text, &app.id).ok())
@@ -86,6 +94,8 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
         (HEALTH, value(HEALTH).and_then(|text| health(text).err())),
         (NETWORKS, value(NETWORKS).and_then(|text| networks(text).err())),
         (SELINUX_LABELS, value(SELINUX_LABELS).and_then(|text| selinux_labels(text).err())),
+        (KEPT_CONTAINER, value(KEPT_CONTAINER).and_then(|text| json_problem::<KeptContainer>(text))),
+        (HOOKS, value(HOOKS).and_then(|text| json_problem::<Hooks>(text))),
         (FORWARD_LOGS, value(FORWARD_LOGS).and_then(|text| forward_logs(text).err())),
     ] {
         if let Some(problem) = problem {
@@ -97,6 +107,10 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
             wrong(&format!("/container/portMappings({index})/labels/{HOST_IP}"), problem);
         }
     }
+}
+
+fn json_problem<T: serde::de::DeserializeOwned>(text: &str) -> Option<String> {
+    serde_json::from_str::<T>(text).err().map(|error| error.to_string())
 }
 
 fn restart(text: &str) -> Result<RestartPolicy, String> {

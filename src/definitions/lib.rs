@@ -24,6 +24,7 @@ mod patterns;
 mod persistent;
 mod pods;
 mod ports;
+mod projects;
 mod replicated;
 mod reservations;
 mod secrets;
@@ -61,6 +62,10 @@ pub use patterns::Pattern;
 pub use persistent::{PersistentVolumeSpec, check_reserved};
 pub use pods::{ContainerSpec, PodSpec, check_pod, check_reserved_by_pod, is_pod_document, read_pod};
 pub use ports::{HostPort, PortSpec, Protocols, SERVICE_PORTS, UsedPort};
+pub use projects::{
+    EndRelease, NewRelease, Operation, ProjectRecord, Projects, ReleaseOrder, ReleaseRecord, project_group,
+    shown_release,
+};
 pub use replicated::{
     Action, AppEntry, AppVersion, Attribute, Command, Deployment, FIRST_START, Failure, Instance,
     InstanceEnd, Plan, Reply, State, VolumeLocation,

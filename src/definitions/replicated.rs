@@ -12,6 +12,7 @@ pub use wire::{Action, AppVersion, Attribute, Failure, Instance, InstanceEnd, Vo
 
 use super::groups::{GroupChanges, GroupRecords, ReplacedApp, ReplacedGroup};
 use super::images::{ImageChange, Images};
+use super::projects::{EndRelease, NewRelease, Projects};
 use super::reservations::{ReservationChange, Reservations};
 use super::secrets::{SecretChange, Secrets};
 use crate::DecodeError;
@@ -112,6 +113,9 @@ pub struct Plan {
     /// Changes of the groups that users created. With `Some`, the state also remembers what the plan replaces. Only
     /// masters that know version 10 of the registry's commands understand this.
     pub group_changes: Option<GroupChanges>,
+    /// The release of a project that the plan carries out. Only masters that know version 11 of the registry's commands
+    /// understand this.
+    pub release: Option<NewRelease>,
 }
 
 /// One replicated command of the service framework.
@@ -161,6 +165,8 @@ pub enum Command {
         /// Details of the failure.
         failure: Box<Failure>,
     },
+    /// The cluster has reached a verdict on a release of a project.
+    EndRelease(EndRelease),
     /// The secrets change.
     Secrets(SecretChange),
     /// The images that the masters keep change.
@@ -200,6 +206,7 @@ pub struct State {
     images: Arc<Images>,
     groups: Arc<GroupRecords>,
     reservations: Arc<Reservations>,
+    projects: Projects,
 }
 
 impl State {
@@ -251,9 +258,16 @@ impl State {
         &self.reservations
     }
 
+    /// The compose projects with their releases.
+    #[must_use]
+    pub fn projects(&self) -> &Projects {
+        &self.projects
+    }
+
     /// Forgets the reservations on an agent that never returns, so that their apps start elsewhere.
     pub fn forget_agent(&mut self, agent_id: &str) {
         Arc::make_mut(&mut self.reservations).forget_agent(agent_id);
+        self.projects.forget_agent(agent_id);
     }
 
     /// The groups that users created, and what the last plans replaced.
@@ -280,6 +294,7 @@ impl State {
                 }
                 self.note_volumes(&instance);
                 self.note_reservation(&instance);
+                self.projects.note_instance(&instance);
                 self.instances.insert(instance.instance_id.clone(), Arc::new(*instance));
             }
             Command::ForgetVolume { name } => drop(self.volumes.remove(&name)),
@@ -301,6 +316,7 @@ impl State {
                     Arc::make_mut(app).last_failure = Some(*failure);
                 }
             }
+            Command::EndRelease(end) => self.projects.end_release(end),
             Command::Secrets(change) => Arc::make_mut(&mut self.secrets).apply(change),
             Command::Images(change) => Arc::make_mut(&mut self.images).apply(change),
             Command::Reservations(change) => Arc::make_mut(&mut self.reservations).apply(change),
@@ -371,6 +387,9 @@ impl State {
             }
             None => Vec::new(),
         };
+        if let Some(release) = plan.release {
+            self.projects.add_release(release, self.instances.values().map(AsRef::as_ref));
+        }
         let removed = plan.removed.iter().filter_map(|id| self.apps.remove(id)).collect();
         for app in plan.apps {
             self.put_app(app);
@@ -436,6 +455,7 @@ impl State {
             groups,
             past_changes,
             reservations: self.reservations.to_wire(),
+            projects: self.projects.to_wire(),
         };
         state.encode_to_vec()
     }
@@ -469,6 +489,7 @@ impl State {
             secrets: Arc::new(Secrets::from_wire(state.secrets, state.secret_key_id)),
             images: Arc::new(Images::from_wire(state.images)),
             reservations: Arc::new(Reservations::from_wire(state.reservations)),
+            projects: Projects::from_wire(state.projects),
             framework_id: state.framework_id,
             apps: apps.collect(),
             deployments: deployments.collect(),
@@ -501,6 +522,7 @@ impl Command {
                 force: plan.force,
                 create: plan.create,
                 group_changes: plan.group_changes,
+                release: plan.release,
             }),
             Self::Step { deployment_id, step } => {
                 Wire::DeploymentStep(wire::DeploymentStep { deployment_id, step })
@@ -517,6 +539,7 @@ impl Command {
             Self::Failed { app_id, failure } => {
                 Wire::RecordFailure(wire::RecordFailure { app_id, failure: *failure })
             }
+            Self::EndRelease(end) => Wire::EndRelease(end),
             Self::Secrets(change) => change.into_wire(),
             Self::Images(change) => change.into_wire(),
             Self::Reservations(change) => change.into_wire(),
@@ -543,7 +566,9 @@ impl Command {
                 force: put.force,
                 create: put.create,
                 group_changes: put.group_changes,
+                release: put.release,
             })),
+            Wire::EndRelease(end) => Self::EndRelease(end),
             Wire::DeploymentStep(step) => Self::Step { deployment_id: step.deployment_id, step: step.step },
             Wire::FinishDeployment(finish) => Self::Finish { deployment_id: finish.deployment_id },
             Wire::RecordIntent(record) => Self::RecordInstance(Box::new(record.instance)),

@@ -234,6 +234,7 @@ mod tests {
             steps: Vec::new(),
             force: false,
             create: false,
+            release: None,
             group_changes: None,
         };
         let mut state = State::default();

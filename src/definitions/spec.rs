@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, UpgradeStrategy};
 use mesita_api::resources::{AcceptedReservations, Ranges, Resources, Scalar, Value};
 use mesita_base::id::Role;
@@ -54,6 +55,8 @@ pub struct AppSpec {
     pub restart: RestartPolicy,
     /// The apps to wait for before the first start.
     pub depends_on: Vec<Dependency>,
+    /// Set for a service of a project whose containers outlive their tasks.
+    pub kept: Option<Box<KeptContainer>>,
     /// The data on its machine that a task uses.
     pub data: Vec<DataMount>,
     /// The addresses that each instance has in networks of its machine.
@@ -114,7 +117,7 @@ impl AppSpec {
     /// Parses a valid definition.
     #[must_use]
     pub fn new(app: App) -> Self {
-        let AppLabels { restart, depends_on, health } = AppLabels::of(&app);
+        let AppLabels { restart, depends_on, health, kept } = AppLabels::of(&app);
         let mut resources = amounts(app.cpus, app.mem, app.disk, app.gpus);
         resources.add(&of_executor(&app));
         Self {
@@ -138,6 +141,7 @@ impl AppSpec {
             },
             restart,
             depends_on,
+            kept,
             data: coexist::data_of(&app),
             fixed_addresses: coexist::fixed_addresses_of(&app),
             persistent_volumes: PersistentVolumeSpec::all(&app),

@@ -12,6 +12,7 @@
 //! [`image_builder`], [`project`], [`watch`].
 
 pub mod cluster;
+pub mod containers;
 pub mod deployments;
 mod error;
 pub mod escape;

@@ -307,6 +307,7 @@ pub(super) fn plan(
         steps,
         force: true,
         create: false,
+        release: None,
         group_changes: None,
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mesita_api::projects::{Prune, Pruned};
 use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, ContainerId};
 
@@ -67,6 +68,11 @@ pub trait Containerizer: Send + Sync {
     /// default is for containerizers that create none.
     fn remove_volume(&self, _name: String) -> BoxFuture<'_, Result<(), ContainerError>> {
         Box::pin(async { Ok(()) })
+    }
+
+    /// Removes what a compose project no longer needs. The default is for containerizers that keep nothing.
+    fn prune(&self, _request: Prune) -> BoxFuture<'_, Result<Pruned, ContainerError>> {
+        Box::pin(async { Ok(Pruned::default()) })
     }
 
     /// Kills every container at once and waits until all are gone, for at most `timeout`. The agent calls this when

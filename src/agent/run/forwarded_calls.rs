@@ -1,5 +1,5 @@
 //! Answers calls that clients sent to a master, over the connection to that master: those of the agent's API, and the
-//! removal of volumes.
+//! removal of volumes and of what projects leave behind.
 
 use mesita_api::ApiError;
 use mesita_api::agent_protocol::{AgentAnswer, AgentCall, FromAgent, from_agent};
@@ -17,12 +17,7 @@ const MAX_ANSWER_BYTES: usize = 32 * 1024 * 1024;
 /// Answers a call in the background.
 pub(super) fn answer_call(handle: Handle, to_master: mpsc::Sender<FromAgent>, asked: AgentCall) {
     tokio::spawn(async move {
-        let outcome = match (asked.removed_volume, agent::Call::decode(&*asked.call)) {
-            (Some(name), _) => handle.remove_volume(name).await.map(|()| agent::Response::default()),
-            (None, Ok(call)) => answer(&handle, call).await,
-            (None, Err(error)) => Err(ApiError::Invalid(error.to_string())),
-        };
-        let (response, refusal) = match outcome.and_then(|response| encode(&response, MAX_ANSWER_BYTES)) {
+        let (response, refusal) = match outcome(&handle, &asked).await {
             Ok(response) => (Some(response), None),
             Err(error) => (None, Some(error.into())),
         };
@@ -31,6 +26,20 @@ pub(super) fn answer_call(handle: Handle, to_master: mpsc::Sender<FromAgent>, as
         // Fails if the connection has ended.
         let _ = to_master.send(FromAgent { message }).await;
     });
+}
+
+async fn outcome(handle: &Handle, asked: &AgentCall) -> Result<Vec<u8>, ApiError> {
+    if let Some(request) = &asked.prune {
+        let invalid = |error: serde_json::Error| ApiError::Invalid(error.to_string());
+        let pruned = handle.prune(serde_json::from_str(request).map_err(invalid)?).await?;
+        return serde_json::to_vec(&pruned).map_err(invalid);
+    }
+    let response = match (&asked.removed_volume, agent::Call::decode(&*asked.call)) {
+        (Some(name), _) => handle.remove_volume(name.clone()).await.map(|()| agent::Response::default()),
+        (None, Ok(call)) => answer(handle, call).await,
+        (None, Err(error)) => Err(ApiError::Invalid(error.to_string())),
+    };
+    encode(&response?, MAX_ANSWER_BYTES)
 }
 
 fn encode(response: &agent::Response, limit: usize) -> Result<Vec<u8>, ApiError> {

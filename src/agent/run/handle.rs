@@ -11,6 +11,7 @@ use mesita_api::interfaces::{
     MetricsApi as _, SubscriptionStream,
 };
 use mesita_api::metrics::to_list;
+use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::agent::response::WaitContainer;
 use mesita_api::v1::{self, agent, executor};
 use mesita_api::{ApiError, validate};
@@ -150,6 +151,12 @@ impl Handle {
         let outcome = drained.wait_for(Option::is_some).await.map(|outcome| *outcome);
         // An error cannot happen: `shared` holds the sender.
         outcome.ok().flatten().unwrap_or(Drained::Ended)
+    }
+
+    /// Removes what a compose project no longer needs ([`Containerizer::prune`]). An agent without Docker has nothing.
+    pub(super) async fn prune(&self, request: Prune) -> Result<Pruned, ApiError> {
+        let Ok(containerizer) = self.shared.containerizer(Kind::Docker) else { return Ok(Pruned::default()) };
+        containerizer.prune(request).await.map_err(|error| ApiError::Conflict(error.to_string()))
     }
 
     /// Removes a volume of the Docker engine ([`Containerizer::remove_volume`]).

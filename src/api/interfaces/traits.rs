@@ -18,6 +18,7 @@ use crate::metrics::{MarathonMetrics, Metrics};
 use crate::negotiate::Encoding;
 use crate::page::OfferRefusal;
 use crate::pieces::Pieces;
+use crate::projects::{Prune, Pruned};
 use crate::v1::{self, agent, executor, master, scheduler};
 use crate::{ApiError, agent_protocol, marathon};
 
@@ -126,6 +127,14 @@ pub trait OperatorApi: Send + Sync {
     /// `Conflict`: a container uses the volume, or it belongs to no compose project. `NotFound`, `Unavailable`: the
     /// agent is not connected.
     async fn remove_volume(&self, agent_id: AgentId, name: String) -> Result<(), ApiError>;
+
+    /// Has an agent remove what a compose project no longer needs on its engine.
+    ///
+    /// # Errors
+    /// `NotFound`, `Unavailable`: the agent is not connected. `Conflict`: its engine does not answer.
+    async fn prune(&self, _agent_id: AgentId, _request: Prune) -> Result<Pruned, ApiError> {
+        Err(ApiError::NotImplemented("only a master's own process can ask for this".to_owned()))
+    }
 
     /// Explains why a framework gets no further offers.
     async fn explain_offers(&self, _framework_id: FrameworkId) -> Result<Vec<OfferRefusal>, ApiError> {

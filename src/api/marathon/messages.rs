@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::pod_request::PodRequest;
 use super::secret_requests::SecretRequest;
 use super::selector::Selector;
+use crate::projects::{ProjectChange, ProjectRequest};
 
 /// How the app definitions of a change are applied to the stored apps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,6 +254,8 @@ pub enum Request {
     },
     /// A request to the secrets API of DC/OS, which belongs to Marathon's there.
     Secrets(SecretRequest),
+    /// A request to mesita's own API for compose projects.
+    Projects(ProjectRequest),
     /// Ends all tasks, each app before those that it depends on, and starts no new ones. A cluster asks this itself
     /// when it stops; no path of `/v2` leads here. The response counts the `tasks` that still run, and has the longest
     /// of their grace periods (`graceSeconds`). It is empty, and nothing happens, if the order does not matter.
@@ -277,6 +280,7 @@ impl Request {
                 | Self::KillTasks { scale: true, .. }
                 | Self::KillTasks { wipe: true, .. }
                 | Self::ForgetVolume { .. }
+                | Self::Projects(ProjectRequest::Change { .. })
                 | Self::Secrets(SecretRequest::Store { .. } | SecretRequest::Remove { .. })
         )
     }
@@ -286,6 +290,9 @@ impl Request {
     pub fn is_addition(&self) -> bool {
         if let Self::Pods(request) = self {
             return request.is_addition();
+        }
+        if let Self::Projects(ProjectRequest::Change { change, is_dry_run, .. }) = self {
+            return !is_dry_run && matches!(**change, ProjectChange::Apply(_));
         }
         matches!(
             self,
@@ -317,6 +324,9 @@ impl Request {
                 | Self::Explain { .. }
                 | Self::ExplainAll
                 | Self::ServiceSummaries
+                | Self::Projects(
+                    ProjectRequest::List | ProjectRequest::Status { .. } | ProjectRequest::Change { .. }
+                )
                 | Self::Volumes
                 | Self::ForgetVolume { .. }
         )

@@ -8,6 +8,7 @@ pub mod instances;
 pub mod local_task;
 pub mod lookup;
 pub mod names;
+pub mod projects;
 pub mod remote_task;
 pub mod secret_value;
 pub mod secrets;

@@ -347,6 +347,7 @@ impl Services {
             volumes: self.recorded_volumes(app, volume_number),
             local_volumes,
             earlier_launches,
+            number: None,
         }
     }
 

@@ -61,6 +61,7 @@ fn put(script: &mut Script, pod: &Value) {
         steps: vec![vec![action]],
         force: false,
         create: true,
+        release: None,
         group_changes: None,
     })));
 }

@@ -183,6 +183,7 @@ impl Script {
             steps: steps.iter().map(|step| step.iter().map(action).collect()).collect(),
             force: true,
             create: false,
+            release: None,
             group_changes: None,
         }
     }
@@ -197,6 +198,7 @@ impl Script {
             steps: vec![vec![action]],
             force: true,
             create: false,
+            release: None,
             group_changes: None,
         };
         self.apply(Command::Put(Box::new(plan)));

@@ -146,6 +146,7 @@ mod tests {
             steps: Vec::new(),
             force: false,
             create: false,
+            release: None,
             group_changes: None,
         };
         state.apply(Command::Put(Box::new(plan)), Timestamp::default());

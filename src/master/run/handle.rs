@@ -14,6 +14,7 @@ use mesita_api::interfaces::{
 use mesita_api::negotiate::Encoding;
 use mesita_api::page::OfferRefusal;
 use mesita_api::pieces::Pieces;
+use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::{agent, master, scheduler};
 use mesita_api::{ApiError, validate};
 use mesita_base::clock::SystemClock;
@@ -247,6 +248,14 @@ impl OperatorApi for Handle {
     async fn remove_volume(&self, agent_id: AgentId, name: String) -> Result<(), ApiError> {
         let call = AgentCall { removed_volume: Some(name), ..AgentCall::default() };
         self.call_agent(agent_id, call, VOLUME_REMOVAL_TIMEOUT).await.map(drop)
+    }
+
+    async fn prune(&self, agent_id: AgentId, request: Prune) -> Result<Pruned, ApiError> {
+        let unreadable = |error: serde_json::Error| ApiError::Internal(error.to_string());
+        let prune = Some(serde_json::to_string(&request).map_err(unreadable)?);
+        let answer =
+            self.call_agent(agent_id, AgentCall { prune, ..AgentCall::default() }, VOLUME_REMOVAL_TIMEOUT);
+        serde_json::from_slice(&answer.await?).map_err(unreadable)
     }
 
     async fn explain_offers(&self, framework_id: FrameworkId) -> Result<Vec<OfferRefusal>, ApiError> {

@@ -622,6 +622,9 @@ pub struct AgentCall {
     /// Name of a volume of the Docker engine that the agent removes.
     #[prost(string, optional, tag = "3")]
     pub removed_volume: ::core::option::Option<::prost::alloc::string::String>,
+    /// Instead of a call: the agent removes what a compose project no longer needs. Request and answer are JSON.
+    #[prost(string, optional, tag = "4")]
+    pub prune: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for AgentCall {
     const NAME: &'static str = "AgentCall";

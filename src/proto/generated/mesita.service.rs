@@ -4,7 +4,7 @@
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71, 80"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -48,6 +48,9 @@ pub mod command {
         PutImage(super::PutImage),
         #[prost(message, tag = "71")]
         RemoveImages(super::RemoveImages),
+        /// Since version 11 of the registry's commands.
+        #[prost(message, tag = "80")]
+        EndRelease(super::EndRelease),
     }
 }
 impl ::prost::Name for Command {
@@ -84,6 +87,9 @@ pub struct PutPlan {
     /// version 10 of the registry's commands.
     #[prost(message, optional, tag = "20")]
     pub group_changes: ::core::option::Option<GroupChanges>,
+    /// The release of a project that the plan carries out. Since version 11 of the registry's commands.
+    #[prost(message, optional, tag = "80")]
+    pub release: ::core::option::Option<NewRelease>,
 }
 impl ::prost::Name for PutPlan {
     const NAME: &'static str = "PutPlan";
@@ -93,6 +99,90 @@ impl ::prost::Name for PutPlan {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/mesita.service.PutPlan".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewRelease {
+    #[prost(string, required, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    #[prost(message, required, tag = "2")]
+    pub release: Release,
+}
+impl ::prost::Name for NewRelease {
+    const NAME: &'static str = "NewRelease";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.NewRelease".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.NewRelease".into()
+    }
+}
+/// The cluster has reached a verdict on a release.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndRelease {
+    #[prost(string, required, tag = "1")]
+    pub project: ::prost::alloc::string::String,
+    #[prost(uint64, required, tag = "2")]
+    pub number: u64,
+    /// As JSON.
+    #[prost(string, required, tag = "3")]
+    pub verdict: ::prost::alloc::string::String,
+}
+impl ::prost::Name for EndRelease {
+    const NAME: &'static str = "EndRelease";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.EndRelease".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.EndRelease".into()
+    }
+}
+/// A compose project.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Project {
+    #[prost(string, required, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The open releases and the last ones with a verdict, the newest last.
+    #[prost(message, repeated, tag = "2")]
+    pub releases: ::prost::alloc::vec::Vec<Release>,
+    /// The agents that have run its tasks, and so may have its containers, networks and volumes.
+    #[prost(string, repeated, tag = "3")]
+    pub agent_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Project {
+    const NAME: &'static str = "Project";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.Project".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.Project".into()
+    }
+}
+/// One change of a project.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Release {
+    #[prost(uint64, required, tag = "1")]
+    pub number: u64,
+    #[prost(int64, required, tag = "2")]
+    pub time_ns: i64,
+    /// What the release must achieve, as JSON.
+    #[prost(string, required, tag = "3")]
+    pub order: ::prost::alloc::string::String,
+    /// As JSON. Absent while the cluster works on the release.
+    #[prost(string, optional, tag = "4")]
+    pub verdict: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Release {
+    const NAME: &'static str = "Release";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.Release".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.Release".into()
     }
 }
 /// Changes of groups that users created.
@@ -627,6 +717,9 @@ pub struct Instance {
     /// restarts. Only shown to users, so masters that do not know it may lose it.
     #[prost(uint32, optional, tag = "51")]
     pub earlier_launches: ::core::option::Option<u32>,
+    /// The number of its container among those of a service of a project. Since version 11.
+    #[prost(uint32, optional, tag = "80")]
+    pub number: ::core::option::Option<u32>,
 }
 impl ::prost::Name for Instance {
     const NAME: &'static str = "Instance";
@@ -870,6 +963,9 @@ pub struct State {
     pub reservations: ::prost::alloc::vec::Vec<Reservation>,
     #[prost(message, repeated, tag = "70")]
     pub images: ::prost::alloc::vec::Vec<Image>,
+    /// Since version 11 of the registry's commands.
+    #[prost(message, repeated, tag = "80")]
+    pub projects: ::prost::alloc::vec::Vec<Project>,
 }
 impl ::prost::Name for State {
     const NAME: &'static str = "State";

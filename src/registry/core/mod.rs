@@ -25,7 +25,7 @@ pub use masters::MasterEntry;
 pub use state::{AgentEntry, FrameworkEntry, MAX_REMOVED_FRAMEWORKS, Standing, State};
 
 /// The newest version of commands and snapshots that this program knows.
-pub const VERSION: u32 = 10;
+pub const VERSION: u32 = 11;
 /// The first version with [`Change::ForgetAgents`].
 pub const FORGETS_AGENTS: u32 = 2;
 /// The first version that records masters, the certificate authority and join tokens.
@@ -44,3 +44,5 @@ pub const EXTENDS_INSTANCES: u32 = 8;
 pub const DEACTIVATES_AGENTS: u32 = 9;
 /// The first version in which the service framework has groups, pods, secrets and reserved resources.
 pub const COMPLETES_SERVICES: u32 = 10;
+/// The first version that records compose projects and their releases.
+pub const RECORDS_PROJECTS: u32 = 11;

@@ -371,6 +371,7 @@ fn nothing_is_reserved_on_an_agent_that_is_gone() {
         steps: Vec::new(),
         force: false,
         create: false,
+        release: None,
         group_changes: None,
     };
     apply(&mut state, Change::Service(mesita_definitions::Command::Put(Box::new(plan))));

@@ -311,6 +311,7 @@ impl<'a> Draft<'a> {
             force,
             create: matches!(reply, ChangeReply::App(_) | ChangeReply::NewPod(_) | ChangeReply::NewGroup(_)),
             group_changes: self.has_group_records.then_some(group_changes),
+            release: None,
         };
         let command = Command::Put(Box::new(plan));
         Ok(Box::new(Proposal { command, deployment_id, kill: Vec::new(), version, reply }))
@@ -525,6 +526,7 @@ mod tests {
             steps: Vec::new(),
             force: false,
             create: false,
+            release: None,
             group_changes: None,
         };
         state.apply(Command::Put(Box::new(plan)), Timestamp::default());

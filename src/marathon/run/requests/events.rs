@@ -141,6 +141,7 @@ mod tests {
             steps: vec![ids.iter().map(action).collect()],
             force: false,
             create: false,
+            release: None,
             group_changes: None,
         }
     }

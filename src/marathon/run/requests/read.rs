@@ -72,6 +72,7 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         | Request::Pods(_)
         | Request::ForgetVolume { .. }
         | Request::Secrets(_)
+        | Request::Projects(_)
         | Request::ResetDelay { .. }
         | Request::Abdicate
         | Request::EndAll => {

@@ -1,0 +1,139 @@
+//! Containers that outlive their tasks. Those of a compose project have Docker Compose's names and labels. The next task
+//! with the same number and the same hash starts the container again, with its files.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::projects::OneOff;
+
+/// Label of an app and of its tasks: a [`KeptContainer`] as JSON. The cluster sets it when a project is applied.
+pub const KEPT_CONTAINER: &str = "mesita/container";
+
+/// Label of a task with [`KEPT_CONTAINER`]: the number of its container among those of its service, from 1.
+pub const CONTAINER_NUMBER: &str = "mesita/container-number";
+
+/// Label of an app and of its tasks: [`Hooks`] as JSON.
+pub const HOOKS: &str = "mesita/hooks";
+
+/// Names of the labels that Docker Compose gives to containers, networks and volumes.
+pub mod compose_labels {
+    /// The project.
+    pub const PROJECT: &str = "com.docker.compose.project";
+    /// The folder of the project.
+    pub const WORKING_DIR: &str = "com.docker.compose.project.working_dir";
+    /// Its compose files, with commas.
+    pub const CONFIG_FILES: &str = "com.docker.compose.project.config_files";
+    /// Its environment files, with commas.
+    pub const ENVIRONMENT_FILE: &str = "com.docker.compose.project.environment_file";
+    /// The service.
+    pub const SERVICE: &str = "com.docker.compose.service";
+    /// The number of a container among those of its service.
+    pub const CONTAINER_NUMBER: &str = "com.docker.compose.container-number";
+    /// `True` for a container of `run`, otherwise `False`.
+    pub const ONE_OFF: &str = "com.docker.compose.oneoff";
+    /// Stands for the definition of a container.
+    pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
+    /// The dependencies of a service, each as `SERVICE:CONDITION:RESTART`, with commas.
+    pub const DEPENDS_ON: &str = "com.docker.compose.depends_on";
+    /// The id of the image of a container.
+    pub const IMAGE: &str = "com.docker.compose.image";
+    /// The key of a network in the file.
+    pub const NETWORK: &str = "com.docker.compose.network";
+    /// The key of a volume in the file.
+    pub const VOLUME: &str = "com.docker.compose.volume";
+    /// The version of Docker Compose.
+    pub const VERSION: &str = "com.docker.compose.version";
+}
+
+/// The version of Docker Compose whose behaviour mesita follows.
+pub const COMPOSE_VERSION: &str = "5.5.0";
+
+/// What only the files of a project say about the containers of a service. A change of it replaces no container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ComposeIdentity {
+    /// Labels of new containers, such as [`compose_labels::WORKING_DIR`]. The agent adds those that it knows itself.
+    pub labels: BTreeMap<String, String>,
+    /// The keys of the networks that the project creates, by their names in the engine.
+    pub networks: BTreeMap<String, String>,
+    /// The same for volumes.
+    pub volumes: BTreeMap<String, String>,
+}
+
+/// How agents treat the containers of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct KeptContainer {
+    /// A task starts an existing container only if that was created with this hash. Otherwise it replaces the container.
+    pub hash: String,
+    /// The part of the hash that follows from the definition.
+    pub definition_hash: String,
+    /// The part of the hash that follows from the inputs ([`crate::projects::ServiceDefinition::inputs`]).
+    pub inputs_hash: String,
+    /// A new container takes over the unnamed volumes of its predecessor if that has the same number here. Otherwise it gets
+    /// empty ones.
+    pub volumes_generation: u64,
+    /// What the files of the project say.
+    pub identity: ComposeIdentity,
+    /// The number of containers while the service is stopped, and so has no instances.
+    pub stopped_scale: Option<u32>,
+    /// The task only creates its container, and then finishes without starting it.
+    pub is_create_only: bool,
+    /// Each task ends before its successor starts.
+    pub stops_first: bool,
+    /// Agents replace containers of Docker Compose that were created before this time, in seconds since 1970.
+    pub takes_over_before: Option<i64>,
+    /// Set for a single task of a service.
+    pub one_off: Option<OneOff>,
+}
+
+impl KeptContainer {
+    /// Parses the value of [`KEPT_CONTAINER`].
+    ///
+    /// # Errors
+    /// It is malformed.
+    pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
+        serde_json::from_str(text)
+    }
+
+    /// The name of the container with this number. `given` is the `container_name` of the service.
+    #[must_use]
+    pub fn name(&self, project: &str, service: &str, given: Option<&str>, number: u32) -> String {
+        let chosen = self.one_off.as_ref().map(|one_off| one_off.name.as_str()).or(given);
+        chosen.map_or_else(|| format!("{project}-{service}-{number}"), str::to_owned)
+    }
+}
+
+/// Commands that run around the program of a container (Compose's lifecycle hooks).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Hooks {
+    /// Each runs in a container of its own, with the mounts of the service, before the first container starts.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_start: Vec<Hook>,
+    /// Each runs in the container after its start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub post_start: Vec<Hook>,
+    /// Each runs in the container before its stop signal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pre_stop: Vec<Hook>,
+}
+
+/// One of the [`Hooks`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Hook {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The image of a `pre_start` hook, instead of that of the service.
+    pub image: Option<String>,
+    /// The user, instead of that of the service.
+    pub user: Option<String>,
+    /// Whether the command has all privileges.
+    pub privileged: bool,
+    /// The working directory, instead of that of the service.
+    pub working_dir: Option<String>,
+    /// Additional variables.
+    pub environment: BTreeMap<String, String>,
+}

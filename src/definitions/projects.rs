@@ -1,0 +1,194 @@
+//! The replicated records of compose projects: their releases, and the agents that may have their containers. The services
+//! of a project are the apps in its group ([`project_group`]).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mesita_api::projects::{Goal, Leftovers, Release};
+use mesita_api::service::Instance;
+pub use mesita_api::service::{EndRelease, NewRelease, Project as ProjectRecord, Release as ReleaseRecord};
+use mesita_base::shared_map::SharedMap;
+use mesita_base::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::ids;
+
+/// Number of releases with a verdict that a project keeps. Clients read a verdict right after it is reached.
+const MAX_ENDED_RELEASES: usize = 50;
+
+/// Number of deleted projects whose records stay, so that clients can read the last verdict.
+const MAX_DELETED_PROJECTS: usize = 100;
+
+/// What a release does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[expect(missing_docs, reason = "each is named as its variant of `ProjectChange`")]
+pub enum Operation {
+    #[default]
+    Apply,
+    Start,
+    Stop,
+    Restart,
+    Remove,
+    Delete,
+}
+
+impl Operation {
+    /// Its name in the API.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Apply => "apply",
+            Self::Start => "start",
+            Self::Stop => "stop",
+            Self::Restart => "restart",
+            Self::Remove => "remove",
+            Self::Delete => "delete",
+        }
+    }
+}
+
+/// What a release must achieve. Apps are named by their ids.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReleaseOrder {
+    /// What it does.
+    pub operation: Operation,
+    /// The apps that must reach `goal`.
+    pub started: BTreeSet<String>,
+    /// When these have.
+    pub goal: Goal,
+    /// The apps whose tasks must end.
+    pub stopped: BTreeSet<String>,
+    /// The apps that must be gone.
+    pub removed: BTreeSet<String>,
+    /// Set if agents must then remove containers that the project no longer has, and these things.
+    pub pruned: Option<Leftovers>,
+    /// Time between the stop signal and SIGKILL for tasks that end meanwhile.
+    pub stop_timeout_seconds: Option<u32>,
+    /// Whether the project has no apps afterwards.
+    pub ends_project: bool,
+}
+
+impl ReleaseOrder {
+    /// Reads the order of a release. One that a later version wrote in another form asks for nothing.
+    #[must_use]
+    pub fn of(release: &ReleaseRecord) -> Self {
+        serde_json::from_str(&release.order).unwrap_or_default()
+    }
+}
+
+/// A release as the API shows it.
+#[must_use]
+pub fn shown_release(release: &ReleaseRecord) -> Release {
+    Release {
+        number: release.number,
+        operation: ReleaseOrder::of(release).operation.name().to_owned(),
+        time: Timestamp::from_nanos(release.time_ns).rfc3339_millis(),
+        verdict: release.verdict.as_deref().and_then(|text| serde_json::from_str(text).ok()),
+    }
+}
+
+/// The group with the apps of a project: its name in the characters that Marathon allows.
+#[must_use]
+pub fn project_group(project: &str) -> String {
+    format!("/{}", project.replace('_', "-").trim_matches('-'))
+}
+
+/// The records of all projects, by the paths of their groups.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Projects(SharedMap<String, Arc<ProjectRecord>>);
+
+impl Projects {
+    /// The records, by the paths of their groups.
+    #[must_use]
+    pub fn by_group(&self) -> &SharedMap<String, Arc<ProjectRecord>> {
+        &self.0
+    }
+
+    /// The record of a project.
+    #[must_use]
+    pub fn get(&self, project: &str) -> Option<&Arc<ProjectRecord>> {
+        self.0.get(&project_group(project))
+    }
+
+    /// The record of the project in whose group an app is.
+    #[must_use]
+    pub fn of_app(&self, app_id: &str) -> Option<&Arc<ProjectRecord>> {
+        self.0.get(ids::parent(app_id)?)
+    }
+
+    /// Records a release. A new project also learns the agents of the `instances` that were deployed through `/v2`.
+    pub(super) fn add_release<'a>(&mut self, new: NewRelease, instances: impl Iterator<Item = &'a Instance>) {
+        let group = project_group(&new.project);
+        let project = self.0.get_or_insert_with(&group, || {
+            let own = instances.filter(|instance| ids::parent(&instance.app_id) == Some(&group));
+            let agent_ids: BTreeSet<String> = own.map(|instance| instance.agent_id.clone()).collect();
+            Arc::new(ProjectRecord { agent_ids: agent_ids.into_iter().collect(), ..ProjectRecord::default() })
+        });
+        let project = Arc::make_mut(project);
+        project.name = new.project;
+        project.releases.push(new.release);
+    }
+
+    /// Records a verdict. The first one on a release stands.
+    pub(super) fn end_release(&mut self, end: EndRelease) {
+        let Some(project) = self.0.get_mut(&project_group(&end.project)).map(Arc::make_mut) else { return };
+        if let Some(release) = project.releases.iter_mut().find(|release| release.number == end.number) {
+            release.verdict.get_or_insert(end.verdict);
+        }
+        let ended = project.releases.iter().filter(|release| release.verdict.is_some()).count();
+        let is_older = |release: &ReleaseRecord| release.verdict.is_some() && release.number != end.number;
+        if let Some(oldest) =
+            project.releases.iter().position(is_older).filter(|_| ended > MAX_ENDED_RELEASES)
+        {
+            project.releases.remove(oldest);
+        }
+        if deleted_at(project).is_some() {
+            self.forget_oldest_deleted();
+        }
+    }
+
+    fn forget_oldest_deleted(&mut self) {
+        let deleted =
+            self.0.iter().filter_map(|(group, project)| Some((deleted_at(project)?, group.clone())));
+        let deleted: BTreeSet<(i64, String)> = deleted.collect();
+        if let Some((_, group)) = deleted.first().filter(|_| deleted.len() > MAX_DELETED_PROJECTS) {
+            self.0.remove(group);
+        }
+    }
+
+    pub(super) fn note_instance(&mut self, instance: &Instance) {
+        let is_new =
+            self.of_app(&instance.app_id).is_some_and(|one| !one.agent_ids.contains(&instance.agent_id));
+        if let Some(project) =
+            ids::parent(&instance.app_id).filter(|_| is_new).and_then(|path| self.0.get_mut(path))
+        {
+            Arc::make_mut(project).agent_ids.push(instance.agent_id.clone());
+        }
+    }
+
+    pub(super) fn forget_agent(&mut self, agent_id: &str) {
+        let users = self.0.iter().filter(|(_, project)| project.agent_ids.iter().any(|id| id == agent_id));
+        for group in users.map(|(group, _)| group.clone()).collect::<Vec<_>>() {
+            if let Some(project) = self.0.get_mut(&group) {
+                Arc::make_mut(project).agent_ids.retain(|id| id != agent_id);
+            }
+        }
+    }
+
+    pub(super) fn to_wire(&self) -> Vec<ProjectRecord> {
+        self.0.values().map(|project| (**project).clone()).collect()
+    }
+
+    pub(super) fn from_wire(projects: Vec<ProjectRecord>) -> Self {
+        Self(projects.into_iter().map(|project| (project_group(&project.name), Arc::new(project))).collect())
+    }
+}
+
+/// When a project was deleted. `None` unless its last release has done that, and all its releases have a verdict.
+fn deleted_at(project: &ProjectRecord) -> Option<i64> {
+    let last =
+        project.releases.last().filter(|_| project.releases.iter().all(|one| one.verdict.is_some()))?;
+    ReleaseOrder::of(last).ends_project.then_some(last.time_ns)
+}
