@@ -112,6 +112,25 @@ impl Projects {
         self.0.get(&project_group(project))
     }
 
+    /// A release of a project, unless it is forgotten.
+    #[must_use]
+    pub fn release(&self, project: &str, number: u64) -> Option<&ReleaseRecord> {
+        self.get(project)?.releases.iter().find(|release| release.number == number)
+    }
+
+    /// Whether a release is still removing services of a project, or the project. New services must wait for that, because
+    /// the release may go on to remove their volumes.
+    #[must_use]
+    pub fn is_removing(&self, project: &str) -> bool {
+        let open = self
+            .get(project)
+            .into_iter()
+            .flat_map(|record| &record.releases)
+            .filter(|one| one.verdict.is_none());
+        open.map(ReleaseOrder::of)
+            .any(|order| matches!(order.operation, Operation::Remove | Operation::Delete))
+    }
+
     /// The record of the project in whose group an app is.
     #[must_use]
     pub fn of_app(&self, app_id: &str) -> Option<&Arc<ProjectRecord>> {

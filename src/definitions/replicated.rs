@@ -364,7 +364,9 @@ impl State {
         {
             return Reply::Exists((*twin).to_owned());
         }
-        if let Some(missing) = plan.removed.iter().find(|id| !self.apps.contains_key(*id)) {
+        // The framework itself may just have removed a one-off task that a release removes, too.
+        let missing = plan.removed.iter().find(|id| !self.apps.contains_key(*id));
+        if let Some(missing) = missing.filter(|_| plan.release.is_none()) {
             return Reply::Missing(missing.clone());
         }
         let is_touched = |action: &Action| touched.contains(action.app_id.as_str());

@@ -209,7 +209,7 @@ impl RunningMaster {
         let scheduler: Arc<dyn SchedulerApi> = Arc::clone(&master) as _;
         let proxy = peer_listener.proxy();
         let (prober, keys) = (prober(config, proxy.as_ref()), environment.secret_keys.clone());
-        let service = start_services(&mut jobs, prober, &registry, &scheduler, clock, known_at.1, keys);
+        let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, keys);
         let metrics = metrics(environment, number, &registry, &master, &service);
         let reports = environment.node_reports.clone();
         let apis = MasterApis {
@@ -294,17 +294,17 @@ fn start_services(
     jobs: &mut BackgroundJobs,
     prober: Prober,
     registry: &Registry,
-    scheduler: &Arc<dyn SchedulerApi>,
+    master: &Arc<mesita_master::run::Handle>,
     clock: &Arc<SystemClock>,
     address: SocketAddr,
     secret_keys: SecretKeys,
 ) -> Arc<mesita_marathon::run::Handle> {
-    let (scheduler, clock) = (Arc::clone(scheduler), Arc::clone(clock));
+    let master = mesita_marathon::run::MasterHandles { scheduler: master.clone(), operator: master.clone() };
     mesita_marathon::run::Handle::start(
         jobs,
         registry.clone(),
-        scheduler,
-        clock,
+        master,
+        Arc::clone(clock),
         prober,
         address,
         secret_keys,

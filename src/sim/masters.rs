@@ -583,6 +583,11 @@ impl Process {
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
                 // No client of the simulator reads events.
+                // Simulated agents keep nothing of ended tasks.
+                Effect::Prune { round, agent_id, .. } => {
+                    let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
+                    self.work.push_back(Work::Services(Box::new(input)));
+                }
                 Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
                 // A node of the simulator refuses damaged data, so every definition that it has is valid.
                 Effect::ReportDamage { app_id, problem } => {

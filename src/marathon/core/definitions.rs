@@ -57,7 +57,13 @@ impl Services {
         }
         let old = std::mem::replace(&mut self.state, Arc::clone(&state));
         for (id, _, entry) in old.apps().changes(state.apps()) {
+            let before = self.known_apps.apps.get(id).cloned();
             self.app_changed(id, entry);
+            self.projects.note_definition(
+                id,
+                before.as_deref(),
+                self.known_apps.apps.get(id).map(Arc::as_ref),
+            );
         }
         let mut is_deployed = false;
         for (_, before, after) in changes(old.deployments(), state.deployments()) {
@@ -75,6 +81,7 @@ impl Services {
         for (id, before, after) in old.instances().changes(state.instances()) {
             self.instance_changed(id, before, after);
         }
+        self.projects_changed(&old, &state);
         self.volumes_changed(&old, &state);
         for (_, before, after) in old.reservations().by_instance().changes(state.reservations().by_instance())
         {
@@ -131,6 +138,7 @@ impl Services {
     /// Marks an app that changed in some way, so that the next [`Services::settle`] processes it.
     pub(super) fn mark_dirty(&mut self, app_id: &str) {
         self.progress.note_change();
+        self.projects.note_change();
         if self.dirty_apps.contains(app_id) {
             return;
         }

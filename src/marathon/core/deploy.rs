@@ -257,7 +257,10 @@ impl Services {
             // No new instance can start, so each old one is still needed.
             return UpgradeLimits { min_healthy: usize::MAX, max_running: usize::MAX };
         }
-        if self.replaces_in_place(id, target) {
+        if target.app.kept.as_ref().is_some_and(|kept| kept.stops_first) {
+            return UpgradeLimits { min_healthy: 0, max_running: target.app.instances() };
+        }
+        if self.replaces_in_place(id, target) || self.restarts_containers(target) {
             let max_running = target.app.instances();
             return UpgradeLimits { min_healthy: max_running.saturating_sub(1), max_running };
         }
@@ -371,6 +374,10 @@ fn surplus(app: &AppSpec, limits: UpgradeLimits, groups: InstanceGroups<'_>) -> 
 /// then the least advanced ones, then those on the machine with the most instances, then by age as the app's
 /// `killSelection` says.
 fn sort_for_killing(app: &AppSpec, list: &mut [(&Arc<Instance>, &InstanceStatus)]) {
+    if list.len() > app.instances() && list.iter().all(|(instance, _)| instance.number.is_some()) {
+        // As with Docker Compose, the containers with the highest numbers go.
+        return list.sort_by_key(|(instance, _)| Reverse(instance.number));
+    }
     let weight = |status: &InstanceStatus| match status.state {
         _ if status.has_ended() => 0,
         TaskState::TaskUnreachable => 0,

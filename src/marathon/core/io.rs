@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::discovery::TaskPort;
+use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_api::{marathon, v1};
 use mesita_definitions::{Command, Deployment, Reply, State};
@@ -56,6 +57,20 @@ pub enum Input {
     ResetDelay {
         /// The app id.
         app_id: String,
+    },
+    /// The client of a one-off task still runs.
+    RenewLease {
+        /// The app of the task.
+        app_id: String,
+    },
+    /// An agent has answered [`Effect::Prune`].
+    Pruned {
+        /// The number from the effect.
+        round: u64,
+        /// The agent.
+        agent_id: String,
+        /// Its answer, or why there is none.
+        result: Result<Pruned, String>,
     },
     /// The cluster stops: end all tasks, each app before those that it depends on, and start no new ones.
     EndAll,
@@ -174,6 +189,15 @@ pub enum Effect {
         needs_body: bool,
         /// A status that means that the task is ready. Simulated tasks answer with it.
         ready_status: u16,
+    },
+    /// Have an agent remove what a project no longer needs; [`Input::Pruned`] follows.
+    Prune {
+        /// Identifies the request.
+        round: u64,
+        /// The agent.
+        agent_id: String,
+        /// What stays and what goes.
+        request: Box<Prune>,
     },
     /// Tell the operator that the stored definition of an app cannot be read.
     ReportDamage {

@@ -69,7 +69,7 @@ struct Placement {
 /// Who uses ports and volumes. All apps that are placed on the same group of offers share this.
 struct SharedUse {
     port_users: PortUsers,
-    /// Instances with volumes that are about to be launched.
+    /// Instances with volumes or numbered containers that are about to be launched.
     volume_users: Vec<Instance>,
 }
 
@@ -247,12 +247,14 @@ impl Services {
                     left.subtract(used).ok()?;
                 }
                 *free_milli_cpus = left.milli("cpus");
+                let number = self.container_number(target, volume_number, volume_users);
                 let instance = self.instance(target, offer, found.ports.clone(), volume_number, None, now);
+                let instance = Instance { number, ..instance };
                 let launch = InstanceLaunch::new(&app, &instance, &found, volume_number, &offer.framework_id);
                 tasks.push((instance.clone(), launch));
                 port_users.add(&instance, &app);
                 others.push(instance.clone());
-                if app.volumes().next().is_some() {
+                if app.volumes().next().is_some() || number.is_some() {
                     volume_users.push(instance.clone());
                 }
                 return Some(instance);

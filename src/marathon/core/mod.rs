@@ -62,6 +62,7 @@ mod plan;
 mod pod_tasks;
 #[cfg(test)]
 mod pod_tests;
+mod projects;
 mod readiness;
 #[cfg(test)]
 mod readiness_tests;
@@ -114,6 +115,7 @@ pub use metrics::ServiceCounters;
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
 pub use plan::plan;
 pub use pod_tasks::ContainerTask;
+pub use projects::PlannedRelease;
 pub use readiness::ReadinessResult;
 pub use service_metrics::ServiceMetrics;
 pub use state::{Services, UnusedOffer};

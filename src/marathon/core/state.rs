@@ -21,6 +21,7 @@ use super::io::{Effect, Input};
 use super::known_apps::KnownApps;
 use super::link::MasterLink;
 use super::pending_launches::PendingLaunches;
+use super::projects::ProjectProgress;
 use super::references::References;
 use super::releases::ReleasedReservations;
 use super::roles::RolesInUse;
@@ -55,6 +56,7 @@ pub struct Services {
     pub(super) demand: OfferDemand,
     pub(super) roles_in_use: RolesInUse,
     pub(super) progress: DeploymentProgress,
+    pub(super) projects: ProjectProgress,
     pub(super) launches: PendingLaunches,
     /// Tasks of this framework that run although the registry has no record of them, with their agent ids. The
     /// framework kills them.
@@ -95,6 +97,7 @@ impl Services {
             demand: OfferDemand::default(),
             roles_in_use: RolesInUse::default(),
             progress: DeploymentProgress::default(),
+            projects: ProjectProgress::default(),
             launches: PendingLaunches::default(),
             unknown_tasks: BTreeMap::new(),
             references: References::default(),
@@ -131,6 +134,10 @@ impl Services {
             }
             Input::Kill { tasks } => self.kill_tasks(&tasks, now, effects),
             Input::ResetDelay { app_id } => self.end_delay(&app_id),
+            Input::RenewLease { app_id } => self.renew_lease(&app_id, now.mono),
+            Input::Pruned { round, agent_id, result } => {
+                self.on_pruned(round, &agent_id, result, now, effects)
+            }
             Input::EndAll => {
                 self.ends_all = true;
                 self.mark_all_dirty();
@@ -161,6 +168,7 @@ impl Services {
         if self.progress.take_check() {
             self.advance_deployments(effects);
         }
+        self.advance_projects(now, effects);
         self.release_events(effects);
     }
 
@@ -169,7 +177,11 @@ impl Services {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let of_apps = self.timers.first().filter(|_| self.link.is_subscribed());
-        of_apps.into_iter().chain(self.link.next_deadline(self.is_needed())).min()
+        of_apps
+            .into_iter()
+            .chain(self.projects.next_deadline())
+            .chain(self.link.next_deadline(self.is_needed()))
+            .min()
     }
 
     pub(super) fn propose(&mut self, command: Command, effects: &mut Vec<Effect>) -> u64 {

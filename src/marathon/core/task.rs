@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::discovery::NETWORK_SCOPE;
+use mesita_api::kept_container::CONTAINER_NUMBER;
 use mesita_api::marathon::{App, ResourceLimit, ResourceLimits};
 use mesita_api::resources::{Format, Resources};
 use mesita_api::task_labels::HEALTH;
@@ -67,7 +68,7 @@ pub(super) fn task_info(
             .map(|check| health(spec, check, instance)),
         check: spec.status_check.as_ref().map(|check| check_info(spec, check, instance)),
         kill_policy: app.task_kill_grace_period_seconds.map(kill_policy),
-        labels: Some(labels(spec)),
+        labels: Some(labels(spec, instance)),
         discovery: Some(discovery(spec, &ports(spec, instance))),
         ..Default::default()
     };
@@ -122,14 +123,17 @@ pub(super) fn limits(limits: Option<ResourceLimits>) -> BTreeMap<String, v1::val
 }
 
 /// The labels of the app. The agent reads some of them, so those are complete.
-fn labels(spec: &AppSpec) -> v1::Labels {
+fn labels(spec: &AppSpec, instance: &Instance) -> v1::Labels {
     let settings = spec.health_checks.iter().find_map(|check| check.settings.as_ref());
     let settings = settings.and_then(|settings| serde_json::to_string(settings).ok());
     let labels = spec.definition.labels.iter().map(|(key, value)| {
         let settings = settings.as_ref().filter(|_| key == HEALTH);
         v1::Label { key: key.clone(), value: Some(settings.unwrap_or(value).clone()) }
     });
-    v1::Labels { labels: labels.collect() }
+    let number = instance
+        .number
+        .map(|number| v1::Label { key: CONTAINER_NUMBER.to_owned(), value: Some(number.to_string()) });
+    v1::Labels { labels: labels.chain(number).collect() }
 }
 
 /// The time between SIGTERM and SIGKILL.
@@ -153,6 +157,11 @@ pub(super) fn uri(fetch: &mesita_api::marathon::FetchUri) -> v1::command_info::U
 /// The environment variables that Marathon sets, and the texts of the app's own `env`, which take precedence.
 fn environment(spec: &AppSpec, instance: &Instance) -> Vec<(String, String)> {
     let app = &spec.definition;
+    let own = app.env.iter().filter_map(|(name, value)| Some((name.clone(), value.text()?.to_owned())));
+    if spec.kept.is_some() {
+        // The container outlives the task and the version that Marathon's variables describe.
+        return own.collect();
+    }
     let mut variables: Vec<(String, String)> = Vec::new();
     let mut set = |name: &str, value: String| variables.push((name.to_owned(), value));
     set("MESOS_TASK_ID", instance.task_id.clone());
@@ -172,7 +181,6 @@ fn environment(spec: &AppSpec, instance: &Instance) -> Vec<(String, String)> {
     if !app.labels.contains_key(mesita_api::task_labels::SERVICE) {
         variables.extend(address_variables(spec, instance));
     }
-    let own = app.env.iter().filter_map(|(name, value)| Some((name.clone(), value.text()?.to_owned())));
     variables.extend(own);
     last_of_each(variables)
 }

@@ -105,7 +105,9 @@ fn docker_part(
         let address = address.unwrap_or_default();
         parameters.push(parameter("publish", format!("{address}{host}:{container}/{protocol}")));
     }
-    parameters.push(parameter("label", format!("MESOS_TASK_ID={}", instance.task_id)));
+    if app.kept.is_none() {
+        parameters.push(parameter("label", format!("MESOS_TASK_ID={}", instance.task_id)));
+    }
     let network = match app.network {
         NetworkMode::Host => docker_info::Network::Host,
         NetworkMode::Bridge => docker_info::Network::Bridge,

@@ -320,6 +320,8 @@ impl Services {
             self.mark_dirty(&instance.app_id);
         }
         let is_on = self.link.is_subscribed();
+        let timeout = self.projects.stop_timeout_seconds(&instance.app_id);
+        let kill_policy = timeout.map(|seconds| super::task::kill_policy(seconds.into()));
         let Some(status) = self.status_mut(instance) else { return };
         if !is_on
             || is_unreachable
@@ -332,7 +334,7 @@ impl Services {
             let kill = call::Kill {
                 task_id: v1::TaskId { value },
                 agent_id: Some(v1::AgentId { value: instance.agent_id.clone() }),
-                kill_policy: None,
+                kill_policy,
             };
             self.call(call::Type::Kill, |call| call.kill = Some(kill), effects);
         }

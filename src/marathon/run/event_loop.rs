@@ -13,6 +13,7 @@ use mesita_api::discovery::ReadinessReport;
 use mesita_api::interfaces::{EventStream, Origin, SchedulerApi, SubscriptionStream};
 use mesita_api::marathon::{MarathonError, Request, Response};
 use mesita_api::metrics::MarathonMetrics;
+use mesita_api::projects::Prune;
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::id::NodeId;
@@ -25,6 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use self::observers::Observers;
 use super::changes::ChangeQueue;
+use super::handle::MasterHandles;
 use super::prober::Prober;
 use super::requests::{self, Answer, Proposal, RequestContext};
 use super::secrets::add_values;
@@ -86,6 +88,8 @@ enum LoopEvent {
         task_id: String,
         response: Result<HttpResponse, String>,
     },
+    /// An answer for the core.
+    Input(Box<Input>),
     /// A client has stopped reading events.
     ReaderLeft,
     /// The registry did not accept a proposal, which ends the term.
@@ -94,7 +98,7 @@ enum LoopEvent {
 
 pub(super) struct ServiceLoop {
     registry: Registry,
-    scheduler: Arc<dyn SchedulerApi>,
+    master: MasterHandles,
     clock: Arc<SystemClock>,
     prober: Prober,
     /// `host:port` at which this node answers `/v2`.
@@ -144,7 +148,7 @@ impl Term {
 impl ServiceLoop {
     pub(super) fn new(
         registry: Registry,
-        scheduler: Arc<dyn SchedulerApi>,
+        master: MasterHandles,
         clock: Arc<SystemClock>,
         prober: Prober,
         address: String,
@@ -152,7 +156,7 @@ impl ServiceLoop {
         secret_keys: SecretKeys,
     ) -> Self {
         let started = clock.now().mono;
-        Self { registry, scheduler, clock, prober, address, secret_keys, readiness_requests, started }
+        Self { registry, master, clock, prober, address, secret_keys, readiness_requests, started }
     }
 }
 
@@ -169,7 +173,7 @@ impl LeaderComponent for ServiceLoop {
         // Unbounded because every sender sends one event.
         let (events, mut inbox) = mpsc::unbounded_channel();
         let (calls, queue_of_calls) = mpsc::unbounded_channel();
-        tokio::spawn(send_calls(Arc::clone(&self.scheduler), queue_of_calls));
+        tokio::spawn(send_calls(Arc::clone(&self.master.scheduler), queue_of_calls));
         let proposals = start_proposer(&self.registry, events.clone(), |outcome| {
             outcome.map_or(LoopEvent::ProposalFailed, |(seq, reply)| LoopEvent::Committed(seq, reply))
         });
@@ -314,6 +318,10 @@ impl ServiceLoop {
     fn settle(&self, term: &mut Term) {
         let mut effects = Vec::new();
         term.core.settle(self.clock.now(), &mut effects);
+        if term.core.has_waiting_release() {
+            let view = self.registry.view();
+            term.core.fail_unplaceable(&requests::cluster_agents(&view), self.clock.now(), &mut effects);
+        }
         self.perform(term, effects);
     }
 
@@ -356,6 +364,7 @@ impl ServiceLoop {
             LoopEvent::ReadinessChecked { task_id, response } => {
                 Input::ReadinessChecked { task_id, response }
             }
+            LoopEvent::Input(input) => *input,
             LoopEvent::ReaderLeft => return self.remove_closed_readers(term),
             LoopEvent::ProposalFailed => return,
         };
@@ -436,6 +445,7 @@ impl ServiceLoop {
                     // The background task that proposes commands lives as long as the term.
                     let _ = term.proposals.send((seq, Command { time: self.clock.now().wall, change }));
                 }
+                Effect::Prune { round, agent_id, request } => self.prune(term, round, agent_id, *request),
                 Effect::ReportDamage { app_id, problem } => {
                     tracing::error!(
                         app = %app_id, %problem,
@@ -473,8 +483,18 @@ impl ServiceLoop {
         }
     }
 
+    fn prune(&self, term: &Term, round: u64, agent_id: String, request: Prune) {
+        let (operator, events) = (Arc::clone(&self.master.operator), term.events.clone());
+        tokio::spawn(async move {
+            let result =
+                operator.prune(agent_id.clone().into(), request).await.map_err(|error| error.to_string());
+            // The term may be over.
+            let _ = events.send(LoopEvent::Input(Box::new(Input::Pruned { round, agent_id, result })));
+        });
+    }
+
     fn subscribe(&self, term: &mut Term, info: mesita_api::v1::FrameworkInfo) {
-        let (scheduler, events) = (Arc::clone(&self.scheduler), term.events.clone());
+        let (scheduler, events) = (Arc::clone(&self.master.scheduler), term.events.clone());
         // Discard the events that remain in the previous stream.
         term.stream = None;
         let call = scheduler::Call {

@@ -9,13 +9,15 @@ use mesita_api::ApiError;
 use mesita_api::access::CONTAINER_CALLER;
 use mesita_api::discovery::ReadinessReport;
 use mesita_api::interfaces::{
-    EventStream, MarathonApi, MetricsApi, Origin, Principal, ReadinessReporter, SchedulerApi,
+    EventStream, MarathonApi, MetricsApi, OperatorApi, Origin, Principal, ReadinessReporter, SchedulerApi,
 };
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
+use mesita_api::projects::{ProjectChange, ProjectRequest};
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_crypto::secrets::SecretKeys;
+use mesita_definitions::Projects;
 use mesita_registry::run::{Registry, run_while_leading};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
@@ -27,6 +29,17 @@ use crate::core::ServiceMetrics;
 
 /// Capacity of the request queue. Callers wait while it is full.
 const REQUEST_QUEUE_CAPACITY: usize = 1_024;
+
+/// Maximum time for which a request waits for a release. Clients give up after 30 s.
+const RELEASE_WAIT: Duration = Duration::from_secs(20);
+
+/// The master of this node, as the service framework uses it.
+pub struct MasterHandles {
+    /// Everything about tasks goes through this API.
+    pub scheduler: Arc<dyn SchedulerApi>,
+    /// Reaches agents for what outlives tasks: the containers, networks and volumes of projects.
+    pub operator: Arc<dyn OperatorApi>,
+}
 
 /// Sends requests to the service framework of this node, whether or not the node leads.
 pub struct Handle {
@@ -44,7 +57,7 @@ impl Handle {
     pub fn start(
         jobs: &mut BackgroundJobs,
         registry: Registry,
-        scheduler: Arc<dyn SchedulerApi>,
+        master: MasterHandles,
         clock: Arc<SystemClock>,
         prober: Prober,
         address: SocketAddr,
@@ -58,7 +71,7 @@ impl Handle {
         let secrets = SecretStore { registry: registry.clone(), keys: secret_keys.clone() };
         let event_loop = ServiceLoop::new(
             registry.clone(),
-            scheduler,
+            master,
             clock,
             prober,
             address.clone(),
@@ -83,6 +96,30 @@ impl Handle {
     async fn confirm_leadership(&self) -> Result<(), MarathonError> {
         let confirmed = self.registry.read().await;
         confirmed.map_err(|error| MarathonError::Unavailable(format!("no master leads: {error}")))
+    }
+
+    /// Holds a request back for a while: one for a verdict until there is one, and new services of a project until its
+    /// old ones are removed.
+    async fn await_release(&self, request: &ProjectRequest) {
+        let must_wait = |projects: &Projects| match request {
+            ProjectRequest::Verdict { name, number } => {
+                projects.release(name, *number).is_some_and(|one| one.verdict.is_none())
+            }
+            ProjectRequest::Change { name, change, .. } => {
+                matches!(**change, ProjectChange::Apply(_)) && projects.is_removing(name)
+            }
+            _ => false,
+        };
+        let mut applied = self.registry.watch();
+        let waiting = async {
+            while self.registry.is_leader() && must_wait(self.registry.view().service().projects()) {
+                if applied.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        // After that, the answer says what is still open.
+        let _ = tokio::time::timeout(RELEASE_WAIT, waiting).await;
     }
 
     /// Asks the loop, and waits for its answer.
@@ -122,6 +159,9 @@ impl MarathonApi for Handle {
             }
             request => request,
         };
+        if let Request::Projects(request) = &request {
+            self.await_release(request).await;
+        }
         let is_confined = principal.as_deref() == Some(CONTAINER_CALLER);
         self.ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer })).await
     }

@@ -9,5 +9,5 @@ mod requests;
 mod secrets;
 mod waiting_requests;
 
-pub use handle::Handle;
+pub use handle::{Handle, MasterHandles};
 pub use prober::{NetworkProber, Prober};

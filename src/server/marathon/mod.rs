@@ -11,6 +11,7 @@ mod events;
 mod groups;
 mod metrics;
 mod pods;
+mod projects;
 mod query;
 mod respond;
 mod secrets;
@@ -74,7 +75,7 @@ pub(super) fn router(api: Arc<dyn MarathonApi>) -> Router {
         ("/v2/{*path}", any(unknown)),
     ];
     let mut router = Router::new();
-    for (path, route) in routes.into_iter().chain(pods::routes()) {
+    for (path, route) in routes.into_iter().chain(pods::routes()).chain(projects::routes()) {
         // As in Marathon, a slash at the end makes no difference. Wildcards match it anyway.
         if !path.contains('*') {
             router = router.route(&format!("{path}/"), route.clone());

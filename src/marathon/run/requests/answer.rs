@@ -117,6 +117,7 @@ pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> A
             kill::kill(context, &selector, path_names_task, mode)
         }
         Request::Pods(request) => pods::answer(request, context),
+        Request::Projects(request) => super::projects::answer(request, context),
         Request::ForgetVolume { name } => volumes::forget(context, &name).into(),
         Request::Secrets(request) => secrets::change(context, request).into(),
         Request::ResetDelay { id } => {

@@ -53,13 +53,13 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         Request::Leader => json!({ "leader": context.address }),
         Request::Explain { id } => {
             find_service(context, &id, true)?;
-            explanation(&id, context, &cluster_agents(context))
+            explanation(&id, context, &cluster_agents(context.registry))
         }
         Request::ExplainAll => {
-            let (ids, agents) = (context.state.apps().keys(), cluster_agents(context));
+            let (ids, agents) = (context.state.apps().keys(), cluster_agents(context.registry));
             json!({ "apps": ids.map(|id| explanation(id, context, &agents)).collect::<Vec<_>>() })
         }
-        Request::ServiceSummaries => summaries::of_all(context, &cluster_agents(context)),
+        Request::ServiceSummaries => summaries::of_all(context, &cluster_agents(context.registry)),
         // `answer::answer` and `Handle` handle these requests themselves. They are listed, so that a new request without
         // an answer does not compile.
         Request::PutApps { .. }
@@ -112,8 +112,8 @@ pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[Clust
 }
 
 /// The agents that belong to the cluster, or may return to it.
-fn cluster_agents(context: RequestContext<'_>) -> Vec<ClusterAgent<'_>> {
-    let agents = context.registry.agents().filter(|(_, entry)| entry.standing != Standing::Gone);
+pub(in crate::run) fn cluster_agents(registry: &mesita_registry::core::State) -> Vec<ClusterAgent<'_>> {
+    let agents = registry.agents().filter(|(_, entry)| entry.standing != Standing::Gone);
     agents.map(|(_, entry)| ClusterAgent { info: &entry.info, since: entry.since }).collect()
 }
 

@@ -1,0 +1,186 @@
+//! Has agents remove the containers, networks and volumes that a project no longer needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesita_api::projects::{FailureCause, Leftovers, Prune, Pruned, ReleaseFailure, Verdict};
+use mesita_base::time::{Mono, Now};
+use mesita_definitions::{Command, Operation, project_group};
+
+use super::containers::{is_one_off, name_of, scale_of};
+use super::progress::{OpenRelease, ProjectProgress};
+use crate::core::{Effect, Services};
+
+/// Pause before an agent that did not answer is asked again. An agent needs a moment to connect to a new leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time after which the framework stops asking an agent that does not answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The requests to agents that are due or under way.
+#[derive(Debug, Default)]
+pub(super) struct Pruning {
+    /// The groups of projects that may have containers without a use.
+    requested: BTreeSet<String>,
+    rounds: BTreeMap<u64, Round>,
+    last_round: u64,
+}
+
+/// One request to all agents of a project.
+#[derive(Debug)]
+struct Round {
+    group: String,
+    /// The release that waits for it.
+    release: Option<u64>,
+    networks: bool,
+    leftovers: Leftovers,
+    /// The agents that have not done it yet, each with the time of the next attempt. `None` while one is under way.
+    agents: BTreeMap<String, Option<Mono>>,
+    deadline: Mono,
+    problems: Vec<String>,
+}
+
+impl Pruning {
+    pub(super) fn request(&mut self, group: &str) {
+        self.requested.insert(group.to_owned());
+    }
+
+    pub(super) fn forget_release(&mut self, group: &str, number: u64) {
+        self.rounds.retain(|_, round| round.group != group || round.release != Some(number));
+    }
+
+    /// When an agent is asked again.
+    pub(super) fn next_attempt(&self, now: Mono) -> Option<Mono> {
+        let attempts = self.rounds.values().flat_map(|round| round.agents.values().flatten());
+        attempts.copied().filter(|at| *at > now).min()
+    }
+}
+
+impl Services {
+    /// Prunes for a release whose tasks are as they should be. Returns its verdict once all agents have answered.
+    pub(super) fn prune_for(
+        &mut self,
+        release: &OpenRelease,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Verdict> {
+        let group = project_group(&release.project);
+        let is_own =
+            |(_, round): &(&u64, &Round)| round.group == group && round.release == Some(release.number);
+        let number = match self.projects.pruning.rounds.iter().find(is_own) {
+            Some((number, _)) => *number,
+            None => self.begin_round(&group, Some(release), now.mono),
+        };
+        self.ask_agents(number, now.mono, effects);
+        let round = self.projects.pruning.rounds.get(&number).filter(|round| round.agents.is_empty())?;
+        if round.problems.is_empty() {
+            return Some(Verdict::Succeeded);
+        }
+        let (cause, message) = (FailureCause::NotRemoved, round.problems.join("; "));
+        Some(Verdict::Failed(ReleaseFailure {
+            service: String::new(),
+            container: None,
+            is_dependency: false,
+            cause,
+            message,
+        }))
+    }
+
+    /// Prunes the projects that have lost containers without a release, once `is_idle` says that no release will do that.
+    pub(super) fn prune_requested(
+        &mut self,
+        is_idle: fn(&ProjectProgress, &str) -> bool,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) {
+        for group in self.projects.pruning.requested.clone() {
+            let is_ending =
+                |id: &&str| self.instances_of(id).any(|(_, one)| one.killing || self.app(id).is_none());
+            if is_idle(&self.projects, &group) && !self.apps_in(&group).iter().any(is_ending) {
+                self.begin_round(&group, None, now.mono);
+            }
+        }
+        let rounds = &mut self.projects.pruning.rounds;
+        rounds.retain(|_, round| round.release.is_some() || !round.agents.is_empty());
+        let own = rounds.iter().filter(|(_, round)| round.release.is_none());
+        for number in own.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.ask_agents(number, now.mono, effects);
+        }
+    }
+
+    fn begin_round(&mut self, group: &str, release: Option<&OpenRelease>, now: Mono) -> u64 {
+        let agents = self.record_of(group).into_iter().flat_map(|record| &record.agent_ids);
+        let round = Round {
+            group: group.to_owned(),
+            release: release.map(|release| release.number),
+            networks: release.is_some_and(|release| release.order.operation == Operation::Delete),
+            leftovers: release.and_then(|release| release.order.pruned.clone()).unwrap_or_default(),
+            agents: agents.map(|id| (id.clone(), Some(now))).collect(),
+            deadline: now.after(ANSWER_TIMEOUT),
+            problems: Vec::new(),
+        };
+        let pruning = &mut self.projects.pruning;
+        pruning.requested.remove(group);
+        pruning.last_round += 1;
+        pruning.rounds.insert(pruning.last_round, round);
+        pruning.last_round
+    }
+
+    /// Sends the requests of a round that are due. Each says what the project has at this moment.
+    fn ask_agents(&mut self, number: u64, now: Mono, effects: &mut Vec<Effect>) {
+        let Some(round) = self.projects.pruning.rounds.get_mut(&number) else { return };
+        let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
+        let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
+        let (group, networks, leftovers) = (round.group.clone(), round.networks, round.leftovers.clone());
+        for agent_id in due {
+            let request = Prune {
+                project: self.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
+                framework_id: self.state.framework_id().unwrap_or_default().to_owned(),
+                kept: self.kept_containers(&group),
+                networks,
+                leftovers: leftovers.clone(),
+            };
+            effects.push(Effect::Prune { round: number, agent_id, request: Box::new(request) });
+        }
+    }
+
+    fn kept_containers(&self, group: &str) -> BTreeMap<String, u32> {
+        let apps =
+            self.apps_in(group).into_iter().filter_map(|id| self.app(id)).filter(|app| !is_one_off(app));
+        let highest = apps.map(|app| {
+            let numbers = self.instances_of(app.id()).filter_map(|(instance, _)| instance.number);
+            let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
+            (name_of(app).to_owned(), own)
+        });
+        highest.collect()
+    }
+
+    /// Handles the answer of an agent, or the reason why there is none.
+    pub(in crate::core) fn on_pruned(
+        &mut self,
+        number: u64,
+        agent_id: &str,
+        result: Result<Pruned, String>,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.projects.note_change();
+        // The next volume of this name may be on any machine.
+        for name in result.iter().flat_map(|pruned| &pruned.volumes) {
+            if self.state.volumes().get(name).is_some_and(|location| location.agent_id == agent_id) {
+                self.propose(Command::ForgetVolume { name: name.clone() }, effects);
+            }
+        }
+        let Some(round) = self.projects.pruning.rounds.get_mut(&number) else { return };
+        round.agents.remove(agent_id);
+        match result {
+            Ok(pruned) => round.problems.extend(pruned.problems),
+            Err(_) if now.mono < round.deadline => {
+                round.agents.insert(agent_id.to_owned(), Some(now.mono.after(RETRY_INTERVAL)));
+            }
+            Err(problem) => round.problems.push(format!(
+                "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back"
+            )),
+        }
+    }
+}

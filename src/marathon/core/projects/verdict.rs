@@ -1,0 +1,181 @@
+//! Decides whether a release has reached its goal, or cannot reach it.
+
+use std::collections::BTreeSet;
+
+use mesita_api::projects::{FailureCause, Goal, ReleaseFailure, Verdict};
+use mesita_api::v1::TaskState;
+use mesita_base::time::Now;
+use mesita_definitions::{DependencyCondition, Instance, InstanceEnd};
+
+use super::containers::{container_name, is_create_only, name_of};
+use super::progress::OpenRelease;
+use crate::core::instance_status::{Health, InstanceStatus};
+use crate::core::{Services, describe};
+
+/// Number of times that the tasks of a service may end while a release waits for it. Services that only end until their
+/// database is ready need fewer.
+const MAX_ENDS: u32 = 10;
+
+/// How a task has ended, as a shell reports that.
+pub(super) fn exit_code(end: &InstanceEnd) -> i32 {
+    end.exit_code
+        .or_else(|| end.signal.map(|signal| 128 + signal))
+        .unwrap_or_else(|| i32::from(!end.succeeded))
+}
+
+impl Services {
+    /// The verdict on a release as far as tasks are concerned. `None` while it is open.
+    pub(super) fn verdict(&self, release: &OpenRelease, now: Now) -> Option<Verdict> {
+        let order = &release.order;
+        let is_stopped = |id: &String| {
+            self.app(id).is_none_or(|app| {
+                app.instances() == 0 && app.kept.iter().any(|kept| kept.stopped_scale.is_some())
+            })
+        };
+        let is_superseded = order.started.iter().any(is_stopped)
+            || order.stopped.iter().any(|id| self.app(id).is_some_and(|app| app.instances() > 0))
+            || order.removed.iter().any(|id| self.app(id).is_some());
+        if is_superseded {
+            return Some(Verdict::Superseded);
+        }
+        // A failed dependency says more than the failure of the same service on its own.
+        let failure = order.started.iter().find_map(|id| self.dependency_failure(id, release, now));
+        let failure = failure
+            .or_else(|| order.started.iter().find_map(|id| self.own_failure(id, order.goal, release, now)));
+        if let Some(failure) = failure {
+            return Some(Verdict::Failed(failure));
+        }
+        let has_ended =
+            |id: &String| self.instances_of(id).next().is_none() && self.unrecorded(id).next().is_none();
+        let is_done = order.stopped.iter().chain(&order.removed).all(has_ended)
+            && order.started.iter().all(|id| self.has_reached(id, order.goal, now));
+        is_done.then_some(Verdict::Succeeded)
+    }
+
+    /// The instances of the present configuration that are not on their way out.
+    fn current_instances<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a InstanceStatus> + use<'a> {
+        let config_ns = self.definitions(id).map_or(i64::MAX, |definitions| definitions.config_ns);
+        let statuses = self.instances_of(id).map(|(_, status)| status);
+        statuses
+            .filter(move |one| one.instance.version_ns >= config_ns && !one.killing && !one.removal_proposed)
+    }
+
+    fn has_reached(&self, id: &str, goal: Goal, now: Now) -> bool {
+        let Some(app) = self.app(id) else { return false };
+        let current: Vec<&InstanceStatus> = self.current_instances(id).collect();
+        let is_gone = |status: &InstanceStatus| {
+            status.removal_proposed || status.unreachable.is_some_and(|unreachable| unreachable.inactive)
+        };
+        let has_others = self.instances_of(id).filter(|(_, status)| !is_gone(status)).count() > current.len();
+        let count =
+            |is_there: fn(&InstanceStatus) -> bool| current.iter().filter(|one| is_there(one)).count();
+        let reached = match goal {
+            _ if is_create_only(app) => count(|status| status.instance.end.is_some()),
+            // A container that has crashed and waits for its restart has started, too.
+            Goal::Created | Goal::Started
+                if self.has_crashed(id, now.mono) && current.len() < app.instances() =>
+            {
+                app.instances()
+            }
+            Goal::Created | Goal::Started => count(|one| one.started.is_some() || one.instance.end.is_some()),
+            Goal::Healthy | Goal::Settled => count(InstanceStatus::is_healthy_or_completed),
+        };
+        !has_others
+            && reached >= app.instances()
+            && current.iter().filter(|one| !is_gone(one)).count() <= app.instances()
+    }
+
+    /// Why a service cannot reach a goal, apart from its dependencies.
+    fn own_failure(&self, id: &str, goal: Goal, release: &OpenRelease, now: Now) -> Option<ReleaseFailure> {
+        let needs_health = matches!(goal, Goal::Healthy | Goal::Settled);
+        for status in self.current_instances(id) {
+            let instance = Some(&*status.instance);
+            match &status.instance.end {
+                Some(end) if !end.succeeded && status.started.is_none() => {
+                    return Some(self.failure(id, instance, FailureCause::NotStarted, end.message.clone()));
+                }
+                Some(end) if !end.succeeded && needs_health => return Some(self.exit_failure(status, end)),
+                None if goal == Goal::Healthy && status.health() == Health::Unhealthy => {
+                    let cause = status.agent_health_cause.as_ref().map(|cause| format!(": {cause}"));
+                    let message = format!("it is unhealthy{}", cause.unwrap_or_default());
+                    return Some(self.failure(id, instance, FailureCause::Unhealthy, message));
+                }
+                _ => {}
+            }
+        }
+        let entry = self.state.apps().get(id)?;
+        let last = entry.last_failure.as_ref().filter(|failure| {
+            failure.time_ns >= release.time_ns && failure.version_ns >= entry.current.last_config_change_ns
+        });
+        let is_own_fault = |state: &str| {
+            [TaskState::TaskFailed, TaskState::TaskError].iter().any(|own| own.as_str_name() == state)
+        };
+        if let Some(last) = last
+            .filter(|last| goal != Goal::Settled && last.has_run == Some(false) && is_own_fault(&last.state))
+        {
+            return Some(self.failure(id, None, FailureCause::NotStarted, last.message.clone()));
+        }
+        let has_new_ends =
+            self.last_end_time(id, now.mono).is_some_and(|time| time.nanos() >= release.time_ns);
+        (needs_health && has_new_ends && self.recent_end_count(id, now.mono) >= MAX_ENDS).then(|| {
+            let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
+            self.failure(id, None, FailureCause::CrashLoop, format!("its tasks end again and again{cause}"))
+        })
+    }
+
+    /// The failure of a service that another one waits for, directly or through others.
+    fn dependency_failure(&self, id: &str, release: &OpenRelease, now: Now) -> Option<ReleaseFailure> {
+        let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
+        while let Some(definitions) = waiting.pop().map(|id| self.unstarted(id)) {
+            for dependency in definitions.iter().flat_map(|definitions| &definitions.current.app.depends_on) {
+                let other = dependency.app_id.as_str();
+                if self.app(other).is_none() {
+                    let message = format!("{id} depends on {other}, which does not exist");
+                    return Some(self.failure(id, None, FailureCause::NotStarted, message));
+                }
+                let goal = match (dependency.condition, release.order.goal) {
+                    (DependencyCondition::Started, _) => Goal::Started,
+                    (DependencyCondition::Completed, _) | (_, Goal::Settled) => Goal::Settled,
+                    (DependencyCondition::Healthy, _) => Goal::Healthy,
+                };
+                let mut ends = self
+                    .current_instances(other)
+                    .filter(|_| dependency.condition == DependencyCondition::Healthy);
+                let exited =
+                    || ends.find_map(|status| Some(self.exit_failure(status, status.instance.end.as_ref()?)));
+                if let Some(failure) = self.own_failure(other, goal, release, now).or_else(exited) {
+                    return Some(ReleaseFailure {
+                        is_dependency: failure.cause != FailureCause::NotStarted,
+                        ..failure
+                    });
+                }
+                if seen.insert(other) {
+                    waiting.push(other);
+                }
+            }
+        }
+        None
+    }
+
+    fn exit_failure(&self, status: &InstanceStatus, end: &InstanceEnd) -> ReleaseFailure {
+        let (cause, message) = (FailureCause::Exited(exit_code(end)), format!("its task {}", describe(end)));
+        self.failure(&status.instance.app_id, Some(&status.instance), cause, message)
+    }
+
+    pub(super) fn failure(
+        &self,
+        id: &str,
+        instance: Option<&Instance>,
+        cause: FailureCause,
+        message: String,
+    ) -> ReleaseFailure {
+        let app = self.app(id);
+        ReleaseFailure {
+            service: app.map_or(id, name_of).to_owned(),
+            container: app.zip(instance).and_then(|(app, instance)| container_name(app, instance)),
+            is_dependency: false,
+            cause,
+            message,
+        }
+    }
+}
