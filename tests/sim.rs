@@ -95,13 +95,14 @@ fn hold(seeds: &[u64], only_majority: bool) {
     let reports = run_all(&worlds);
     let all = |of: fn(&Report) -> u64| sum(&reports, of);
     eprintln!(
-        "{} worlds: {} steps, {} faults, {} commands, {} reads, {} tasks, {} custom executors, {} messages, \
-         {} snapshots sent, {} members replaced",
+        "{} worlds: {} steps, {} faults, {} commands, {} reads, {} releases, {} tasks, {} custom executors, \
+         {} messages, {} snapshots sent, {} members replaced",
         reports.len(),
         all(|it| it.steps),
         all(|it| it.faults),
         all(|it| it.commits),
         all(|it| it.reads),
+        all(|it| it.releases),
         all(|it| it.launches),
         all(|it| it.executors),
         all(|it| it.messages),
@@ -109,6 +110,7 @@ fn hold(seeds: &[u64], only_majority: bool) {
         all(|it| it.replacements),
     );
     assert!(all(|it| it.faults) > 0 && all(|it| it.commits) > 0 && all(|it| it.launches) > 0);
+    assert!(all(|it| it.releases) > 0 || worlds.iter().all(|(_, options)| !options.has_project));
 }
 
 #[test]
@@ -133,7 +135,9 @@ fn what_failed_once_does_not_fail_again() {
         let mut next = || words.next().and_then(|word| word.parse().ok()).expect("seed, seconds, mode");
         let (seed, seconds, mode): (u64, u64, u64) = (next(), next(), next());
         if seconds <= longest {
-            worlds.push((seed, Options::drawn(seed, Duration::from_secs(seconds), mode == 1)));
+            // Events for a project would change what happens in these worlds.
+            let options = Options::drawn(seed, Duration::from_secs(seconds), mode == 1);
+            worlds.push((seed, Options { has_project: false, ..options }));
         }
     }
     assert!(!worlds.is_empty());

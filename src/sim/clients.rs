@@ -11,7 +11,8 @@ use mesita_definitions::{Action, AppVersion, Command, Plan, ReservationChange, S
 use mesita_registry::core::{Change, MasterEntry, Standing};
 
 use super::faults::pick;
-use super::masters::Process;
+use super::masters::{Process, RequestedChange};
+use super::projects;
 use super::schedule::EventKind;
 use super::world::{MasterSlot, SimEvent, World};
 
@@ -29,6 +30,9 @@ pub(super) struct Clients {
     latest: BTreeMap<String, u64>,
     /// Reads without an answer, with the checker's floor at the time of the request.
     reads: BTreeMap<u64, u64>,
+    /// Releases without an answer, with the checker's floor at the time of the request.
+    unanswered_releases: BTreeMap<u64, u64>,
+    pub(super) releases: u64,
     pub(super) reads_answered: u64,
     pub(super) writes_acknowledged: u64,
 }
@@ -58,10 +62,28 @@ impl World {
             self.clients.latest.insert(app.clone(), client);
         }
         self.clients.writes.insert(client, (changes.clone(), floor));
-        self.with(node, |process, _| process.change(client, changes, what == EventKind::Upgrade));
+        self.with(node, |process, _| {
+            process
+                .change(client, RequestedChange::Apps { apps: changes, upgrade: what == EventKind::Upgrade })
+        });
+    }
+
+    /// A client sends a change of the project to a master that considers itself the leader.
+    pub(super) fn release(&mut self, draw: u64) {
+        let Some(node) = self.leader() else { return };
+        self.number += 1;
+        let client = self.number;
+        self.clients.unanswered_releases.insert(client, self.checker.floor());
+        self.with(node, |process, _| {
+            process.change(client, RequestedChange::Project(projects::drawn_change(draw)))
+        });
     }
 
     pub(super) fn recorded(&mut self, client: u64, index: u64) {
+        if let Some(floor) = self.clients.unanswered_releases.remove(&client) {
+            self.clients.releases += 1;
+            return self.checker.acknowledged(client, index, floor);
+        }
         self.clients.writes_acknowledged += 1;
         let Some((changes, floor)) = self.clients.writes.remove(&client) else { return };
         self.checker.acknowledged(client, index, floor);

@@ -97,6 +97,7 @@ impl History {
     /// A command is committed. Returns a description if it breaks a rule.
     pub(super) fn committed(&mut self, change: &Change, now: Mono) -> Option<String> {
         match change {
+            _ if super::projects::is_concerned(change) => {}
             Change::MarkUnreachable { .. } | Change::MarkGone { .. } | Change::RemoveAgent { .. } => {
                 self.loss = Some(now);
             }

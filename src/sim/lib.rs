@@ -22,6 +22,7 @@ mod launches;
 mod masters;
 mod nodes;
 mod offers;
+mod projects;
 mod rest;
 mod rogue;
 mod schedule;

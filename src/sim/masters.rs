@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::agent_protocol::{from_agent, to_agent};
+use mesita_api::marathon::MarathonError;
+use mesita_api::projects::ProjectChange;
 use mesita_api::v1::master::response::get_agents::Agent;
 use mesita_api::v1::scheduler::{self, call};
 use mesita_api::v1::{AgentId as AgentIdMessage, master as operator};
@@ -22,6 +24,7 @@ use slog::{Discard, Logger, o};
 
 use super::clients;
 use super::disk::Disk;
+use super::projects::PROJECT;
 
 /// Minimum number of ticks without a leader before an election.
 const ELECTION_TICKS: usize = 10;
@@ -98,11 +101,14 @@ enum Work {
     Services(Box<service::Input>),
 }
 
-/// A client's request to change the instances of apps, and with `upgrade` also their configuration.
-struct RequestedChange {
-    client: u64,
-    apps: Vec<(String, u32)>,
-    upgrade: bool,
+/// A client's request.
+pub(super) enum RequestedChange {
+    /// Changes the instances of apps, and with `upgrade` also their configuration.
+    Apps {
+        apps: Vec<(String, u32)>,
+        upgrade: bool,
+    },
+    Project(ProjectChange),
 }
 
 /// One term of leadership.
@@ -128,7 +134,7 @@ pub(super) struct Process {
     again_at: Option<Mono>,
     members: BTreeSet<u64>,
     /// Clients' requests that wait for their turn: each is planned on the result of the one before.
-    requested: VecDeque<RequestedChange>,
+    requested: VecDeque<(u64, RequestedChange)>,
     is_changing: bool,
     next: u64,
     work: VecDeque<Work>,
@@ -287,20 +293,29 @@ impl Process {
     }
 
     /// A client requests numbers of instances for some apps, one after another.
-    pub(super) fn change(&mut self, client: u64, apps: Vec<(String, u32)>, upgrade: bool) {
+    pub(super) fn change(&mut self, client: u64, change: RequestedChange) {
         if self.term.is_some() {
-            self.requested.push_back(RequestedChange { client, apps, upgrade });
+            self.requested.push_back((client, change));
         }
     }
 
     fn next_change(&mut self, now: Now) {
-        if self.is_changing || self.term.is_none() {
-            return;
-        }
-        let Some(RequestedChange { client, apps, upgrade }) = self.requested.pop_front() else { return };
+        let Some(term) = self.term.as_ref().filter(|_| !self.is_changing) else { return };
+        let Some((client, requested)) = self.requested.pop_front() else { return };
+        let (state, deployment) = (self.state.service(), self.rng.uuid().to_string());
+        let plan = match requested {
+            RequestedChange::Apps { apps, upgrade } => clients::plan(state, deployment, &apps, upgrade, now),
+            RequestedChange::Project(change) => match term
+                .services
+                .plan_release(state, PROJECT, &change, deployment, now.wall)
+            {
+                Ok(planned) => planned.plan,
+                // The project does not exist, or is being deleted.
+                Err(MarathonError::NotFound(_) | MarathonError::Exists(_)) => return self.next_change(now),
+                Err(refusal) => panic!("{change:?} is refused: {refusal}"),
+            },
+        };
         self.is_changing = true;
-        let deployment = self.rng.uuid().to_string();
-        let plan = clients::plan(self.state.service(), deployment, &apps, upgrade, now);
         let change = Change::Service(mesita_definitions::Command::Put(Box::new(plan)));
         self.propose(Origin::Client(client), change, now);
     }

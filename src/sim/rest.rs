@@ -210,7 +210,7 @@ impl World {
                 ));
             }
         }
-        Ok(())
+        super::projects::check(services, running)
     }
 
     fn check_frameworks(&self, running: &mut BTreeMap<TaskId, usize>) -> Result<(), Violation> {

@@ -58,6 +58,8 @@ pub enum EventKind {
     /// A client changes the configuration of a service. New instances replace the old ones, as many at a time as the
     /// service allows.
     Upgrade,
+    /// A client changes a compose project.
+    Release,
     /// A client reads the registry.
     Read,
 }
@@ -113,7 +115,7 @@ pub struct PlannedEvent {
 ///
 /// The kinds of faults and their frequency are drawn, too: if all kinds happened all the time, they would hide bugs
 /// that only one of them reveals.
-pub(super) fn draw(rng: &mut Rng, duration: Duration) -> Vec<PlannedEvent> {
+pub(super) fn draw(rng: &mut Rng, duration: Duration, has_project: bool) -> Vec<PlannedEvent> {
     let kinds: Vec<EventKind> = FAULTS.into_iter().filter(|_| rng.below(3) > 0).collect();
     let mut all = Vec::new();
     let every = 800 + rng.below(5_000);
@@ -128,6 +130,10 @@ pub(super) fn draw(rng: &mut Rng, duration: Duration) -> Vec<PlannedEvent> {
     );
     let every = 300 + rng.below(2_000);
     series(rng, duration, every, &[EventKind::Read], &mut all);
+    if has_project {
+        let every = 500 + rng.below(6_000);
+        series(rng, duration, every, &[EventKind::Release], &mut all);
+    }
     all.sort_by_key(|planned| planned.at);
     all
 }

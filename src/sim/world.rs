@@ -45,6 +45,8 @@ pub struct Options {
     pub rogues: usize,
     /// Number of services.
     pub apps: u64,
+    /// Whether a client also changes a compose project.
+    pub has_project: bool,
     /// Virtual time with faults. Then the cluster gets time to recover.
     pub duration: Duration,
     /// When the faults end, repair only a majority of the machines, which must be enough for the cluster to work.
@@ -64,7 +66,7 @@ impl Options {
         };
         // The fourth service has persistent volumes, so it waits for each machine that stays broken.
         let apps = if seed % 4 == 1 && !only_majority { 4 } else { 3 };
-        Self { masters, agents, apps, duration, only_majority, ..Self::default() }
+        Self { masters, agents, apps, has_project: seed % 3 == 2, duration, only_majority, ..Self::default() }
     }
 }
 
@@ -76,6 +78,7 @@ impl Default for Options {
             frameworks: 2,
             rogues: 1,
             apps: 3,
+            has_project: false,
             duration: Duration::from_secs(60),
             only_majority: false,
         }
@@ -101,6 +104,8 @@ pub struct Report {
     pub replacements: u64,
     /// Tasks that were launched.
     pub launches: u64,
+    /// Releases of the project that were recorded.
+    pub releases: u64,
     /// Custom executors that were launched.
     pub executors: u64,
     /// Messages that a scheduler sent to an executor, and that the executor sent back.
@@ -336,7 +341,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Failure> {
 /// The schedule of a seed: faults and client actions.
 #[must_use]
 pub fn schedule(seed: u64, options: &Options) -> Vec<PlannedEvent> {
-    let mut all = schedule::draw(&mut Rng::new(!seed), options.duration);
+    let mut all = schedule::draw(&mut Rng::new(!seed), options.duration, options.has_project);
     // While masters are replaced, a majority of the machines may not be a majority of the masters.
     all.retain(|planned| {
         !options.only_majority || !matches!(planned.what, EventKind::Replace | EventKind::Damage)
@@ -362,6 +367,7 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 restores: world.restores,
                 replacements: world.replacements,
                 launches: world.checker.launches(),
+                releases: world.clients.releases,
                 executors: world.checker.executors(),
                 messages: world.frameworks.iter().map(|framework| framework.answers).sum(),
             });

@@ -180,6 +180,7 @@ impl Model {
                 }
                 Effect::Probe { task_id, index, .. } => self.probes.push((task_id, index)),
                 Effect::CheckReadiness { task_id, .. } => panic!("{task_id} has no readiness check"),
+                Effect::Prune { request, .. } => panic!("there is no project {}", request.project),
                 Effect::ReportDamage { app_id, problem } => panic!("{app_id} is damaged: {problem}"),
                 Effect::Publish(event) => {
                     self.has_news |= matches!(
@@ -541,7 +542,17 @@ impl Model {
         let deployment_id = format!("deployment{version}");
         let version = Timestamp::from_nanos(version);
         let group_changes = None;
-        Some(Plan { deployment_id, version, apps, removed, steps, force, create: false, group_changes })
+        Some(Plan {
+            deployment_id,
+            version,
+            apps,
+            removed,
+            steps,
+            force,
+            create: false,
+            group_changes,
+            release: None,
+        })
     }
 
     pub(super) fn wait(&mut self, duration: Duration) {
