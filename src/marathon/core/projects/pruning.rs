@@ -149,7 +149,7 @@ impl Services {
             self.apps_in(group).into_iter().filter_map(|id| self.app(id)).filter(|app| !is_one_off(app));
         let highest = apps.map(|app| {
             let numbers = self.instances_of(app.id()).filter(|(_, status)| !status.removal_proposed);
- let numbers = numbers.filter_map(|(instance, _)| instance.number);
+            let numbers = numbers.filter_map(|(instance, _)| instance.number);
             let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
             (name_of(app).to_owned(), own)
         });
