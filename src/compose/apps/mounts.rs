@@ -98,8 +98,10 @@ fn add_host_path(draft: &mut Draft<'_>, place: Place, bind: &BindMount, mount: &
 /// Mounts a volume that the project defines.
 fn add_volume(draft: &mut Draft<'_>, place: Place, key: &str, target: &str, mut options: Vec<String>) {
     let project = draft.context.project;
-    // The reader of the file has reported volumes that are not defined.
-    let Some(definition) = project.volumes.get(key) else { return };
+    // Only `run --volume` can name a volume that the project does not define.
+    let Some(definition) = project.volumes.get(key) else {
+        return draft.flag_at(place, "mount", volume(key, target, options));
+    };
     if definition.is_external {
         draft.require(place.clone(), RequiredThing::Volume(definition.name.clone()));
     } else {
@@ -117,6 +119,11 @@ fn add_volume(draft: &mut Draft<'_>, place: Place, key: &str, target: &str, mut 
 /// service finds its data again, as with docker compose. The label with the name of the service tells the service
 /// framework that each instance needs a volume of its own (`definitions::value_for_instance`).
 fn add_unnamed_volume(draft: &mut Draft<'_>, place: Place, target: &str, mut options: Vec<String>) {
+    if draft.service.one_off.is_some() {
+        // The task gets a new volume, which the engine removes with its container.
+        options.splice(..0, ["type=volume".to_owned(), format!("target={target}")]);
+        return draft.flag_at(place, "mount", comma_separated(&options));
+    }
     let (project, service) = (&draft.context.project.name, draft.name);
     let name = format!("{project}_{service}_{:08x}", crc32c::crc32c(target.as_bytes()));
     options.push(format!("volume-label={PROJECT}={project}"));

@@ -107,6 +107,13 @@ fn own_names<'a>(name: &'a str, service: &'a Service, aliases: &'a [String]) -> 
     unique(own.into_iter().flatten().chain(aliases.iter().map(String::as_str)))
 }
 
+/// The names of a container in a network. A one-off task gets those of its service only if the user asks for them.
+fn known_as<'a>(service: &'a Service, names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let one_off = service.one_off.as_ref();
+    let names = names.filter(|_| one_off.is_none_or(|one_off| one_off.has_aliases));
+    unique(names.chain(one_off.and_then(|one_off| one_off.name.as_deref())))
+}
+
 fn unique<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     let mut seen = BTreeSet::new();
     names.filter(|name| seen.insert(*name)).collect()
@@ -134,7 +141,11 @@ pub(super) fn join(draft: &mut Draft<'_>) -> Connection {
         }
         NetworkMode::Other(network) => {
             draft.require(place.clone(), RequiredThing::Network(network.clone()));
-            draft.flag_at(place, "network", endpoint(network, &own_names(name, service, &[]), None));
+            draft.flag_at(
+                place,
+                "network",
+                endpoint(network, &known_as(service, own_names(name, service, &[]).into_iter()), None),
+            );
         }
     }
     Connection::Own
@@ -156,7 +167,7 @@ fn join_networks(draft: &mut Draft<'_>, networks: &[ServiceNetwork]) -> Connecti
             created.insert(&definition.name, settings(definition));
         }
         let own = own_names(name, service, &network.aliases).into_iter();
-        let names = unique(own.chain(context.links.get(name, &network.name)));
+        let names = known_as(service, own.chain(context.links.get(name, &network.name)));
         draft.flag_at(place, "network", endpoint(&definition.name, &names, Some(network)));
     }
     if !created.is_empty() {

@@ -35,6 +35,10 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Vec<String> {
             draft.flag(key, flag, value.to_string());
         }
     }
+    if service.one_off.is_some() && process.has_stdin {
+        // The input then ends with that of the client.
+        draft.flag("stdin_open", "attach", "stdin");
+    }
     for (name, value) in &service.labels {
         draft.flag("labels", "label", format!("{name}={value}"));
     }

@@ -48,6 +48,7 @@ pub use model::Project;
 pub use problem::{Definition, Position, Problem, ProblemKind, Warning, WarningKind};
 pub use summary::summaries;
 pub use texts::{FileError, Files};
+pub use typed::one_off::OneOffChanges;
 
 use self::assemble::Assembler;
 use self::problem::Diagnostics;
@@ -117,6 +118,36 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
     // Without a project there is a problem.
     let project = project.ok_or_else(Vec::new)?;
     Ok(Loaded { project, warnings, files: texts.into_paths() })
+}
+
+/// Turns a service of the project of `request` into a single task of it.
+///
+/// # Errors
+/// A change is not valid, or one of its files cannot be read.
+pub fn make_one_off(
+    service: &mut model::Service,
+    changes: &OneOffChanges,
+    request: &Request,
+    files: &dyn Files,
+) -> Result<Vec<Warning>, Vec<Problem>> {
+    let diagnostics = Diagnostics::default();
+    let texts = Texts::new(files, &request.current_directory);
+    let variables = project_variables(request, &texts);
+    typed::one_off::change(service, changes, &variables, &Assembler::new(&texts, &diagnostics));
+    diagnostics.finish()
+}
+
+/// The value of a variable of the shell, or else of the project's environment files.
+pub fn variable(name: &str, request: &Request, files: &dyn Files) -> Option<String> {
+    project_variables(request, &Texts::new(files, &request.current_directory)).get(name).map(str::to_owned)
+}
+
+fn project_variables(request: &Request, texts: &Texts<'_>) -> Arc<variables::Variables> {
+    let found = discover::find(request, &Assembler::new(texts, &Diagnostics::default()));
+    found.map_or_else(
+        || Arc::new(variables::Variables::new(request.environment.clone())),
+        |part| part.variables,
+    )
 }
 
 fn load_project(request: &Request, texts: &Texts<'_>, diagnostics: &Diagnostics) -> Option<Project> {

@@ -130,7 +130,7 @@ pub fn current_directory() -> Result<PathBuf, ClientError> {
 }
 
 /// The files on this machine.
-struct DiskFiles;
+pub struct DiskFiles;
 
 impl Files for DiskFiles {
     fn read_text(&self, path: &Path) -> Result<String, FileError> {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use mesita_api::kept_container::Hook;
 use mesita_compose::reader::model::{WatchAction, WatchRule};
 
 use crate::image_builder::Patterns;
@@ -136,7 +137,7 @@ pub(super) struct Actions {
     /// Files for the new instances, which need them when they start. They get folders and deletions after their start.
     pub(super) mounts: FileTargets,
     /// Commands that run in the instances.
-    pub(super) commands: Vec<Vec<String>>,
+    pub(super) commands: Vec<Hook>,
 }
 
 impl Actions {
@@ -219,6 +220,7 @@ mod tests {
             ignore: Vec::new(),
             include: Vec::new(),
             initial_sync: false,
+            has_old_initial_sync: false,
         }
     }
 
@@ -282,7 +284,7 @@ mod tests {
 
     #[test]
     fn files_that_are_needed_at_the_start_go_to_new_instances() {
-        let reload = vec!["reload".to_owned()];
+        let reload = Hook { command: vec!["reload".to_owned()], ..Hook::default() };
         let rules = [
             rule("/p/conf", "/etc/web", WatchAction::SyncAndExec(reload.clone())),
             rule("/p/conf/main", "/etc/web/main", WatchAction::SyncAndRestart),

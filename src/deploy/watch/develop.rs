@@ -10,6 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use mesita_agent::containerizer::{ExecCommand, RunningTask};
+use mesita_api::kept_container::Hook;
 use mesita_api::v1;
 use mesita_compose::apps::{app_id, image_name};
 use mesita_compose::reader::model::{Build, BuildContext, Service, WatchAction, WatchRule};
@@ -210,7 +211,7 @@ impl Develop {
 }
 
 /// The rules of a service.
-fn rules_of(service: &Service) -> Result<Vec<Rule>, ClientError> {
+pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>, ClientError> {
     let wrong = |problem: String| {
         let position = service.position_of("develop").unwrap_or(&service.position);
         ClientError::with(Exit::Usage, format!("{position}: develop.watch: {problem}"))
@@ -256,15 +257,15 @@ async fn enter_if_running(
 /// Starts a command in all instances. It goes on in the background, and an error is printed if it fails.
 async fn run_in_instances(
     service: &str,
-    command: &[String],
+    command: &Hook,
     instances: &[Instance],
     deployer: &Deployer<'_>,
 ) -> Result<(), ClientError> {
-    let shown = shell_command(command.iter().map(String::as_str));
+    let shown = shell_command(command.command.iter().map(String::as_str));
     let tasks = tasks(deployer.target).await?;
     for instance in instances {
         let Some(task) = enter_if_running(instance, &tasks, deployer).await? else { continue };
-        let command = ExecCommand { argv: command.to_vec(), ..ExecCommand::default() };
+        let command = command_of(command);
         let (service, reporter) = (service.to_owned(), deployer.reporter);
         deployer.in_background(async move {
             if let Err(error) = run(task.as_ref(), command).await {
@@ -276,6 +277,19 @@ async fn run_in_instances(
         deployer.reporter.note(&format!("{service}: running {shown}"));
     }
     Ok(())
+}
+
+/// The command in `exec` of a rule.
+pub(super) fn command_of(exec: &Hook) -> ExecCommand {
+    let Hook { command, user, privileged, working_dir, environment, .. } = exec.clone();
+    ExecCommand {
+        argv: command,
+        environment: environment.into_iter().collect(),
+        user,
+        directory: working_dir,
+        is_privileged: privileged,
+        terminal: None,
+    }
 }
 
 /// Says in the error which service it is about.

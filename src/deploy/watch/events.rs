@@ -88,6 +88,17 @@ impl FileEvents {
         Ok(())
     }
 
+    /// Follows a file, or a folder with everything below it. It need not exist yet.
+    ///
+    /// # Errors
+    /// The same as those of [`FileEvents::follow`].
+    pub(super) fn follow_path(&mut self, path: &Path) -> Result<(), ClientError> {
+        if let Some(folder) = path.ancestors().skip(1).find(|above| above.is_dir()) {
+            self.follow(folder, false)?;
+        }
+        if path.is_dir() { self.follow(path, true) } else { Ok(()) }
+    }
+
     /// Waits for changes. Returns the paths of files and folders that were written, created, renamed or removed, or
     /// that have other permissions. If the caller drops the future, the next call returns the changes.
     pub(super) async fn next(&mut self) -> BTreeSet<PathBuf> {

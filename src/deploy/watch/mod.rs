@@ -7,6 +7,8 @@
 //! 4. `decide::decide` decides by the rules in `develop.watch` of the compose file what the changes mean for each service.
 //!    `develop::Develop` copies files into containers (`sync`), runs commands and restarts services. To build an image
 //!    again, `Watch::deploy` deploys the same definitions once more.
+//!
+//! `mesita compose watch` takes steps 1, 3 and 4 through [`ProjectWatch`].
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -28,8 +30,11 @@ mod decide;
 mod deployer;
 mod develop;
 mod events;
+mod project_watch;
 mod source_tree;
 mod sync;
+
+pub use project_watch::{ChangedFiles, ProjectWatch, WatchBatch, start_command};
 
 /// Interval between checks for new instances, which need the files that earlier ones got.
 const INSTANCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -76,16 +81,7 @@ impl Watch {
         for folder in self.read.folders() {
             self.events.follow(&folder, false)?;
         }
-        for path in self.definitions.watched_paths() {
-            // This also reports when a missing path appears.
-            if let Some(folder) = path.parent() {
-                self.events.follow(folder, false)?;
-            }
-            if path.is_dir() {
-                self.events.follow(&path, true)?;
-            }
-        }
-        Ok(())
+        self.definitions.watched_paths().iter().try_for_each(|path| self.events.follow_path(path))
     }
 
     /// Brings changes into the cluster, to which `apps` were deployed. Never completes.

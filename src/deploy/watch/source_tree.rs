@@ -165,6 +165,7 @@ mod tests {
             ignore: vec!["cache".to_owned()],
             include: Vec::new(),
             initial_sync: false,
+            has_old_initial_sync: false,
         };
         let rule = Rule::new(definition, None).expect("valid");
         let mut tree = SourceTree::default();

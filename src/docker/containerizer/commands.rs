@@ -114,7 +114,10 @@ impl TerminalControl for ContainerCommands {
     }
 }
 
-async fn plain_output(part: Result<LogOutput, bollard::errors::Error>) -> Option<Result<Output, ExecError>> {
+/// A piece of the output of a program without a terminal.
+pub(super) async fn plain_output(
+    part: Result<LogOutput, bollard::errors::Error>,
+) -> Option<Result<Output, ExecError>> {
     match part {
         Ok(LogOutput::StdErr { message }) => Some(Ok(Output::Stderr(message))),
         Ok(LogOutput::StdOut { message } | LogOutput::Console { message }) => {

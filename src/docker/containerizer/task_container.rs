@@ -20,6 +20,7 @@ use mesita_os::terminal::WindowSize;
 use super::commands::{ContainerCommands, DETACH_KEYS};
 use super::container_plan::name_of;
 use super::labels;
+use super::main_process::{self, AttachRequest};
 use crate::engine::{Engine, explain, is_absent};
 
 /// How long the engine may take to copy the files of one `mesita cp`.
@@ -30,9 +31,34 @@ const PROCESS_COLUMNS: &str = "-eo user,pid,ppid,time,args";
 const MODE_BITS: (u32, u32) = (1 << 31, 1 << 27);
 
 /// The container of a task that runs on this machine.
-pub struct TaskContainer(ContainerCommands);
+pub struct TaskContainer {
+    commands: ContainerCommands,
+    /// Whether files that are copied into the container belong to its user.
+    gives_files_to_user: bool,
+}
 
 impl TaskContainer {
+    /// The container with this id in the engine. Its files can be read and written even if it does not run.
+    #[must_use]
+    pub fn with_id(client: bollard::Docker, id: &str) -> Self {
+        let commands = ContainerCommands { client, name: id.to_owned(), engine_id: id.to_owned() };
+        Self { commands, gives_files_to_user: false }
+    }
+
+    /// Chooses whether copied files belong to the user of the container, as with `docker cp --archive`.
+    #[must_use]
+    pub fn giving_files_to_user(self, gives_files_to_user: bool) -> Self {
+        Self { gives_files_to_user, ..self }
+    }
+
+    /// Connects to the container's own program, also before its start.
+    ///
+    /// # Errors
+    /// The engine refuses.
+    pub async fn attach(&self, request: AttachRequest<'_>) -> Result<Session, String> {
+        Box::pin(main_process::attach(&self.commands, request)).await
+    }
+
     /// Finds the container of a task; `None` if the engine does not have it.
     ///
     /// # Errors
@@ -52,33 +78,37 @@ impl TaskContainer {
         let labels = found.config.and_then(|config| config.labels).unwrap_or_default();
         let is_ours = labels.get(labels::TASK) == Some(&location.task_id);
         let engine_id = found.id.unwrap_or_default();
-        Ok(is_ours.then(|| Self(ContainerCommands { client, name, engine_id })))
+        Ok(is_ours.then(|| Self {
+            commands: ContainerCommands { client, name, engine_id },
+            gives_files_to_user: false,
+        }))
     }
 }
 
 #[async_trait]
 impl RunningTask for TaskContainer {
     async fn exec(&self, command: ExecCommand) -> Result<Session, ExecError> {
-        self.0.exec(command).await
+        self.commands.exec(command).await
     }
 
     async fn exec_detached(&self, command: ExecCommand) -> Result<(), ExecError> {
-        self.0.exec_detached(command).await
+        self.commands.exec_detached(command).await
     }
 
     async fn attach_input(&self) -> Result<InputWriter, ContainerError> {
         let options = AttachContainerOptionsBuilder::new().stream(true).stdin(true).detach_keys(DETACH_KEYS);
-        let attached = self.0.client.attach_container(&self.0.name, Some(options.build())).await;
+        let attached =
+            self.commands.client.attach_container(&self.commands.name, Some(options.build())).await;
         attached.map(|attached| attached.input).map_err(|error| ContainerError::Engine(explain(&error)))
     }
 
     async fn resize_terminal(&self, size: WindowSize) -> Result<(), ContainerError> {
-        self.0.resize(size).await
+        self.commands.resize(size).await
     }
 
     async fn processes(&self) -> Result<Vec<TaskProcess>, ContainerError> {
         let options = TopOptionsBuilder::new().ps_args(PROCESS_COLUMNS).build();
-        let found = self.0.client.top_processes(&self.0.name, Some(options)).await;
+        let found = self.commands.client.top_processes(&self.commands.name, Some(options)).await;
         let rows =
             found.map_err(|error| ContainerError::Engine(explain(&error)))?.processes.unwrap_or_default();
         Ok(rows.iter().filter_map(|row| process(row)).collect())
@@ -86,7 +116,7 @@ impl RunningTask for TaskContainer {
 
     async fn file_kind(&self, path: &str) -> Result<Option<FileKind>, ContainerError> {
         let options = ContainerArchiveInfoOptionsBuilder::new().path(path).build();
-        match self.0.client.get_container_archive_info(&self.0.name, Some(options)).await {
+        match self.commands.client.get_container_archive_info(&self.commands.name, Some(options)).await {
             Ok(found) if found.file_mode & MODE_BITS.0 != 0 => Ok(Some(FileKind::Directory)),
             Ok(found) if found.file_mode & MODE_BITS.1 != 0 => Ok(Some(FileKind::Link(found.link_target))),
             Ok(_) => Ok(Some(FileKind::File)),
@@ -97,23 +127,24 @@ impl RunningTask for TaskContainer {
 
     async fn read_files(&self, path: &str) -> Result<Archive, ContainerError> {
         let options = DownloadFromContainerOptionsBuilder::new().path(path).build();
-        let client = self.0.client.clone().with_timeout(COPY_TIMEOUT);
-        let chunks = client.download_from_container(&self.0.name, Some(options));
+        let client = self.commands.client.clone().with_timeout(COPY_TIMEOUT);
+        let chunks = client.download_from_container(&self.commands.name, Some(options));
         Ok(chunks.map_err(|error| std::io::Error::other(explain(&error))).boxed())
     }
 
     async fn write_files(&self, directory: &str, archive: Archive) -> Result<(), ContainerError> {
-        let options =
+        let mut options =
             UploadToContainerOptionsBuilder::new().path(directory).no_overwrite_dir_non_dir("true").build();
+        options.copy_uidgid = self.gives_files_to_user.then(|| "true".to_owned());
         // The client reports only that the archive has failed. So keep the reason.
         let reason = Arc::new(Mutex::new(None));
         let kept = Arc::clone(&reason);
         let archive = archive.inspect_err(move |error| {
             *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(error.to_string());
         });
-        let client = self.0.client.clone().with_timeout(COPY_TIMEOUT);
+        let client = self.commands.client.clone().with_timeout(COPY_TIMEOUT);
         let body = bollard::body_try_stream(archive);
-        let written = client.upload_to_container(&self.0.name, Some(options), body).await;
+        let written = client.upload_to_container(&self.commands.name, Some(options), body).await;
         let reason = reason.lock().unwrap_or_else(PoisonError::into_inner).take();
         written.map_err(|error| ContainerError::Engine(reason.unwrap_or_else(|| explain(&error))))
     }

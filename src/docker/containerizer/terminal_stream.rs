@@ -22,7 +22,16 @@ pub(super) async fn start_exec(id: &str) -> Result<(InputWriter, OutputStream), 
 /// Attaches to the terminal of a container (Docker API, `POST /containers/NAME/attach`). Without `with_input`, nothing
 /// can be typed: for some containers, the first client that can type closes the input when it disconnects.
 pub(super) async fn attach(container: &str, with_input: bool) -> Result<(InputWriter, OutputStream), String> {
-    let keys = DETACH_KEYS.replace('^', "%5E");
+    attach_with_keys(container, with_input, DETACH_KEYS).await
+}
+
+/// Does the same as [`attach`], with other keys for leaving the terminal.
+pub(super) async fn attach_with_keys(
+    container: &str,
+    with_input: bool,
+    keys: &str,
+) -> Result<(InputWriter, OutputStream), String> {
+    let keys: String = keys.bytes().map(|byte| format!("%{byte:02X}")).collect();
     let query = format!("stream=true&stdout=true&stdin={with_input}&detachKeys={keys}");
     connect(&format!("/containers/{container}/attach?{query}"), String::new()).await
 }

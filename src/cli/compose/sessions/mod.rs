@@ -1,4 +1,12 @@
-//! The commands that work in containers.
+//! The commands that work in containers. All but `run` and `watch` only need the engine.
+
+mod attach;
+mod commit;
+mod cp;
+mod exec;
+mod export;
+mod pause;
+mod target;
 
 use clap::Subcommand;
 use mesita_deploy::{ClientError, Exit};
@@ -7,9 +15,32 @@ use super::context::Context;
 
 /// The commands of this group.
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {}
+pub(super) enum Command {
+    /// Run a command in a running container of a service.
+    Exec(exec::Exec),
+    /// Connect this terminal to the program of a running container.
+    Attach(attach::Attach),
+    /// Copy files between this machine and the containers of a service.
+    Cp(cp::Cp),
+    /// Freeze the processes of services.
+    Pause(pause::Pause),
+    /// Let paused services go on.
+    Unpause(pause::Pause),
+    /// Write the files of a container as a tar archive.
+    Export(export::Export),
+    /// Make an image of a container.
+    Commit(commit::Commit),
+}
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, _context: &Context) -> Result<Exit, ClientError> {
-    match command {}
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+    match command {
+        Command::Exec(arguments) => Box::pin(exec::run(arguments, context)).await,
+        Command::Attach(arguments) => Box::pin(attach::run(arguments, context)).await,
+        Command::Cp(arguments) => Box::pin(cp::run(arguments, context)).await,
+        Command::Pause(arguments) => Box::pin(pause::run(arguments, true, context)).await,
+        Command::Unpause(arguments) => Box::pin(pause::run(arguments, false, context)).await,
+        Command::Export(arguments) => Box::pin(export::run(arguments, context)).await,
+        Command::Commit(arguments) => Box::pin(commit::run(arguments, context)).await,
+    }
 }

@@ -16,8 +16,8 @@ pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Pr
 pub use resources::{Device, DeviceCount, DeviceRequest, Resources, Security, SharedNamespace, Ulimit};
 pub(in crate::reader) use service::KeyPositions;
 pub use service::{
-    Condition, Dependency, HealthTest, Healthcheck, Process, PullPolicy, Restart, Service, WatchAction,
-    WatchRule,
+    Condition, Dependency, HealthTest, Healthcheck, OneOffNames, Process, PullPolicy, Restart, Service,
+    WatchAction, WatchRule,
 };
 
 use super::problem::Position;

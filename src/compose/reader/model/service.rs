@@ -14,6 +14,8 @@ pub struct Service {
     pub position: Position,
     /// Where its keys are. [`Service::position_of`] reads it.
     pub(in crate::reader) keys: KeyPositions,
+    /// Set if `run` has made a single task of it.
+    pub one_off: Option<OneOffNames>,
     /// Image to run. None if it is only built; then the image gets a name from the project and the service.
     pub image: Option<String>,
     /// How the image is built.
@@ -65,6 +67,15 @@ impl Service {
     pub fn position_of(&self, key: &str) -> Option<&Position> {
         self.keys.0.get(key)
     }
+}
+
+/// The names under which other containers find a one-off task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OneOffNames {
+    /// A name of its own.
+    pub name: Option<String>,
+    /// Whether it also has the names of its service.
+    pub has_aliases: bool,
 }
 
 /// Where the keys of a mapping are.
@@ -201,6 +212,8 @@ pub struct WatchRule {
     pub include: Vec<String>,
     /// Whether all files are copied at the start.
     pub initial_sync: bool,
+    /// Whether the file says so with the former key `x-initialSync`.
+    pub has_old_initial_sync: bool,
 }
 
 /// What a changed file leads to.
@@ -215,5 +228,5 @@ pub enum WatchAction {
     /// The file is copied, and the container restarts.
     SyncAndRestart,
     /// The file is copied, and a command runs in the container.
-    SyncAndExec(Vec<String>),
+    SyncAndExec(mesita_api::kept_container::Hook),
 }

@@ -4,6 +4,7 @@ mod build;
 mod definitions;
 mod mounts;
 mod network;
+pub(super) mod one_off;
 mod order;
 mod ports;
 mod process;

@@ -40,6 +40,7 @@ pub(super) fn service(
     let mut service = Service {
         position: fields.cursor.place.position(),
         keys: key_positions(fields.cursor.node),
+        one_off: None,
         image: fields.text("image"),
         build: fields.read("build", build::build),
         platform: fields.text("platform").filter(|text| !text.is_empty()),
@@ -229,17 +230,14 @@ fn watch(fields: &mut Fields<'_>) -> Vec<WatchRule> {
 }
 
 fn watch_rule(fields: &mut Fields<'_>) -> Option<WatchRule> {
-    let command = fields.get("exec").and_then(|cursor| {
-        cursor
-            .fields(|fields| fields.required("command").and_then(|cursor| process::command(&cursor)))
-            .flatten()
-    });
+    let command = fields.get("exec").and_then(|cursor| cursor.fields(|fields| watch_command(fields)));
     let names = ["rebuild", "restart", "sync", "sync+restart", "sync+exec"].map(|name| (name, name));
     let action = fields.required("action").and_then(|cursor| cursor.choice(&names));
     let path = fields.required("path").and_then(|cursor| Some(cursor.node.at.path(&cursor.text()?)));
     let target = fields.text("target");
     let (ignore, include) = (fields.texts("ignore"), fields.texts("include"));
-    let initial_sync = fields.flag("initial_sync");
+    let has_old_initial_sync = fields.flag("x-initialSync");
+    let initial_sync = fields.flag("initial_sync") || has_old_initial_sync;
     let action = match action? {
         "rebuild" => WatchAction::Rebuild,
         "restart" => WatchAction::Restart,
@@ -250,8 +248,20 @@ fn watch_rule(fields: &mut Fields<'_>) -> Option<WatchRule> {
     if target.is_none() && !matches!(action, WatchAction::Rebuild | WatchAction::Restart) {
         fields.cursor.missing("target");
     }
-    if matches!(&action, WatchAction::SyncAndExec(command) if command.is_empty()) {
+    if matches!(&action, WatchAction::SyncAndExec(exec) if exec.command.is_empty()) {
         fields.cursor.missing("exec.command");
     }
-    Some(WatchRule { path: path?, action, target, ignore, include, initial_sync })
+    Some(WatchRule { path: path?, action, target, ignore, include, initial_sync, has_old_initial_sync })
+}
+
+fn watch_command(fields: &mut Fields<'_>) -> mesita_api::kept_container::Hook {
+    let variables = fields.get("environment").map(|cursor| cursor.variables()).unwrap_or_default();
+    mesita_api::kept_container::Hook {
+        command: fields.required("command").and_then(|cursor| process::command(&cursor)).unwrap_or_default(),
+        image: None,
+        user: fields.text("user"),
+        privileged: fields.flag("privileged"),
+        working_dir: fields.text("working_dir"),
+        environment: variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
+    }
 }

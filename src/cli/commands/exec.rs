@@ -9,10 +9,9 @@ use mesita_deploy::services::lookup::Purpose;
 use mesita_deploy::services::remote_task::RemoteTask;
 use mesita_deploy::{ClientError, Exit};
 
+use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::terminal::{self, InputKind};
 use crate::output::Printer;
-
-pub(crate) mod attach;
 
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
@@ -89,7 +88,7 @@ async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit,
             remote.ok_or(error)?.exec(command).await?
         }
     };
-    attach::attach(session, input, printer).await
+    attach(session, input, OnSignal::PassFirst, printer).await
 }
 
 /// Reads the value of `--env`. `None` for a variable that this shell does not have.

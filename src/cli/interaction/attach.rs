@@ -8,15 +8,32 @@ use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::interaction::signals::EndSignals;
-use crate::interaction::terminal::{self, InputKind, RawTerminal};
+use super::signals::EndSignals;
+use super::terminal::{self, InputKind, RawTerminal};
 use crate::output::Printer;
+
+/// What happens when this program gets a signal that asks it to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnSignal {
+    /// The command gets the first one. The second one ends this program.
+    PassFirst,
+    /// The command gets all of them, and also SIGUSR1 and SIGUSR2.
+    PassAll,
+    /// This program ends, and the command goes on.
+    Leave,
+}
 
 /// Passes input, output, signals and the size of the window on, and returns the exit code of the command.
 ///
 /// # Errors
-/// The command did not start, or its output cannot be printed. In the second case, it is told to end.
-pub(crate) async fn attach(session: Session, kind: InputKind, printer: Printer) -> Result<Exit, ClientError> {
+/// The command did not start, or its output cannot be printed. In the second case, it is told to end, unless `on_signal`
+/// keeps signals from it.
+pub(crate) async fn attach(
+    session: Session,
+    kind: InputKind,
+    on_signal: OnSignal,
+    printer: Printer,
+) -> Result<Exit, ClientError> {
     let Session { input, output, control } = session;
     let has_terminal = kind == InputKind::Terminal;
     let mut signals = EndSignals::install()?;
@@ -26,7 +43,8 @@ pub(crate) async fn attach(session: Session, kind: InputKind, printer: Printer) 
     let ended = tokio::select! {
         printed = print(output, printer) => printed,
         never = follow_window(control.as_ref(), has_terminal) => never,
-        signal = pass_signals(control.as_ref(), &mut signals) => {
+        never = pass_user_signals(control.as_ref()), if on_signal == OnSignal::PassAll => never,
+        signal = pass_signals(control.as_ref(), &mut signals, on_signal) => {
             typing.abort();
             return Ok(Exit::Command(128 + signal as u8));
         }
@@ -35,12 +53,14 @@ pub(crate) async fn attach(session: Session, kind: InputKind, printer: Printer) 
     if let Err(error) = ended {
         // This program cannot pass the output on any more, so it asks the command to end. If that fails, the command
         // goes on, as with Docker.
-        let _ = control.signal(Signal::SIGTERM).await;
+        if on_signal != OnSignal::Leave {
+            let _ = control.signal(Signal::SIGTERM).await;
+        }
         return Err(error);
     }
     let code = tokio::select! {
         code = control.exit_code() => code.map_err(ClientError::new)?,
-        signal = pass_signals(control.as_ref(), &mut signals) => 128 + signal as u8,
+        signal = pass_signals(control.as_ref(), &mut signals, on_signal) => 128 + signal as u8,
     };
     Ok(if code == 0 { Exit::Ok } else { Exit::Command(code) })
 }
@@ -76,12 +96,36 @@ async fn follow_window(control: &dyn SessionControl, has_terminal: bool) -> Resu
     std::future::pending().await
 }
 
-/// Passes signals on to the command. Completes at the second one, or if the command cannot get the first one.
-async fn pass_signals(control: &dyn SessionControl, signals: &mut EndSignals) -> Signal {
-    let signal = signals.next().await;
-    if let Err(problem) = control.signal(signal).await {
-        tracing::warn!("the command goes on, because it cannot be told to end: {problem}");
-        return signal;
+/// Passes signals on to the command. Completes when one ends this program, or if the command cannot get it.
+async fn pass_signals(control: &dyn SessionControl, signals: &mut EndSignals, on_signal: OnSignal) -> Signal {
+    loop {
+        let signal = signals.next().await;
+        if on_signal == OnSignal::Leave {
+            return signal;
+        }
+        if let Err(problem) = control.signal(signal).await {
+            tracing::warn!("the command goes on, because it cannot be told to end: {problem}");
+            return signal;
+        }
+        if on_signal == OnSignal::PassFirst {
+            return signals.next().await;
+        }
     }
-    signals.next().await
+}
+
+/// Passes SIGUSR1 and SIGUSR2 on. Completes only if they cannot be handled.
+async fn pass_user_signals(control: &dyn SessionControl) -> Result<(), ClientError> {
+    let handle =
+        |kind| signal(kind).map_err(|error| ClientError::new(format!("signals cannot be handled: {error}")));
+    let (mut first, mut second) =
+        (handle(SignalKind::user_defined1())?, handle(SignalKind::user_defined2())?);
+    loop {
+        let signal = tokio::select! {
+            _ = first.recv() => Signal::SIGUSR1,
+            _ = second.recv() => Signal::SIGUSR2,
+        };
+        if let Err(problem) = control.signal(signal).await {
+            tracing::warn!("the command did not get {signal}: {problem}");
+        }
+    }
 }

@@ -1,0 +1,53 @@
+//! `mesita compose attach`: connects this terminal to the program of a running container.
+
+use clap::Args;
+use mesita_deploy::containers::engine_error;
+use mesita_deploy::{ClientError, Exit};
+use mesita_docker::containerizer::AttachRequest;
+
+use super::target::{Index, Streams};
+use crate::compose::context::Context;
+use crate::interaction::attach::{OnSignal, attach};
+use crate::interaction::terminal::InputKind;
+
+/// Arguments of `attach`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Attach {
+    /// The service.
+    service: String,
+    #[command(flatten)]
+    index: Index,
+    /// Keys with which you leave the terminal of the container, which then goes on.
+    #[arg(long, value_name = "KEYS", default_value = "ctrl-p,ctrl-q")]
+    detach_keys: String,
+    /// Do not pass the input on.
+    #[arg(long)]
+    no_stdin: bool,
+    /// Pass signals on to a container without a terminal [default: true].
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    sig_proxy: Option<bool>,
+}
+
+/// Stays connected until the container ends, and returns its exit code.
+pub(super) async fn run(arguments: Attach, context: &Context) -> Result<Exit, ClientError> {
+    if context.flags.dry_run {
+        return Err(ClientError::new("attach has no dry run").hint("leave out --dry-run"));
+    }
+    let (containers, container) = arguments.index.running(&arguments.service, context).await?;
+    let found = containers.client.inspect_container(&container.id, None).await.map_err(engine_error)?;
+    if found.state.is_some_and(|state| state.paused == Some(true)) {
+        return Err(ClientError::new("cannot attach to a paused container, unpause it first"));
+    }
+    let config = found.config.unwrap_or_default();
+    let has_terminal = config.tty == Some(true);
+    let streams = Streams { has_terminal, has_input: !arguments.no_stdin && config.open_stdin == Some(true) };
+    let input = streams.input()?;
+    let request = AttachRequest {
+        has_terminal,
+        has_input: input != InputKind::Nothing,
+        detach_keys: Some(&arguments.detach_keys),
+    };
+    let session = containers.enter(&container.id).attach(request).await.map_err(ClientError::new)?;
+    let is_proxy = arguments.sig_proxy != Some(false) && !has_terminal;
+    attach(session, input, if is_proxy { OnSignal::PassAll } else { OnSignal::Leave }, context.printer).await
+}

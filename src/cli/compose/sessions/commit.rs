@@ -1,0 +1,45 @@
+//! `mesita compose commit`: makes an image of a container.
+
+use clap::Args;
+use mesita_deploy::{ClientError, Exit, containers};
+
+use super::target::Index;
+use crate::compose::context::Context;
+
+/// Arguments of `commit`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Commit {
+    /// The service.
+    service: String,
+    /// Name of the image.
+    #[arg(value_name = "REPOSITORY[:TAG]")]
+    reference: Option<String>,
+    #[command(flatten)]
+    index: Index,
+    /// Author of the image.
+    #[arg(short, long)]
+    author: Option<String>,
+    /// Apply an instruction of a Dockerfile to the image, such as `ENV A=1`. Can be repeated.
+    #[arg(short, long = "change", value_name = "INSTRUCTION")]
+    changes: Vec<String>,
+    /// Comment in the history of the image.
+    #[arg(short, long)]
+    message: Option<String>,
+    /// Pause the container while the engine reads its files [default: true].
+    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    pause: Option<bool>,
+}
+
+/// Makes the image, and reports its id.
+pub(super) async fn run(arguments: Commit, context: &Context) -> Result<Exit, ClientError> {
+    let Commit { service, reference, index, author, changes, message, pause } = arguments;
+    let (engine, container) = index.running(&service, context).await?;
+    context.progress.event(&container.name, "Committing", "");
+    let mut text = "Committed".to_owned();
+    if !context.flags.dry_run {
+        let commit = containers::Commit { reference, author, message, changes, pauses: pause != Some(false) };
+        text = format!("{text} as {}", engine.commit(&container.id, commit).await?);
+    }
+    context.progress.event(&container.name, &text, "");
+    Ok(Exit::Ok)
+}

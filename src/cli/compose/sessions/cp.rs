@@ -1,0 +1,114 @@
+//! `mesita compose cp`: copies files between this machine and the containers of a service, running or not.
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use futures_util::future::try_join_all;
+use mesita_deploy::containers::copy::{copy_in, copy_out};
+use mesita_deploy::containers::{ServiceContainer, choose};
+use mesita_deploy::{ClientError, Exit};
+
+use super::target::{Index, containers};
+use crate::compose::context::Context;
+
+/// Arguments of `cp`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Cp {
+    /// What to copy: `SERVICE:PATH`, a path on this machine, or `-` for a tar archive on standard input.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    source: String,
+    /// Where to copy it: `SERVICE:PATH`, a path on this machine, or `-` for a tar archive on standard output.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    destination: String,
+    #[command(flatten)]
+    index: Index,
+    /// Also use the containers that `run` has created.
+    #[arg(long)]
+    all: bool,
+    /// Copy the target of a symbolic link in SOURCE, not the link.
+    #[arg(short = 'L', long)]
+    follow_link: bool,
+    /// Give the files that are copied into a container to the user of that container.
+    #[arg(short, long)]
+    archive: bool,
+}
+
+/// Copies from the first container of the service, or to all of them.
+pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit, ClientError> {
+    let ((from, source), (to, destination)) = (split(&arguments.source), split(&arguments.destination));
+    let service = match (from, to) {
+        (Some(service), None) | (None, Some(service)) => service,
+        (Some(_), Some(_)) => {
+            return Err(ClientError::new("copying between services is not supported")
+                .hint("copy the files to this machine first"));
+        }
+        (None, None) => {
+            return Err(ClientError::new("unknown copy direction").hint("write one side as SERVICE:PATH"));
+        }
+    };
+    let containers = containers(context).await?;
+    let mut chosen = chosen(containers.list().await?, service, &arguments)?;
+    if from.is_some() {
+        chosen.truncate(1);
+    } else if source == "-" && chosen.len() > 1 {
+        let message = format!("standard input can go to one container only, and {service} has several");
+        return Err(ClientError::new(message).hint("choose one with --index N"));
+    }
+    let copies = chosen.iter().map(async |ServiceContainer { id, name, .. }| {
+        let details = match from {
+            Some(_) => format!("{name}:{source} to {destination}"),
+            None => format!("{source} to {name}:{destination}"),
+        };
+        context.progress.event(name, "Copying", &details);
+        let task = containers.enter(id).giving_files_to_user(arguments.archive);
+        match (context.flags.dry_run, from) {
+            (true, _) => {}
+            (false, Some(_)) => {
+                copy_out(&task, source, destination, arguments.follow_link, |bytes| {
+                    context.printer.write(bytes)
+                })
+                .await?;
+            }
+            (false, None) => copy_in(&task, source, destination, arguments.follow_link).await?,
+        }
+        context.progress.event(name, "Copied", &details);
+        Ok::<(), ClientError>(())
+    });
+    try_join_all(copies).await.map(|_| Exit::Ok)
+}
+
+/// The containers of the service that the flags choose.
+fn chosen(
+    mut listed: Vec<ServiceContainer>,
+    service: &str,
+    arguments: &Cp,
+) -> Result<Vec<ServiceContainer>, ClientError> {
+    if let Some(number) = arguments.index.index.filter(|number| *number > 0) {
+        return Ok(vec![choose(listed, service, Some(number))?]);
+    }
+    listed.retain(|container| container.service == service && (arguments.all || !container.is_one_off));
+    if listed.is_empty() {
+        return Err(ClientError::new(format!("no container found for service {service:?}")));
+    }
+    Ok(listed)
+}
+
+/// Splits one side of a copy into its service, if it has one, and its path.
+fn split(text: &str) -> (Option<&str>, &str) {
+    match text.split_once(':') {
+        Some((service, path)) if !text.starts_with(['/', '.', ':']) => (Some(service), path),
+        _ => (None, text),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_local_path_may_have_a_colon() {
+        assert_eq!(split("db:/a:b"), (Some("db"), "/a:b"));
+        for local in ["/a:b", "./a:b", "a", "-"] {
+            assert_eq!(split(local), (None, local));
+        }
+    }
+}

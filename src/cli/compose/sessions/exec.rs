@@ -1,0 +1,92 @@
+//! `mesita compose exec`: runs a command in a running container.
+
+use clap::Args;
+use mesita_agent::containerizer::{ExecCommand, RunningTask as _};
+use mesita_compose::reader;
+use mesita_deploy::local::folder::DiskFiles;
+use mesita_deploy::services::instances::{shell_command, start_error};
+use mesita_deploy::{ClientError, Exit};
+
+use super::target::{Index, Streams};
+use crate::compose::context::Context;
+use crate::interaction::attach::{OnSignal, attach};
+use crate::interaction::terminal;
+
+/// Arguments of `exec`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Exec {
+    /// The service, the command and its arguments. Flags must come before the service.
+    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
+    words: Vec<String>,
+    /// Leave the command running in the background.
+    #[arg(short, long)]
+    detach: bool,
+    /// Set a variable. `NAME` alone takes the value from this shell or from `.env`. Can be repeated.
+    #[arg(short, long, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    #[command(flatten)]
+    index: Index,
+    /// Give the command all privileges of the machine.
+    #[arg(long)]
+    privileged: bool,
+    /// User that runs the command, by name or number.
+    #[arg(short, long)]
+    user: Option<String>,
+    /// Working directory of the command.
+    #[arg(short, long, value_name = "DIR")]
+    workdir: Option<String>,
+    /// Do not give the command a terminal. This is the default if the input or the output is not one.
+    #[arg(short = 'T', long, alias = "no-TTY", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    no_tty: Option<bool>,
+    /// Pass the input on. This is the default.
+    #[arg(short, long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    interactive: Option<bool>,
+    /// Accepted because people type `-it`. Only `--no-tty` decides.
+    #[arg(short = 't', long = "tty", hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    _tty: Option<bool>,
+}
+
+/// Runs the command, and returns its exit code.
+pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, ClientError> {
+    let mut argv = arguments.words;
+    let service = argv.remove(0);
+    let (containers, container) = arguments.index.running(&service, context).await?;
+    let streams = Streams::of_flags(arguments.no_tty, arguments.interactive);
+    let command = ExecCommand {
+        argv,
+        environment: variables(&arguments.env, context)?,
+        user: arguments.user.filter(|user| !user.is_empty()),
+        directory: arguments.workdir.filter(|directory| !directory.is_empty()),
+        is_privileged: arguments.privileged,
+        terminal: streams.has_terminal.then(terminal::window_size),
+    };
+    if context.flags.dry_run {
+        let shown = shell_command(command.argv.iter().map(String::as_str));
+        context.progress.event("Container", &container.name, &format!("Would run {shown}"));
+        return Ok(Exit::Ok);
+    }
+    let task = containers.enter(&container.id);
+    if arguments.detach {
+        task.exec_detached(command).await.map_err(|error| ClientError::new(error.to_string()))?;
+        return Ok(Exit::Ok);
+    }
+    let input = streams.input()?;
+    let session = task.exec(command).await.map_err(start_error)?;
+    attach(session, input, OnSignal::Leave, context.printer).await
+}
+
+/// Reads the values of `--env`. A name without a value is left out if neither the shell nor `.env` has it.
+fn variables(texts: &[String], context: &Context) -> Result<Vec<(String, String)>, ClientError> {
+    let mut variables = Vec::new();
+    for text in texts {
+        match text.split_once('=') {
+            Some(("", _)) => return Err(ClientError::new(format!("--env {text:?} is not NAME=VALUE"))),
+            Some((name, value)) => variables.push((name.to_owned(), value.to_owned())),
+            None => {
+                let value = reader::variable(text, &context.request(&[])?, &DiskFiles);
+                variables.extend(value.map(|value| (text.clone(), value)));
+            }
+        }
+    }
+    Ok(variables)
+}

@@ -1,0 +1,39 @@
+//! `mesita compose pause` and `unpause`. The tasks of paused containers go on, so the cluster is not involved.
+
+use clap::Args;
+use futures_util::future::join_all;
+use mesita_deploy::{ClientError, Exit};
+
+use crate::compose::context::Context;
+
+/// Arguments of `pause` and `unpause`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Pause {
+    /// The services [default: all].
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+/// Changes the state of all running containers of the services, even if the engine refuses that for one of them.
+pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) -> Result<Exit, ClientError> {
+    let services = &arguments.services;
+    let project = context.project_or_name(services)?;
+    let containers = project.containers().await?;
+    let mut listed = containers.list().await?;
+    listed.retain(|container| {
+        let is_chosen = match &project.loaded {
+            _ if !services.is_empty() => services.contains(&container.service),
+            Some(loaded) => loaded.project.services.contains_key(&container.service),
+            None => true,
+        };
+        is_chosen && container.is_running() && !container.is_one_off
+    });
+    let changes = listed.iter().map(async |container| {
+        if !context.flags.dry_run {
+            containers.set_paused(&container.id, is_paused).await?;
+        }
+        context.progress.event("Container", &container.name, if is_paused { "Paused" } else { "Unpaused" });
+        Ok(())
+    });
+    join_all(changes).await.into_iter().collect::<Result<(), ClientError>>().map(|()| Exit::Ok)
+}
