@@ -13,6 +13,7 @@ mod checks;
 mod cli;
 mod clients;
 mod compose_folder;
+mod compose_images;
 mod compose_stacks;
 mod config;
 mod conformance;

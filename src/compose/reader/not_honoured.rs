@@ -27,7 +27,6 @@ const NO_HOOKS: &str = "mesita runs no hooks; use a service that others depend o
 const SWARM: &str = "it is for Docker Swarm, and docker compose ignores it too";
 const UPDATES: &str =
     "mesita decides how a service is updated: without downtime wherever two instances can coexist";
-const BUILDER: &str = "mesita does not pass it to the builder";
 const NO_FLAG: &str = "mesita does not pass it to the engine";
 const ENGINE_CHOOSES: &str = "the engine chooses it";
 const ONLY_CONTENT: &str = "mesita uses only the content of secrets and configs";
@@ -59,18 +58,7 @@ const KEYS: &[Key] = &[
     key("services.*.blkio_config.device_write_bps", NO_FLAG),
     key("services.*.blkio_config.device_write_iops", NO_FLAG),
     key("services.*.blkio_config.weight_device", NO_FLAG),
-    key("services.*.build.additional_contexts", BUILDER),
-    key("services.*.build.cache_to", BUILDER),
-    key("services.*.build.entitlements", BUILDER),
     unless("services.*.build.isolation", &["default"], WINDOWS),
-    key("services.*.build.no_cache_filter", BUILDER),
-    key("services.*.build.platforms", "an image is built for one platform; name it in `platform`"),
-    unless("services.*.build.privileged", &["false"], BUILDER),
-    unless("services.*.build.provenance", &["false"], BUILDER),
-    unless("services.*.build.sbom", &["false"], BUILDER),
-    key("services.*.build.secrets", BUILDER),
-    key("services.*.build.ssh", BUILDER),
-    key("services.*.build.ulimits", BUILDER),
     unless("services.*.cgroup", &["private"], NO_FLAG),
     key("services.*.cpu_count", WINDOWS),
     key("services.*.cpu_percent", WINDOWS),

@@ -1,29 +1,126 @@
-//! Builds an image with the builder that the engine has: BuildKit in Docker, and Buildah in Podman. It needs no further
-//! program such as buildx.
+//! Builds an image with the builder that the engine has: BuildKit in Docker, and Buildah in Podman. Only what these cannot
+//! do needs `docker buildx`.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::AtomicU32;
 
-use mesita_compose::reader::model::Build;
-use mesita_docker::engine::{RegistryLogins, is_podman, proxy_variables};
+use mesita_compose::reader::model::{Build, NamedContext};
+use mesita_docker::engine::{EngineError, RegistryLogins, has_named_contexts, is_podman};
 
-use super::build_order::{BuildOrder, Show, Source};
+use super::build_order::{BuildOrder, Source, arguments};
 use super::error::BuildFailure;
-use super::{buildkit, podman};
+use super::event::{Events, ImageEvent};
+use super::gaps::{EngineBuilder, Gap, gaps};
+use super::grants::Grants;
+use super::options::{BuilderChoice, ImageOptions};
+use super::output::{BuildOutput, Numbering};
+use super::targets::Targets;
+use super::{buildkit, buildx, podman};
 
-/// Builds an image with these names. Passes each line of output to `show` at once. If this future is dropped, the
-/// engine stops the build.
-pub(super) async fn build(
-    build: &Build,
-    names: BTreeSet<String>,
-    platform: Option<&str>,
-    logins: &RegistryLogins,
-    show: Show<'_>,
-) -> Result<(), BuildFailure> {
-    let args = proxy_variables().into_iter().chain(build.args.clone()).collect();
-    let order = BuildOrder { build, names, platform, args, source: Source::find(build)? };
-    if is_podman().await.map_err(|error| BuildFailure::Engine(error.to_string()))? {
-        Box::pin(podman::build(&order, logins, show)).await
-    } else {
-        Box::pin(buildkit::build(&order, logins, show)).await
+/// Builds the images of one command.
+pub(super) struct Builder<'a> {
+    pub(super) targets: &'a Targets,
+    pub(super) logins: &'a RegistryLogins,
+    pub(super) options: &'a ImageOptions,
+    pub(super) events: Events<'a>,
+    /// The number of steps that all builds have begun.
+    pub(super) steps: &'a AtomicU32,
+}
+
+/// What has built an image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BuiltBy {
+    Engine,
+    Buildx,
+}
+
+impl Builder<'_> {
+    /// Builds the image of `service` with these names, and reports each line of output for `services` at once. If this
+    /// future is dropped, the build stops.
+    pub(super) async fn build(
+        &self,
+        service: &str,
+        names: BTreeSet<String>,
+        services: &str,
+    ) -> Result<BuiltBy, BuildFailure> {
+        let build = &self.targets[service].build;
+        let mut show = |line| (self.events)(ImageEvent::BuildOutput { services: services.to_owned(), line });
+        let warn = |text: String| (self.events)(ImageEvent::Warning { text: format!("{services}: {text}") });
+        let source = Source::find(build)?;
+        let (grants, problems) = Grants::read(build);
+        for problem in problems {
+            if self.options.is_compose {
+                return Err(BuildFailure::Refused(problem));
+            }
+            warn(format!("{problem}; building without it"));
+        }
+        let engine =
+            engine_builder(&source).await.map_err(|error| BuildFailure::Engine(error.to_string()))?;
+        let gaps = self.gaps(build, engine);
+        let needed = gaps.iter().find_map(|gap| Some((gap.feature, gap.alternative?)));
+        let is_classic = self.options.builder == BuilderChoice::Classic;
+        if !gaps.is_empty() && !is_classic && buildx::is_installed().await {
+            match buildx::build(service, &names, self.targets, self.options, &mut show).await {
+                Err(failure) if needed.is_none() && !self.options.is_compose => warn(failure.to_string()),
+                built => return built.map(|()| BuiltBy::Buildx),
+            }
+        }
+        match needed {
+            Some((feature, _)) if is_classic => {
+                return Err(BuildFailure::Refused(format!(
+                    "the classic builder doesn't support {feature}, set DOCKER_BUILDKIT=1 to use BuildKit"
+                )));
+            }
+            Some((feature, alternative)) => return Err(BuildFailure::NeedsBuildx { feature, alternative }),
+            None => gaps.iter().for_each(|gap| {
+                warn(format!("building without {}, which needs `docker buildx`", gap.feature))
+            }),
+        }
+        let build = &self.with_images_as_contexts(build);
+        let platform = build.platforms.first().map(String::as_str);
+        let order = BuildOrder { build, names, platform, args: arguments(build), source };
+        if engine == EngineBuilder::Podman {
+            Box::pin(podman::build(&order, self.logins, &mut show)).await?;
+        } else {
+            let service = Some(service).filter(|_| self.targets.len() > 1);
+            let output =
+                BuildOutput::new(self.options.is_compose.then_some(Numbering { steps: self.steps, service }));
+            Box::pin(buildkit::build(&order, self.logins, grants, output, &mut show)).await?;
+        }
+        Ok(BuiltBy::Engine)
     }
+
+    /// The gaps of a build. They include those of its contexts, whose images the engine may not have.
+    fn gaps(&self, build: &Build, engine: EngineBuilder) -> Vec<Gap> {
+        let mut found = gaps(build, engine, self.options);
+        for base in build.context_services().filter_map(|name| self.targets.get(name)) {
+            found.extend(
+                gaps(&base.build, engine, self.options).into_iter().filter(|gap| gap.alternative.is_some()),
+            );
+        }
+        found
+    }
+
+    /// Replaces each service among the contexts with its image, which an earlier stage has built.
+    fn with_images_as_contexts(&self, build: &Build) -> Build {
+        let mut build = build.clone();
+        for context in build.named_contexts.values_mut() {
+            if let NamedContext::Service(name) = context
+                && let Some(base) = self.targets.get(name)
+            {
+                *context = NamedContext::Address(format!("docker-image://{}", base.image));
+            }
+        }
+        build
+    }
+}
+
+async fn engine_builder(source: &Source) -> Result<EngineBuilder, EngineError> {
+    Ok(if is_podman().await? {
+        EngineBuilder::Podman
+    } else if has_named_contexts().await? || source.names_frontend() {
+        EngineBuilder::BuildKit
+    } else {
+        EngineBuilder::OldBuildKit
+    })
 }

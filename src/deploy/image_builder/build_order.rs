@@ -5,7 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use form_urlencoded::byte_serialize;
-use mesita_compose::reader::model::{Build, BuildContext, Dockerfile};
+use mesita_compose::reader::model::{Build, BuildContext, Dockerfile, NamedContext};
+use mesita_docker::engine::proxy_variables;
 use tempfile::TempDir;
 
 use super::error::BuildFailure;
@@ -35,7 +36,7 @@ pub(super) struct Source {
     /// The context, if the engine gets it elsewhere.
     pub(super) remote: Option<String>,
     /// Folders of this machine, by the names that the engine has for them.
-    pub(super) folders: BTreeMap<&'static str, PathBuf>,
+    pub(super) folders: BTreeMap<String, PathBuf>,
     /// The Dockerfile in its folder or in the remote context.
     pub(super) dockerfile: String,
     /// The folder of a Dockerfile that was written for this build.
@@ -44,11 +45,25 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn find(build: &Build) -> Result<Self, BuildFailure> {
+        let mut folders = BTreeMap::new();
+        for (name, context) in &build.named_contexts {
+            match context {
+                NamedContext::Folder(folder) if !folder.is_dir() => {
+                    let problem = format!(
+                        "the additional context {name:?} is {}, which is no folder",
+                        folder.display()
+                    );
+                    return Err(BuildFailure::Refused(problem));
+                }
+                NamedContext::Folder(folder) => drop(folders.insert(folder_name(name), folder.clone())),
+                NamedContext::Address(_) | NamedContext::Service(_) => {}
+            }
+        }
         let context = match (&build.context, &build.dockerfile) {
             (BuildContext::Folder(context), _) => context,
             (BuildContext::Remote(address), Dockerfile::Path(path)) => {
                 let (remote, dockerfile) = (Some(address.clone()), path.clone());
-                return Ok(Self { remote, folders: BTreeMap::new(), dockerfile, _own_folder: None });
+                return Ok(Self { remote, folders, dockerfile, _own_folder: None });
             }
             (BuildContext::Remote(address), Dockerfile::Inline(_)) => {
                 return Err(BuildFailure::InlineForRemote(address.clone()));
@@ -68,8 +83,19 @@ impl Source {
                 (folder.path().to_owned(), DOCKERFILE.to_owned(), Some(folder))
             }
         };
-        let folders = BTreeMap::from([("context", context.clone()), ("dockerfile", folder)]);
+        folders.extend([("context".to_owned(), context.clone()), ("dockerfile".to_owned(), folder)]);
         Ok(Self { remote: None, folders, dockerfile, _own_folder: own_folder })
+    }
+
+    /// Whether the Dockerfile begins with `# syntax=`, so that the engine does not use its own frontend.
+    pub(super) fn names_frontend(&self) -> bool {
+        let text = self
+            .folders
+            .get("dockerfile")
+            .and_then(|folder| std::fs::read_to_string(folder.join(&self.dockerfile)).ok());
+        let text = text.unwrap_or_default();
+        let mut directives = text.lines().map_while(|line| line.strip_prefix('#')?.split_once('='));
+        directives.any(|(name, _)| name.trim().eq_ignore_ascii_case("syntax"))
     }
 
     /// A name for the context, for which the engine keeps the files of the last build.
@@ -77,6 +103,21 @@ impl Source {
         let context = self.folders.get("context").map(|folder| folder.as_os_str().as_encoded_bytes());
         byte_serialize(context.unwrap_or_default()).collect()
     }
+}
+
+/// The name that the engine has for the folder of a named context.
+pub(super) fn folder_name(context: &str) -> String {
+    format!("context-{context}")
+}
+
+/// The arguments of a build, and the proxies of the user that it does not replace.
+pub(super) fn arguments(build: &Build) -> BTreeMap<String, String> {
+    proxy_variables().into_iter().chain(build.args.clone()).collect()
+}
+
+/// The limits of the steps, as `--ulimit` takes them.
+pub(super) fn ulimits(build: &Build) -> Vec<String> {
+    build.ulimits.iter().map(|(name, limit)| format!("{name}={}:{}", limit.soft, limit.hard)).collect()
 }
 
 /// Returns the folder and the name of a Dockerfile. If it is a link, it returns those of its target.
@@ -105,18 +146,13 @@ pub(super) mod tests {
 
     pub(in crate::image_builder) fn example(context: BuildContext, dockerfile: Dockerfile) -> Build {
         Build {
-            context,
             dockerfile,
             args: BTreeMap::from([("A".to_owned(), "x y".to_owned())]),
             target: Some("test".to_owned()),
-            labels: BTreeMap::new(),
-            tags: Vec::new(),
-            cache_from: Vec::new(),
             no_cache: true,
-            pull: false,
-            network: None,
             extra_hosts: BTreeMap::from([("db".to_owned(), vec!["::1".to_owned(), "10.0.0.1".to_owned()])]),
             shm_size_bytes: Some(1 << 20),
+            ..Build::new(context)
         }
     }
 

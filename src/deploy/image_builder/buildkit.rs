@@ -12,13 +12,16 @@ use hyper::client::conn::http2;
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioExecutor;
 use mesita_base::future::BoxFuture;
+use mesita_compose::reader::model::{Build, NamedContext};
 use mesita_docker::engine::{PullError, RawConnection, RegistryLogins};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::build_order::{BuildOrder, Show};
+use super::build_order::{BuildOrder, Show, folder_name, ulimits};
 use super::error::BuildFailure;
+use super::gaps::{HOST_NETWORK, INLINE_CACHE, cache_image};
+use super::grants::Grants;
 use super::output::BuildOutput;
 use super::proto::control::control_client::ControlClient;
 use super::proto::control::{BuildRequest, Caches, Exporter, StatusRequest, WorkersRequest};
@@ -30,6 +33,8 @@ const BASE_IMAGE_STEP: &str = "[internal] load metadata for ";
 const REFUSALS: [&str; 2] = ["failed to create LLB definition: ", "failed to solve: "];
 /// The exporter that puts the image into the engine's store.
 const ENGINE_EXPORTER: &str = "moby";
+/// What a frontend must know for `additional_contexts`.
+const CONTEXTS_CAPABILITY: &str = "moby.buildkit.frontend.contexts+forward";
 /// The word in `extra_hosts` for the address of the engine's machine.
 const HOST_GATEWAY: &str = "host-gateway";
 /// The label of BuildKit's worker with this address.
@@ -43,15 +48,17 @@ const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) async fn build(
     order: &BuildOrder<'_>,
     logins: &RegistryLogins,
+    grants: Grants,
+    output: BuildOutput<'_>,
     show: Show<'_>,
 ) -> Result<(), BuildFailure> {
     let source = &order.source;
-    let session = Session::open(&source.key(), source.folders.clone(), logins).await;
+    let session = Session::open(&source.key(), source.folders.clone(), logins, grants).await;
     let session = session.map_err(BuildFailure::Engine)?;
     let (mut control, _connection) = connect().await.map_err(BuildFailure::Engine)?;
     let needs_gateway = order.build.extra_hosts.values().flatten().any(|address| address == HOST_GATEWAY);
     let gateway = if needs_gateway { host_gateway(&mut control).await? } else { String::new() };
-    let building = solve(control, request(order, &session.id, &gateway)?, show);
+    let building = solve(control, request(order, &session.id, &gateway)?, output, show);
     tokio::pin!(building);
     tokio::select! {
         built = &mut building => built,
@@ -131,8 +138,14 @@ fn request(order: &BuildOrder<'_>, session: &str, gateway: &str) -> Result<Build
         ("target", build.target.clone()),
         ("platform", order.platform.map(str::to_owned)),
         ("image-resolve-mode", Some(if build.pull { "pull" } else { "local" }.to_owned())),
-        ("no-cache", build.no_cache.then(String::new)),
-        ("cache-from", list(build.cache_from.clone())),
+        ("no-cache", if build.no_cache { Some(String::new()) } else { list(build.no_cache_filter.clone()) }),
+        (
+            "cache-from",
+            list(build.cache_from.iter().filter_map(|cache| cache_image(cache)).map(str::to_owned).collect()),
+        ),
+        ("ulimit", list(ulimits(build))),
+        // A frontend that does not know named contexts then fails instead of ignoring them.
+        ("frontend.caps", (!build.named_contexts.is_empty()).then(|| CONTEXTS_CAPABILITY.to_owned())),
         ("force-network-mode", network.map(str::to_owned)),
         ("add-hosts", list(hosts.collect())),
         ("shm-size", build.shm_size_bytes.map(|bytes| bytes.to_string())),
@@ -142,8 +155,11 @@ fn request(order: &BuildOrder<'_>, session: &str, gateway: &str) -> Result<Build
     let labels = build.labels.iter().map(|(name, value)| (format!("label:{name}"), value.clone()));
     let names = BTreeMap::from([("name".to_owned(), Vec::from_iter(order.names.clone()).join(","))]);
     let is_true = |value: &String| ["1", "t", "true"].contains(&value.to_lowercase().as_str());
-    let inline_cache = order.args.get("BUILDKIT_INLINE_CACHE").filter(|value| is_true(value));
-    let inline_cache = inline_cache.map(|_| Exporter { kind: "inline".to_owned(), options: BTreeMap::new() });
+    let inline_cache = order.args.get("BUILDKIT_INLINE_CACHE").is_some_and(is_true)
+        || build.cache_to.iter().any(|cache| cache == INLINE_CACHE);
+    let has_host_network =
+        network == Some("host") || build.entitlements.iter().any(|name| name == HOST_NETWORK);
+    let inline_cache = inline_cache.then(|| Exporter { kind: "inline".to_owned(), options: BTreeMap::new() });
     Ok(BuildRequest {
         id: format!("{:032x}", rand::random::<u128>()),
         exporter: ENGINE_EXPORTER.to_owned(),
@@ -151,9 +167,23 @@ fn request(order: &BuildOrder<'_>, session: &str, gateway: &str) -> Result<Build
         exporters: vec![Exporter { kind: ENGINE_EXPORTER.to_owned(), options: names }],
         session: session.to_owned(),
         frontend: "dockerfile.v0".to_owned(),
-        frontend_options: options.chain(args).chain(labels).collect(),
+        frontend_options: options.chain(args).chain(labels).chain(named_contexts(build)).collect(),
         caches: Some(Caches { exporters: inline_cache.into_iter().collect() }),
-        entitlements: (network == Some("host")).then(|| "network.host".to_owned()).into_iter().collect(),
+        entitlements: has_host_network.then(|| HOST_NETWORK.to_owned()).into_iter().collect(),
+    })
+}
+
+/// The frontend's options for `additional_contexts`.
+fn named_contexts(build: &Build) -> impl Iterator<Item = (String, String)> {
+    build.named_contexts.iter().map(|(name, context)| {
+        let source = match context {
+            NamedContext::Folder(_) => format!("local:{}", folder_name(name)),
+            NamedContext::Address(source) | NamedContext::Service(source) => source.clone(),
+        };
+        // The frontend looks for the shortest form of an image's name.
+        let name =
+            name.trim_start_matches("docker.io/").trim_start_matches("library/").trim_end_matches(":latest");
+        (format!("context:{name}"), source)
     })
 }
 
@@ -161,9 +191,9 @@ fn request(order: &BuildOrder<'_>, session: &str, gateway: &str) -> Result<Build
 async fn solve(
     mut control: ControlClient<Channel>,
     request: BuildRequest,
+    mut output: BuildOutput<'_>,
     show: Show<'_>,
 ) -> Result<(), BuildFailure> {
-    let mut output = BuildOutput::default();
     let mut reports = Box::pin(follow(control.clone(), request.id.clone(), &mut output, show));
     let solving = control.solve(request);
     tokio::pin!(solving);
@@ -188,7 +218,7 @@ async fn solve(
 async fn follow(
     mut control: ControlClient<Channel>,
     id: String,
-    output: &mut BuildOutput,
+    output: &mut BuildOutput<'_>,
     show: Show<'_>,
 ) -> Result<(), Status> {
     let mut reports = control.status(StatusRequest { id }).await?.into_inner();
@@ -199,7 +229,7 @@ async fn follow(
 }
 
 /// Explains a failed build by the step that failed.
-fn failure(output: &BuildOutput, problem: &str) -> BuildFailure {
+fn failure(output: &BuildOutput<'_>, problem: &str) -> BuildFailure {
     let reason = REFUSALS.iter().find_map(|start| Some(problem.rsplit_once(start)?.1));
     match output.failed_step() {
         Some(step) => match step.name.strip_prefix(BASE_IMAGE_STEP) {
@@ -217,7 +247,7 @@ fn failure(output: &BuildOutput, problem: &str) -> BuildFailure {
 
 #[cfg(test)]
 mod tests {
-    use mesita_compose::reader::model::{Build, BuildContext, Dockerfile};
+    use mesita_compose::reader::model::{BuildContext, Dockerfile};
 
     use super::super::build_order::tests::{example, order};
     use super::*;

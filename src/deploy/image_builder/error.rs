@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use mesita_docker::engine::PullError;
 
+use crate::ClientError;
+
 /// The images of a project cannot be prepared. [`PrepareError::remedy`] says what the user can do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrepareError {
@@ -43,6 +45,46 @@ pub enum PrepareError {
     SameName {
         /// The name.
         image: String,
+        /// The services, with commas.
+        services: String,
+    },
+    /// An image cannot be pushed.
+    #[error("cannot push the image {image:?}: {problem}")]
+    Push {
+        /// The image.
+        image: String,
+        /// Why.
+        problem: String,
+    },
+    /// An image is missing and must not be built.
+    #[error("No such image: {image}")]
+    NotBuilt {
+        /// The image.
+        image: String,
+    },
+    /// The `platform` of a service is not among those of its build.
+    #[error(
+        "service.build.platforms MUST include service.platform {platform:?}, but those of {service} do not"
+    )]
+    PlatformNotBuilt {
+        /// The service.
+        service: String,
+        /// Its platform.
+        platform: String,
+    },
+    /// The platform that the environment chooses is not among those of a build.
+    #[error(
+        "service {service:?} build.platforms does not support value set by DOCKER_DEFAULT_PLATFORM: {platform}"
+    )]
+    DefaultPlatformNotBuilt {
+        /// The service.
+        service: String,
+        /// The platform.
+        platform: String,
+    },
+    /// Builds need each other's images.
+    #[error("the builds of {services} wait for each other's images")]
+    Circular {
         /// The services, with commas.
         services: String,
     },
@@ -87,6 +129,14 @@ pub enum BuildFailure {
     /// The engine refused the Dockerfile or the options.
     #[error("{0}")]
     Refused(String),
+    /// Only `docker buildx` can do what the build asks for, and it is not installed.
+    #[error("{feature} needs `docker buildx`, which is not installed")]
+    NeedsBuildx {
+        /// The key or the flag.
+        feature: &'static str,
+        /// What the user can do instead of installing it.
+        alternative: &'static str,
+    },
 }
 
 impl PrepareError {
@@ -105,7 +155,24 @@ impl PrepareError {
             )),
             Self::SameName { .. } => Some("Give each of them an `image` of its own".to_owned()),
             Self::Build { failure, .. } => failure.remedy(),
-            Self::Engine { .. } => None,
+            Self::NotBuilt { .. } => Some("Build it first, or leave out `--no-build`".to_owned()),
+            Self::PlatformNotBuilt { platform, .. } | Self::DefaultPlatformNotBuilt { platform, .. } => {
+                Some(format!("Add {platform} to `build.platforms`"))
+            }
+            Self::Circular { .. } => Some("Check their `additional_contexts` and `depends_on`".to_owned()),
+            Self::Engine { .. } | Self::Push { .. } => None,
+        }
+    }
+
+    /// The error of the command. With `repeats_output`, it ends with [`PrepareError::output`].
+    #[must_use]
+    pub fn for_client(&self, repeats_output: bool) -> ClientError {
+        let output = self.output().iter().filter(|_| repeats_output);
+        let output: String = output.map(|line| format!("\n  {line}")).collect();
+        let shown = ClientError::new(format!("{self}{output}"));
+        match self.remedy() {
+            Some(remedy) => shown.hint(remedy),
+            None => shown,
         }
     }
 
@@ -132,6 +199,11 @@ impl BuildFailure {
             // Engines know the syntax of their own time, and fetch a newer one for this line.
             Self::Refused(problem) if has_unknown_syntax(problem) => {
                 "If the Dockerfile is right, its syntax is newer than the engine. Then begin it with the line `# syntax=docker/dockerfile:1`"
+            }
+            Self::NeedsBuildx { alternative, .. } => {
+                return Some(format!(
+                    "Install the package docker-buildx-plugin or docker-buildx, or {alternative}"
+                ));
             }
             Self::Engine(_) | Self::Base(_) | Self::Step { .. } | Self::Refused(_) => return None,
         };

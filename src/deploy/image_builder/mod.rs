@@ -2,100 +2,60 @@
 //!
 //! [`prepare`] does all of it:
 //!
-//! 1. `plan::plan` decides which images are built and which are pulled, each once, however many services use it.
-//! 2. Images are prepared at the same time, a few at once. `docker::engine::pull` pulls one, with the user's credentials.
+//! 1. `targets::targets` completes each build with the options of the command. `plan::plan` decides which images are built
+//!    and which are pulled, each once, however many services use it, and `plan::stages` puts a build after its contexts.
+//! 2. Images are prepared at the same time, a few at once. `registry::Transfers::pull` pulls one, with the user's credentials.
 //! 3. `build::build` asks the engine to build one. With Docker, `buildkit::build` does so, and `session::Session::serve`
-//!    answers the engine, which asks for credentials and for files: `context::describe_files` describes the build context
+//!    answers the engine, which asks for credentials, secrets and files: `context::describe_files` describes the build context
 //!    without what `.dockerignore` excludes, and `transfer::send` sends the files that changed since the last build.
 //!    `output::BuildOutput` turns the engine's reports into lines. Podman has no BuildKit, so `podman::build` sends it the
-//!    whole context as the archive of `archive::pack`.
+//!    whole context as the archive of `archive::pack`. If `gaps::gaps` finds something that the engine cannot do,
+//!    `buildx::build` runs `docker buildx bake` with the file of `bake::file`.
 //! 4. `facts::facts` reads what the service inherits from its image.
 //!
 //! The caller sees the progress as [`ImageEvent`]s. If it drops the future of [`prepare`], the engine stops its work.
 
 mod archive;
+mod bake;
 mod build;
 mod build_order;
 mod buildkit;
+mod buildx;
 mod context;
 mod error;
+mod event;
 mod facts;
+mod gaps;
+mod grants;
 mod links;
+mod options;
 mod output;
 mod patterns;
 mod plan;
 mod podman;
+mod preparation;
 mod proto;
+mod registry;
 mod session;
+mod targets;
 mod transfer;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bollard::models::ImageInspect;
 pub use error::{BuildFailure, PrepareError};
-use futures_util::{StreamExt, TryStreamExt, stream};
+pub use event::{Events, ImageEvent};
 use mesita_api::docker::check_image;
 use mesita_compose::apps::{ImageFacts, image_name};
-use mesita_compose::reader::model::{Build, PullPolicy, Service};
-use mesita_docker::engine::{
-    Engine, PullError, PullProgress, RegistryLogins, find_image, find_image_for, platform_of, pull_for,
-};
+use mesita_compose::reader::model::{PullPolicy, Service};
+use mesita_docker::engine::{Engine, find_image_for};
+pub use options::{BuildOverrides, BuildPurpose, BuilderChoice, ImageOptions};
 pub use patterns::Patterns;
+pub use preparation::ImageRequest;
+pub use registry::{PullRules, Transfers};
 
-use self::plan::{Job, Origin};
-
-/// Images that are prepared at the same time. Docker itself downloads three layers of each at once.
-const CONCURRENT_IMAGES: usize = 4;
 /// Maximum time to inspect the images that the engine has.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The images to prepare.
-#[derive(Clone, Debug)]
-pub struct ImageRequest<'a> {
-    /// The project's name.
-    pub project: &'a str,
-    /// The services whose images are needed, by name.
-    pub services: &'a BTreeMap<String, Service>,
-    /// Whether images are built although the engine has them (`docker compose up --build`).
-    pub rebuild: bool,
-    /// Credentials for registries.
-    pub logins: RegistryLogins,
-}
-
-/// What happens while images are prepared. `services` has the names of the services that use an image, with commas.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ImageEvent {
-    /// A build begins.
-    BuildStarted {
-        /// The services.
-        services: String,
-    },
-    /// A build has a new line of output.
-    BuildOutput {
-        /// The services.
-        services: String,
-        /// The line.
-        line: String,
-    },
-    /// A build was successful.
-    Built {
-        /// The services.
-        services: String,
-    },
-    /// A pull begins, or has made progress.
-    Pulling {
-        /// The image.
-        image: String,
-        /// What the engine has of it.
-        progress: PullProgress,
-    },
-    /// A pull was successful.
-    Pulled {
-        /// The image.
-        image: String,
-    },
-}
 
 /// Builds and pulls the images of services, as `build` and `pull_policy` say, and returns what each service inherits
 /// from its image. Stops at the first failure.
@@ -104,18 +64,44 @@ pub enum ImageEvent {
 /// An image is not there and cannot be had, or no engine answers.
 pub async fn prepare(
     request: &ImageRequest<'_>,
-    events: &(dyn Fn(ImageEvent) + Send + Sync),
+    events: Events<'_>,
 ) -> Result<BTreeMap<String, ImageFacts>, PrepareError> {
-    let jobs = plan::plan(request.project, request.services, request.rebuild)?;
-    if jobs.is_empty() {
-        return Ok(BTreeMap::new());
+    preparation::run(request, &ImageOptions::default(), true, events).await
+}
+
+/// Builds and pulls the images of services, as [`prepare`] does, but with the options of a command. The engine need not have
+/// the images afterwards: `options` can send them elsewhere.
+///
+/// # Errors
+/// As [`prepare`].
+pub async fn provide(
+    request: &ImageRequest<'_>,
+    options: &ImageOptions,
+    events: Events<'_>,
+) -> Result<(), PrepareError> {
+    preparation::run(request, options, false, events).await.map(drop)
+}
+
+/// Changes services whose images [`provide`] has prepared, so that [`prepare`] neither builds nor pulls them again.
+pub fn mark_provided(services: &mut BTreeMap<String, Service>) {
+    for service in services.values_mut() {
+        if service.pull_policy != PullPolicy::Never {
+            service.pull_policy = PullPolicy::Missing;
+        }
+        // An image that was pulled lacks these names.
+        service.build.iter_mut().for_each(|build| build.tags.clear());
     }
-    let engine = Engine::default();
-    let client = engine.client().await.map_err(|error| engine_error(error.to_string()))?;
-    let preparation = Preparation { client, logins: &request.logins, events };
-    let images = stream::iter(jobs).map(|job| preparation.run(job)).buffer_unordered(CONCURRENT_IMAGES);
-    let images: Vec<_> = images.try_collect().await?;
-    Ok(images.into_iter().flatten().collect())
+}
+
+/// Returns the file with which `docker buildx bake` does the same builds as [`provide`].
+///
+/// # Errors
+/// A service runs on a platform for which its image is not built.
+pub fn bake_file(
+    request: &ImageRequest<'_>,
+    options: &ImageOptions,
+) -> Result<serde_json::Value, PrepareError> {
+    Ok(bake::file(&targets::targets(request.project, request.services, options)?, options.purpose))
 }
 
 /// Returns what services inherit from those images that the engine has, and neither builds nor pulls any. The result is
@@ -141,123 +127,5 @@ pub async fn known(project: &str, services: &BTreeMap<String, Service>) -> BTree
             BTreeMap::new()
         }
         Err(_) => BTreeMap::new(),
-    }
-}
-
-fn engine_error(problem: String) -> PrepareError {
-    PrepareError::Engine { problem }
-}
-
-struct Preparation<'a> {
-    client: &'a bollard::Docker,
-    logins: &'a RegistryLogins,
-    events: &'a (dyn Fn(ImageEvent) + Send + Sync),
-}
-
-impl Preparation<'_> {
-    /// Prepares one image. Returns what its services inherit from it.
-    async fn run(&self, job: Job) -> Result<Vec<(String, ImageFacts)>, PrepareError> {
-        for name in job.names() {
-            check_image(&name).map_err(engine_error)?;
-        }
-        match &job.origin {
-            Origin::Registry(policy) => self.pull_if_needed(&job, *policy).await?,
-            Origin::Build { build, is_forced, is_pulled_first } => {
-                let is_pulled = !is_forced && *is_pulled_first && self.prefer_registry(&job).await;
-                let is_ready = is_pulled || (!is_forced && self.has_all(&job).await?);
-                if !is_ready {
-                    self.build(&job, build).await?;
-                }
-            }
-        }
-        let mut found = Vec::new();
-        for (service, name) in &job.images {
-            let image = match self.find(&job, name).await? {
-                Some(image) => Some(image),
-                // The classic image store keeps one platform for each name, and another service may need another one.
-                None => {
-                    find_image(self.client, name).await.map_err(|error| engine_error(error.to_string()))?
-                }
-            };
-            let image = image.ok_or_else(|| engine_error(format!("the image {name:?} has vanished")))?;
-            found.push((service.clone(), facts::facts(image)));
-        }
-        Ok(found)
-    }
-
-    /// The image with this name for the platform of a job.
-    async fn find(&self, job: &Job, name: &str) -> Result<Option<ImageInspect>, PrepareError> {
-        find_image_for(self.client, name, job.platform.as_deref())
-            .await
-            .map_err(|error| engine_error(error.to_string()))
-    }
-
-    async fn has_all(&self, job: &Job) -> Result<bool, PrepareError> {
-        for name in job.names() {
-            if self.find(job, &name).await?.is_none() {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    async fn pull_if_needed(&self, job: &Job, policy: PullPolicy) -> Result<(), PrepareError> {
-        // All names mean the same image, with or without `latest`.
-        let image = job.names().pop_first().unwrap_or_default();
-        if policy != PullPolicy::Always && self.find(job, &image).await?.is_some() {
-            return Ok(());
-        }
-        let failure = match policy {
-            PullPolicy::Never => None,
-            _ => match self.pull(job, &image).await {
-                Ok(()) => return Ok(()),
-                Err(error) => Some(error),
-            },
-        };
-        let services = job.services();
-        if let (Some(wanted), None) = (job.platform.clone(), self.find(job, &image).await?)
-            && let Some(other) =
-                find_image(self.client, &image).await.map_err(|error| engine_error(error.to_string()))?
-        {
-            let obstacle = failure.map_or_else(
-                || "its pull_policy is never".to_owned(),
-                |error| format!("the pull failed: {}", error.problem),
-            );
-            let (found, obstacle) = (platform_of(&other), obstacle.into());
-            return Err(PrepareError::OtherPlatform { image, services, found, wanted, obstacle });
-        }
-        Err(failure.map_or(PrepareError::Missing { image, services }, PrepareError::Pull))
-    }
-
-    async fn pull(&self, job: &Job, image: &str) -> Result<(), PullError> {
-        let report = |progress: &PullProgress| {
-            (self.events)(ImageEvent::Pulling { image: image.to_owned(), progress: progress.clone() });
-        };
-        report(&PullProgress::default());
-        pull_for(self.client, image, job.platform.as_deref(), self.logins, report).await?;
-        (self.events)(ImageEvent::Pulled { image: image.to_owned() });
-        Ok(())
-    }
-
-    /// Pulls an image that could also be built. Returns whether that was successful.
-    async fn prefer_registry(&self, job: &Job) -> bool {
-        for image in job.images.values().collect::<BTreeSet<_>>() {
-            if let Err(error) = self.pull(job, image).await {
-                let line = format!("{error}. Continuing without the registry");
-                (self.events)(ImageEvent::BuildOutput { services: job.services(), line });
-                return false;
-            }
-        }
-        true
-    }
-
-    async fn build(&self, job: &Job, build: &Build) -> Result<(), PrepareError> {
-        let services = job.services();
-        (self.events)(ImageEvent::BuildStarted { services: services.clone() });
-        let mut show = |line| (self.events)(ImageEvent::BuildOutput { services: services.clone(), line });
-        let built = build::build(build, job.names(), job.platform.as_deref(), self.logins, &mut show).await;
-        built.map_err(|failure| PrepareError::Build { services: services.clone(), failure })?;
-        (self.events)(ImageEvent::Built { services });
-        Ok(())
     }
 }

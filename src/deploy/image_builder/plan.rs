@@ -6,7 +6,9 @@ use mesita_api::docker::with_tag;
 use mesita_compose::apps::image_name;
 use mesita_compose::reader::model::{Build, PullPolicy, Service};
 
-use super::PrepareError;
+use super::error::PrepareError;
+use super::options::{BuildPurpose, ImageOptions};
+use super::targets::{Target, Targets};
 
 /// One image, which one or more services use.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,6 +24,8 @@ pub(super) struct Job {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Origin {
     Build {
+        /// The first of the services with this build.
+        service: String,
         build: Box<Build>,
         /// Whether it is built although the engine has it.
         is_forced: bool,
@@ -47,6 +51,14 @@ impl Job {
         self.images.keys().map(String::as_str).collect::<Vec<_>>().join(", ")
     }
 
+    /// The services whose images the build names as contexts.
+    pub(super) fn context_services(&self) -> Vec<&String> {
+        match &self.origin {
+            Origin::Build { build, .. } => build.context_services().collect(),
+            Origin::Registry(_) => Vec::new(),
+        }
+    }
+
     fn has_name(&self, image: &str) -> bool {
         let image = with_tag(image);
         self.names().iter().any(|name| with_tag(name) == image)
@@ -60,20 +72,20 @@ impl Job {
 pub(super) fn plan(
     project: &str,
     services: &BTreeMap<String, Service>,
+    targets: &Targets,
     rebuild: bool,
+    options: &ImageOptions,
 ) -> Result<Vec<Job>, PrepareError> {
     let mut jobs: Vec<Job> = Vec::new();
-    for (name, service) in services {
-        if let Some(build) = &service.build {
-            add_build(
-                &mut jobs,
-                name,
-                image_name(project, name, service.image.as_deref()),
-                build,
-                service,
-                rebuild,
-            );
-        }
+    for (name, target) in targets {
+        let is_built = rebuild || target.pull_policy == PullPolicy::Build;
+        add_build(
+            &mut jobs,
+            name,
+            target,
+            is_built && options.purpose != BuildPurpose::Forbidden,
+            options.is_compose,
+        );
     }
     for (position, job) in jobs.iter().enumerate() {
         let same = |other: &&Job| other.names().iter().any(|name| job.has_name(name));
@@ -105,37 +117,61 @@ pub(super) fn plan(
     Ok(jobs)
 }
 
-/// Adds a service that is built, to an equal build if there is one.
-fn add_build(
-    jobs: &mut Vec<Job>,
-    name: &str,
-    image: String,
-    build: &Build,
-    service: &Service,
-    rebuild: bool,
-) {
-    let is_built = rebuild || service.pull_policy == PullPolicy::Build;
+/// Divides jobs into stages. A job needs only images of earlier stages.
+///
+/// # Errors
+/// Builds need each other's images.
+pub(super) fn stages(mut jobs: Vec<Job>, targets: &Targets) -> Result<Vec<Vec<Job>>, PrepareError> {
+    let mut stages = Vec::new();
+    while !jobs.is_empty() {
+        let unbuilt =
+            jobs.iter().flat_map(|job| job.images.keys()).filter(|name| targets.contains_key(*name));
+        let unbuilt: BTreeSet<String> = unbuilt.cloned().collect();
+        let is_ready = |job: &Job| {
+            let after =
+                job.images.keys().filter_map(|name| targets.get(name)).flat_map(|target| &target.after);
+            let mut earlier =
+                after.filter(|name| !job.images.contains_key(*name)).chain(job.context_services());
+            !earlier.any(|name| unbuilt.contains(name))
+        };
+        let (ready, later): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(is_ready);
+        if ready.is_empty() {
+            return Err(PrepareError::Circular { services: Vec::from_iter(unbuilt).join(", ") });
+        }
+        stages.push(ready);
+        jobs = later;
+    }
+    Ok(stages)
+}
+
+/// Adds a service that is built, to an equal build if there is one. With `has_service_label`, builds are equal only
+/// if their images have one name; that image gets the labels of the first service.
+fn add_build(jobs: &mut Vec<Job>, name: &str, target: &Target, is_built: bool, has_service_label: bool) {
+    let Target { build, image, .. } = target;
     // Docker compose: `always` prefers the registry for an image that has a name there.
-    let is_pulled = service.pull_policy == PullPolicy::Always && service.image.is_some();
-    let is_equal = |other: &Build| *other == Build { tags: other.tags.clone(), ..build.clone() };
+    let is_pulled = target.pull_policy == PullPolicy::Always && target.is_named;
     for job in &mut *jobs {
-        if let Origin::Build { build: other, is_forced, is_pulled_first } = &mut job.origin
+        let ignores_labels = has_service_label && job.has_name(image);
+        let is_equal = |other: &Build| {
+            let labels = if ignores_labels { &other.labels } else { &build.labels };
+            *other == Build { tags: other.tags.clone(), labels: labels.clone(), ..build.clone() }
+        };
+        if let Origin::Build { build: other, is_forced, is_pulled_first, .. } = &mut job.origin
             && is_equal(other)
-            && job.platform == service.platform
+            && job.platform == target.platform
             && *is_pulled_first == is_pulled
         {
             other.tags.extend(build.tags.iter().cloned());
             *is_forced |= is_built;
-            job.images.insert(name.to_owned(), image);
+            job.images.insert(name.to_owned(), image.clone());
             return;
         }
     }
-    let build = Box::new(build.clone());
-    let origin = Origin::Build { build, is_forced: is_built, is_pulled_first: is_pulled };
+    let (service, build) = (name.to_owned(), Box::new(build.clone()));
     jobs.push(Job {
-        images: BTreeMap::from([(name.to_owned(), image)]),
-        origin,
-        platform: service.platform.clone(),
+        images: BTreeMap::from([(name.to_owned(), image.clone())]),
+        origin: Origin::Build { service, build, is_forced: is_built, is_pulled_first: is_pulled },
+        platform: target.platform.clone(),
     });
 }
 

@@ -23,7 +23,10 @@ impl Files for OneFile {
 fn planned(compose: &'static str, rebuild: bool) -> Result<Vec<String>, PrepareError> {
     let request = Request { current_directory: "/shop".into(), ..Request::default() };
     let project = load(&request, &OneFile(compose)).expect("a valid file").project;
-    let jobs = plan(&project.name, &project.services, rebuild)?;
+    let options = ImageOptions::default();
+    let targets = super::super::targets::targets(&project.name, &project.services, &options)?;
+    let jobs = plan(&project.name, &project.services, &targets, rebuild, &options)?;
+    let jobs = stages(jobs, &targets)?.concat();
     let origin = |origin: &Origin| match origin {
         Origin::Build { is_forced: true, .. } => "build".to_owned(),
         Origin::Build { is_pulled_first: true, .. } => "pull or build".to_owned(),
@@ -101,4 +104,14 @@ fn each_platform_has_its_own_job() {
         "Missing redis for d",
     ];
     assert_eq!(planned(compose, false).expect("valid"), expected);
+}
+
+#[test]
+fn the_image_of_a_context_is_built_first_even_if_its_service_is_disabled() {
+    let compose = "services:
+  a: { build: { context: ./a, additional_contexts: { base: 'service:b' } } }
+  b: { build: { context: ./b, additional_contexts: [tools=service:c] }, profiles: [never] }
+  c: { build: ./c, profiles: [never] }";
+    let expected = ["build shop-c for c", "build shop-b for b", "build shop-a for a"];
+    assert_eq!(planned(compose, true).expect("valid"), expected);
 }

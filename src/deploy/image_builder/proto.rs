@@ -1,4 +1,4 @@
-//! The messages and stubs of `buildkit/control.proto`, `buildkit/session.proto` and `buildkit/health.proto`.
+//! The messages and stubs of the `.proto` files in `src/proto/schema/buildkit`.
 
 #[expect(
     unreachable_pub,
@@ -22,6 +22,16 @@ pub(super) mod health {
 #[expect(unreachable_pub, reason = "generated from the .proto file, whose comments are the documentation")]
 pub(super) mod control {
     include!("generated/moby.buildkit.v1.rs");
+}
+
+#[expect(unreachable_pub, clippy::allow_attributes, reason = "generated from the .proto file")]
+pub(super) mod secrets {
+    include!("generated/moby.buildkit.secrets.v1.rs");
+}
+
+#[expect(unreachable_pub, clippy::allow_attributes, reason = "generated from the .proto file")]
+pub(super) mod ssh {
+    include!("generated/moby.sshforward.v1.rs");
 }
 
 pub(super) use generated::*;

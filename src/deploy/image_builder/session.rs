@@ -1,4 +1,5 @@
-//! Answers the engine's questions during a build: it asks for files and for credentials (BuildKit's session protocol).
+//! Answers the engine's questions during a build: it asks for files, credentials, secrets and SSH agents (BuildKit's
+//! session protocol).
 //!
 //! The roles are unusual: this process opens a connection to the engine, and then serves gRPC calls that arrive on it.
 
@@ -19,18 +20,24 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tower_service::Service as _;
 
+use super::grants::Grants;
 use super::proto::auth_server::{Auth, AuthServer};
 use super::proto::file_sync_server::{FileSync, FileSyncServer};
 use super::proto::health::health_server::{Health, HealthServer};
 use super::proto::health::{HealthCheckRequest, HealthCheckResponse, ServingStatus};
+use super::proto::secrets::secrets_server::SecretsServer;
+use super::proto::ssh::ssh_server::SshServer;
 use super::proto::{CredentialsReply, CredentialsRequest, Packet};
 use super::transfer::{self, QUEUED_PACKETS};
 
 /// The calls that the engine may make. It makes no other ones.
-const METHODS: [&str; 3] = [
+const METHODS: [&str; 6] = [
     "/moby.filesync.v1.FileSync/DiffCopy",
     "/moby.filesync.v1.Auth/Credentials",
     "/grpc.health.v1.Health/Check",
+    "/moby.buildkit.secrets.v1.Secrets/GetSecret",
+    "/moby.sshforward.v1.SSH/CheckAgent",
+    "/moby.sshforward.v1.SSH/ForwardAgent",
 ];
 
 /// An open session. The build names it by its id.
@@ -38,12 +45,13 @@ pub(super) struct Session {
     pub(super) id: String,
     stream: Upgraded,
     answers: Arc<Answers>,
+    grants: Arc<Grants>,
 }
 
 /// What the engine may have.
 struct Answers {
-    /// Folders by the names that the engine has for them: `context` and `dockerfile`.
-    folders: BTreeMap<&'static str, PathBuf>,
+    /// Folders by the names that the engine has for them: `context`, `dockerfile` and those of named contexts.
+    folders: BTreeMap<String, PathBuf>,
     logins: RegistryLogins,
 }
 
@@ -55,8 +63,9 @@ impl Session {
     /// The engine does not answer, or has no BuildKit.
     pub(super) async fn open(
         key: &str,
-        folders: BTreeMap<&'static str, PathBuf>,
+        folders: BTreeMap<String, PathBuf>,
         logins: &RegistryLogins,
+        grants: Grants,
     ) -> Result<Self, String> {
         let id = format!("{:032x}", rand::random::<u128>());
         let mut headers = vec![
@@ -73,20 +82,24 @@ impl Session {
         }
         let stream = hyper::upgrade::on(response).await.map_err(|error| error.to_string())?;
         let answers = Arc::new(Answers { folders, logins: logins.clone() });
-        Ok(Self { id, stream, answers })
+        Ok(Self { id, stream, answers, grants: Arc::new(grants) })
     }
 
     /// Answers the engine until it closes the session.
     pub(super) async fn serve(self) {
-        let answers = self.answers;
+        let (answers, grants) = (self.answers, self.grants);
         let respond = service_fn(move |request: HttpRequest<Incoming>| {
-            let answers = Arc::clone(&answers);
+            let (answers, grants) = (Arc::clone(&answers), Arc::clone(&grants));
             async move {
                 let path = request.uri().path();
                 if path == METHODS[0] {
                     FileSyncServer::from_arc(answers).call(request).await
                 } else if path == METHODS[1] {
                     AuthServer::from_arc(answers).call(request).await
+                } else if path == METHODS[3] {
+                    SecretsServer::from_arc(grants).call(request).await
+                } else if METHODS[4..].contains(&path) {
+                    SshServer::from_arc(grants).call(request).await
                 } else {
                     // Also refuses the calls that this process does not know.
                     HealthServer::from_arc(answers).call(request).await

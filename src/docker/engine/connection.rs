@@ -99,6 +99,15 @@ pub async fn is_podman() -> Result<bool, EngineError> {
     Ok(transport()?.agreement().await.map_err(EngineError::Unreachable)?.is_podman)
 }
 
+/// Whether the engine's own Dockerfile frontend knows named contexts and limits for steps, as that of Docker 23 does.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn has_named_contexts() -> Result<bool, EngineError> {
+    let newest = transport()?.agreement().await.map_err(EngineError::Unreachable)?.newest;
+    Ok(newest >= super::version::ApiVersion(1, 42))
+}
+
 /// Returns the engine's description of an image. None if the engine does not have the image.
 ///
 /// # Errors

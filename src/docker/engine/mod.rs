@@ -25,6 +25,7 @@ pub mod owners;
 mod platform;
 mod port_tunnel;
 mod pull;
+mod push;
 mod raw_connection;
 mod ssh;
 mod tls;
@@ -34,8 +35,8 @@ pub mod volumes;
 mod whole_images;
 
 pub use connection::{
-    Engine, add_proxies, address, explain, find_image, is_absent, is_conflict, is_podman, proxy_variables,
-    sets_mac_addresses,
+    Engine, add_proxies, address, explain, find_image, has_named_contexts, is_absent, is_conflict, is_podman,
+    proxy_variables, sets_mac_addresses,
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use error::EngineError;
@@ -45,6 +46,7 @@ pub use origin::{ImageOrigin, origin_of};
 pub use platform::{find_image_for, platform_of};
 pub use port_tunnel::connect_inside;
 pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull, pull_for};
+pub use push::push;
 pub use raw_connection::RawConnection;
 pub use whole_images::{
     has_same_content, load_image, remove_older_pins, save_image, tag_image, tag_same_content,

@@ -1,15 +1,46 @@
-//! The commands for images.
+//! The commands for images: `build`, `pull` and `push`. [`prepare`] gives the commands that start containers their images,
+//! with the same output.
+
+mod build;
+mod display;
+mod preparation;
+mod registry;
+mod selection;
 
 use clap::Subcommand;
 use mesita_deploy::{ClientError, Exit};
 
+pub(super) use self::preparation::{ImageFlags, PullFlag, prepare};
 use super::context::Context;
+use crate::interaction::signals::Interrupt;
+
+/// The exit code that shells expect after Ctrl-C.
+const INTERRUPTED: u8 = 130;
 
 /// The commands of this group.
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {}
+pub(super) enum Command {
+    /// Build the images of services.
+    Build(build::BuildArgs),
+    /// Pull the images of services.
+    Pull(registry::PullArgs),
+    /// Push the images that services build.
+    Push(registry::PushArgs),
+}
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, _context: &Context) -> Result<Exit, ClientError> {
-    match command {}
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+    let mut interrupt = Interrupt::install()?;
+    let work = async {
+        match command {
+            Command::Build(args) => Box::pin(build::run(args, context)).await,
+            Command::Pull(args) => Box::pin(registry::pull(args, context)).await,
+            Command::Push(args) => Box::pin(registry::push(args, context)).await,
+        }
+    };
+    tokio::select! {
+        biased;
+        () = interrupt.wait() => Ok(Exit::Command(INTERRUPTED)),
+        done = work => done.map(|()| Exit::Ok),
+    }
 }

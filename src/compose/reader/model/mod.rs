@@ -9,7 +9,7 @@ mod service;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-pub use build::{Build, BuildContext, Dockerfile};
+pub use build::{BaseService, Build, BuildContext, BuildSecret, Dockerfile, NamedContext};
 use mesita_api::task_labels::AddressRange;
 pub use mount::{BindMount, FileMount, Mount, MountSource, Propagation, SelinuxLabel};
 pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Protocol, ServiceNetwork};

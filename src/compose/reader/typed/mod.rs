@@ -68,6 +68,7 @@ pub(super) fn project(
             fields.cursor.missing("services");
         }
         read_services(&services, choices, &mut definitions, texts, &mut project, diagnostics);
+        build::copy_base_services(&mut project, diagnostics);
         add_default_network(&mut project);
         warn_of_owners(&project, diagnostics);
         project
@@ -87,6 +88,9 @@ fn read_definitions(fields: &mut Fields<'_>, project: &mut Project, definitions:
         project.volumes.extend(volume.map(|volume| (key.to_owned(), volume)));
     }
     for (key, entry) in named(fields, "secrets") {
+        definitions
+            .build_secrets
+            .extend(build::secret_source(entry.node).map(|source| (key.to_owned(), source)));
         let Some(content) = entry.fields(|fields| definitions::file(key, fields, false)) else { continue };
         definitions.add(Definition::Secret, key, definitions::target(&content));
         let position = entry.place.position();

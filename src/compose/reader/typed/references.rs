@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mesita_base::nearest::similar;
 
 use crate::reader::cursor::Cursor;
+use crate::reader::model::BuildSecret;
 use crate::reader::problem::{Definition, ProblemKind};
 
 /// What a name stands for.
@@ -20,6 +21,8 @@ pub(super) enum Target {
 #[derive(Debug, Default)]
 pub(super) struct Definitions {
     names: BTreeMap<Definition, BTreeMap<String, Target>>,
+    /// The secrets that builds can use.
+    pub(super) build_secrets: BTreeMap<String, BuildSecret>,
 }
 
 impl Definitions {

@@ -150,7 +150,7 @@ fn blkio_weight(fields: &mut Fields<'_>) -> Option<u16> {
     })
 }
 
-fn ulimits(fields: &mut Fields<'_>) -> BTreeMap<String, Ulimit> {
+pub(super) fn ulimits(fields: &mut Fields<'_>) -> BTreeMap<String, Ulimit> {
     let Some(cursor) = fields.get("ulimits") else { return BTreeMap::new() };
     let limit = |cursor: &Cursor<'_>| cursor.integer("a number, or -1 for no limit");
     let read = |(name, entry): (&str, Cursor<'_>)| {

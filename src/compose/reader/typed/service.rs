@@ -42,7 +42,7 @@ pub(super) fn service(
         keys: key_positions(fields.cursor.node),
         one_off: None,
         image: fields.text("image"),
-        build: fields.read("build", build::build),
+        build: fields.read("build", |cursor| build::build(cursor, references)),
         platform: fields.text("platform").filter(|text| !text.is_empty()),
         pull_policy: fields.read("pull_policy", pull_policy).unwrap_or_default(),
         profiles: fields.texts("profiles"),

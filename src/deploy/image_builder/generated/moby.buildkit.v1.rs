@@ -72,6 +72,8 @@ pub struct Worker {
 pub struct BuildStatus {
     #[prost(message, repeated, tag = "1")]
     pub steps: ::prost::alloc::vec::Vec<BuildStep>,
+    #[prost(message, repeated, tag = "2")]
+    pub activities: ::prost::alloc::vec::Vec<BuildActivity>,
     #[prost(message, repeated, tag = "3")]
     pub logs: ::prost::alloc::vec::Vec<BuildLog>,
 }
@@ -90,9 +92,25 @@ pub struct BuildStep {
     #[prost(string, tag = "7")]
     pub error: ::prost::alloc::string::String,
 }
-/// Only its presence matters.
+/// A part of a step, such as `naming to docker.io/library/web`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BuildActivity {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Digest of the step.
+    #[prost(string, tag = "2")]
+    pub step: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "8")]
+    pub completed: ::core::option::Option<Time>,
+}
+/// Since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Time {}
+pub struct Time {
+    #[prost(int64, tag = "1")]
+    pub seconds: i64,
+    #[prost(int32, tag = "2")]
+    pub nanos: i32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BuildLog {
     /// Digest of the step.

@@ -6,7 +6,7 @@ use mesita_compose::reader::{Loaded, summaries};
 use mesita_docker::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
 use serde_json::Value;
 
-use crate::image_builder::{ImageEvent, ImageRequest, PrepareError, prepare};
+use crate::image_builder::{ImageEvent, ImageRequest, prepare};
 use crate::local::folder;
 use crate::local::project_state::ProjectState;
 use crate::{ClientError, Exit, Reporter};
@@ -39,12 +39,15 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
     let display = std::sync::Mutex::new(display);
     let show = |event: ImageEvent| {
         let mut display = display.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let (name, text) = progress(event);
-        display.set(&name, &text);
+        if let ImageEvent::Warning { text } = &event {
+            reporter.warning(text);
+        } else if let Some((name, text)) = progress(event) {
+            display.set(&name, &text);
+        }
     };
     let prepared = prepare(&request, &show).await;
     display.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).finish();
-    let images = prepared.map_err(|error| image_error(&error, repeats_output))?;
+    let images = prepared.map_err(|error| error.for_client(repeats_output))?;
     let engine = Engine::default();
     let kept = kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::new)?;
     let mut mapped = apps::apps(&compose, &images, &options).map_err(|found| folder::problems(&found))?;
@@ -72,14 +75,15 @@ pub(crate) async fn user_of(engine: &Engine, named: Option<&str>, image: &str) -
 }
 
 /// The line that shows an event, and its text.
-fn progress(event: ImageEvent) -> (String, String) {
-    match event {
-        ImageEvent::BuildStarted { services } => (services, "building the image".to_owned()),
+fn progress(event: ImageEvent) -> Option<(String, String)> {
+    Some(match event {
+        ImageEvent::BuildStarted { services, .. } => (services, "building the image".to_owned()),
         ImageEvent::BuildOutput { services, line } => (services, line),
-        ImageEvent::Built { services } => (services, "the image is built".to_owned()),
+        ImageEvent::Built { services, .. } => (services, "the image is built".to_owned()),
         ImageEvent::Pulling { image, progress } => (image, pulled(&progress)),
         ImageEvent::Pulled { image } => (image, "pulled".to_owned()),
-    }
+        _ => return None,
+    })
 }
 
 /// How much of an image has arrived.
@@ -95,16 +99,6 @@ fn pulled(progress: &PullProgress) -> String {
         megabytes(progress.downloaded_bytes()),
         megabytes(progress.total_bytes())
     )
-}
-
-fn image_error(error: &PrepareError, repeats_output: bool) -> ClientError {
-    let output = error.output().iter().filter(|_| repeats_output);
-    let output: String = output.map(|line| format!("\n  {line}")).collect();
-    let shown = ClientError::new(format!("{error}{output}"));
-    match error.remedy() {
-        Some(remedy) => shown.hint(remedy),
-        None => shown,
-    }
 }
 
 /// Checks that what the project does not create itself is there. The engine would create some of it, empty.

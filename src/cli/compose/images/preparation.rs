@@ -1,0 +1,70 @@
+//! The images for the commands that create containers: `up`, `create`, `run` and `scale`.
+
+use clap::ValueEnum;
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::PullPolicy;
+use mesita_deploy::ClientError;
+use mesita_deploy::image_builder::{BuildPurpose, ImageOptions, ImageRequest, mark_provided, provide};
+use mesita_docker::engine::RegistryLogins;
+
+use super::display::ImageDisplay;
+use super::selection;
+use crate::compose::context::Context;
+
+/// What the flags of such a command say about images.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::compose) struct ImageFlags {
+    pub(in crate::compose) build: bool,
+    pub(in crate::compose) no_build: bool,
+    pub(in crate::compose) pull: Option<PullFlag>,
+    pub(in crate::compose) quiet_build: bool,
+    pub(in crate::compose) quiet_pull: bool,
+}
+
+/// When an image is pulled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(in crate::compose) enum PullFlag {
+    /// Each time.
+    Always,
+    /// If the engine does not have it.
+    #[value(alias = "if_not_present")]
+    Missing,
+    /// Never.
+    Never,
+    /// Never, and build it each time.
+    Build,
+    /// As `pull_policy` says.
+    Policy,
+}
+
+impl PullFlag {
+    pub(super) fn policy(self) -> Option<PullPolicy> {
+        match self {
+            Self::Always => Some(PullPolicy::Always),
+            Self::Missing => Some(PullPolicy::Missing),
+            Self::Never => Some(PullPolicy::Never),
+            Self::Build => Some(PullPolicy::Build),
+            Self::Policy => None,
+        }
+    }
+}
+
+/// Builds and pulls the images of the project's services. Afterwards, making apps of `project` finds nothing left to do.
+pub(in crate::compose) async fn prepare(
+    context: &Context,
+    project: &mut Project,
+    flags: ImageFlags,
+) -> Result<(), ClientError> {
+    let mut services = project.services.clone();
+    if let Some(policy) = flags.pull.and_then(PullFlag::policy) {
+        services.values_mut().for_each(|service| service.pull_policy = policy);
+    }
+    let purpose = if flags.no_build { BuildPurpose::Forbidden } else { BuildPurpose::Run };
+    let options = ImageOptions { purpose, ..selection::options(context, None) };
+    let logins = RegistryLogins::of_user();
+    let request = ImageRequest { project: &project.name, services: &services, rebuild: flags.build, logins };
+    let display = ImageDisplay::new(context.printer, context.progress, !flags.quiet_build, !flags.quiet_pull);
+    display.finish(Box::pin(provide(&request, &options, &|event| display.show(event))).await)?;
+    mark_provided(&mut project.services);
+    Ok(())
+}

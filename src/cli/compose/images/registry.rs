@@ -1,0 +1,94 @@
+//! `mesita compose pull` and `push`.
+
+use clap::Args;
+use mesita_deploy::ClientError;
+use mesita_deploy::image_builder::{PullRules, Transfers};
+use mesita_docker::engine::{Engine, RegistryLogins};
+
+use super::display::ImageDisplay;
+use super::preparation::PullFlag;
+use super::selection;
+use crate::compose::context::Context;
+use crate::compose::progress::Progress;
+
+/// The arguments of `pull`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct PullArgs {
+    /// The services [default: all].
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Leave out the images that can be built.
+    #[arg(long)]
+    ignore_buildable: bool,
+    /// Succeed even if an image cannot be pulled.
+    #[arg(long)]
+    ignore_pull_failures: bool,
+    /// Also pull the images of the services that these depend on.
+    #[arg(long)]
+    include_deps: bool,
+    /// When to pull an image, instead of its `pull_policy`.
+    #[arg(long, value_name = "WHEN")]
+    policy: Option<PullFlag>,
+    /// Show no progress.
+    #[arg(short, long)]
+    quiet: bool,
+    /// Obsolete; the global `--parallel` limits the pulls.
+    #[arg(long, hide = true, alias = "no-parallel")]
+    parallel: bool,
+}
+
+/// The arguments of `push`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct PushArgs {
+    /// The services [default: all].
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Succeed even if an image cannot be pushed.
+    #[arg(long)]
+    ignore_push_failures: bool,
+    /// Also push the images of the services that these depend on.
+    #[arg(long)]
+    include_deps: bool,
+    /// Show no progress.
+    #[arg(short, long)]
+    quiet: bool,
+}
+
+pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<(), ClientError> {
+    if args.parallel {
+        context.printer.warning(
+            "`--parallel` and `--no-parallel` have no effect after `pull`; use `--parallel N` before it",
+        );
+    }
+    let project = selection::load(context, &args.services, args.include_deps)?;
+    let rules = PullRules {
+        policy: args.policy.and_then(PullFlag::policy),
+        skips_buildable: args.ignore_buildable,
+        ignores_failures: args.ignore_pull_failures,
+    };
+    let (engine, display) = (Engine::default(), display(context, args.quiet));
+    let transfers = Transfers {
+        client: engine.client().await.map_err(ClientError::new)?,
+        logins: &RegistryLogins::of_user(),
+        options: &selection::options(context, None),
+        events: &|event| display.show(event),
+    };
+    display.finish(transfers.pull_services(&project.services, rules).await)
+}
+
+pub(super) async fn push(args: PushArgs, context: &Context) -> Result<(), ClientError> {
+    let project = selection::load(context, &args.services, args.include_deps)?;
+    let (engine, display) = (Engine::default(), display(context, args.quiet));
+    let transfers = Transfers {
+        client: engine.client().await.map_err(ClientError::new)?,
+        logins: &RegistryLogins::of_user(),
+        options: &selection::options(context, None),
+        events: &|event| display.show(event),
+    };
+    display.finish(transfers.push_services(&project.services, args.ignore_push_failures).await)
+}
+
+fn display(context: &Context, is_quiet: bool) -> ImageDisplay {
+    let progress = if is_quiet { Progress::new(Some("quiet")) } else { context.progress };
+    ImageDisplay::new(context.printer, progress, true, true)
+}

@@ -1,0 +1,59 @@
+//! What the commands for images have in common: the chosen services, and the options from global flags and variables.
+
+use std::collections::BTreeSet;
+
+use mesita_compose::reader::{Project, summaries};
+use mesita_deploy::ClientError;
+use mesita_deploy::image_builder::{BuilderChoice, ImageOptions};
+
+use crate::compose::context::Context;
+
+/// The builder of `docker buildx` that is the engine's own.
+const DEFAULT_BUILDER: &str = "default";
+
+/// Reads the project with only the named services, or with all if none is named.
+pub(super) fn load(
+    context: &Context,
+    names: &[String],
+    has_dependencies: bool,
+) -> Result<Project, ClientError> {
+    let loaded = context.load(names)?;
+    // Keys of containers do not matter here.
+    let is_relevant =
+        |path: &str| !path.starts_with("services.") || path.contains(".build") || path.contains(".image");
+    let warnings = loaded.warnings.iter().filter(|warning| is_relevant(&warning.path));
+    summaries(warnings).iter().for_each(|warning| context.printer.warning(warning));
+    let mut project = loaded.project;
+    let (mut chosen, mut next) = (BTreeSet::new(), names.to_vec());
+    while let Some(name) = next.pop() {
+        let service = project.services.get(&name).filter(|_| chosen.insert(name) && has_dependencies);
+        next.extend(service.into_iter().flat_map(|service| service.depends_on.keys().cloned()));
+    }
+    project.services.retain(|name, _| names.is_empty() || chosen.contains(name));
+    Ok(project)
+}
+
+/// The options of every command. `builder` is the value of `--builder`.
+pub(super) fn options(context: &Context, builder: Option<String>) -> ImageOptions {
+    let variable = |name: &str| std::env::var(name).ok();
+    let is_classic = variable("DOCKER_BUILDKIT")
+        .is_some_and(|value| ["0", "f", "false"].contains(&value.to_lowercase().as_str()));
+    let builder = builder
+        .or_else(|| variable("BUILDX_BUILDER"))
+        .filter(|name| !name.is_empty() && name != DEFAULT_BUILDER);
+    ImageOptions {
+        is_compose: true,
+        is_dry_run: context.flags.dry_run,
+        concurrency: context
+            .flags
+            .parallel
+            .and_then(|limit| usize::try_from(limit).ok())
+            .filter(|limit| *limit > 0),
+        builder: if is_classic {
+            BuilderChoice::Classic
+        } else {
+            builder.map_or(BuilderChoice::Any, BuilderChoice::Named)
+        },
+        ..ImageOptions::default()
+    }
+}

@@ -1,0 +1,111 @@
+//! Builds an image with `docker buildx bake`, if the user has installed it.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, Seek as _, Write as _};
+use std::process::Stdio;
+
+use mesita_compose::reader::model::{Build, BuildContext, BuildSecret, NamedContext};
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
+
+use super::bake;
+use super::build_order::Show;
+use super::error::BuildFailure;
+use super::options::{BuilderChoice, ImageOptions};
+use super::output::ERROR_LINES;
+use super::targets::Targets;
+
+/// How buildx begins the reason for its failure.
+const ERROR_PREFIX: &str = "ERROR: ";
+
+/// Whether the `docker` command has the plugin.
+pub(super) async fn is_installed() -> bool {
+    buildx().arg("version").output().await.is_ok_and(|output| output.status.success())
+}
+
+/// Builds the image of a service with these names. If this future is dropped, the build ends.
+pub(super) async fn build(
+    service: &str,
+    names: &BTreeSet<String>,
+    targets: &Targets,
+    options: &ImageOptions,
+    show: Show<'_>,
+) -> Result<(), BuildFailure> {
+    let (mut file, name) = (bake::file(targets, options.purpose), bake::target_name(service, targets));
+    file["target"][&name]["tags"] = json!(names);
+    let mut command = buildx();
+    command.args(["bake", "--file", "-", "--progress", "plain"]);
+    if let BuilderChoice::Named(builder) = &options.builder {
+        command.arg(format!("--builder={builder}"));
+    }
+    targets.values().for_each(|target| allow(&mut command, &target.build));
+    command.arg("--").arg(name);
+    let ran = run(command, &file.to_string(), show).await;
+    ran.map_err(|error| BuildFailure::Engine(format!("`docker buildx` cannot run: {error}")))?
+}
+
+fn buildx() -> Command {
+    let mut command = Command::new("docker");
+    command.arg("buildx").stdin(Stdio::null()).kill_on_drop(true);
+    command
+}
+
+/// Gives bake what the compose file gives the build. Otherwise it would ask the user.
+fn allow(command: &mut Command, build: &Build) {
+    let mut paths = Vec::from_iter(build.ssh.values().flatten());
+    if let BuildContext::Folder(folder) = &build.context {
+        paths.push(folder);
+    }
+    for context in build.named_contexts.values() {
+        if let NamedContext::Folder(folder) = context {
+            paths.push(folder);
+        }
+    }
+    for secret in build.secrets.values() {
+        match secret {
+            BuildSecret::File(path) => paths.push(path),
+            BuildSecret::Variable { name, value } => drop(command.env(name, value)),
+        }
+    }
+    command.args(
+        paths.iter().filter(|path| path.exists()).map(|path| format!("--allow=fs.read={}", path.display())),
+    );
+    command.args(build.entitlements.iter().map(|name| format!("--allow={name}")));
+    command.args((!build.ssh.is_empty()).then_some("--allow=ssh"));
+    command.args((build.network.as_deref() == Some("host")).then_some("--allow=network.host"));
+    let caches = build.cache_from.iter().chain(&build.cache_to).flat_map(|cache| cache.split(','));
+    let folders =
+        caches.filter_map(|option| option.strip_prefix("src=").or_else(|| option.strip_prefix("dest=")));
+    command.args(folders.map(|folder| format!("--allow=fs={folder}")));
+}
+
+/// Runs bake with a file, and shows both of its streams.
+async fn run(mut command: Command, file: &str, show: Show<'_>) -> io::Result<Result<(), BuildFailure>> {
+    let mut input = tempfile::tempfile()?;
+    input.write_all(file.as_bytes())?;
+    input.rewind()?;
+    let (reader, writer) = io::pipe()?;
+    let mut child = command.stdin(input).stdout(writer.try_clone()?).stderr(writer).spawn()?;
+    // The command holds the writing end open.
+    drop(command);
+    let mut lines =
+        BufReader::new(tokio::net::unix::pipe::Receiver::from_owned_fd(reader.into())?).split(b'\n');
+    let (mut last_lines, mut problem) = (VecDeque::new(), None);
+    while let Some(line) = lines.next_segment().await? {
+        let line = String::from_utf8_lossy(&line).trim_end().to_owned();
+        if let Some(reason) = line.strip_prefix(ERROR_PREFIX) {
+            problem = Some(reason.to_owned());
+            continue;
+        }
+        last_lines.drain(..last_lines.len().saturating_sub(ERROR_LINES - 1));
+        last_lines.push_back(line.clone());
+        show(line);
+    }
+    let status = child.wait().await?;
+    if status.success() {
+        return Ok(Ok(()));
+    }
+    let problem = problem.unwrap_or_else(|| status.to_string());
+    Ok(Err(BuildFailure::Step { step: "`docker buildx`".to_owned(), problem, output: last_lines.into() }))
+}
