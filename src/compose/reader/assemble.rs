@@ -34,6 +34,8 @@ pub(super) struct Assembler<'a> {
     pub(super) diagnostics: &'a Diagnostics,
     /// Whether a file could not be read. Then references to what it defines are no mistakes.
     is_incomplete: Cell<bool>,
+    /// Whether variables stay as they are written.
+    pub(super) keeps_variables: bool,
 }
 
 /// A project, or a part that is included: files that are merged, with what their relative values mean.
@@ -48,7 +50,13 @@ type Services = Rc<BTreeMap<String, Node>>;
 
 impl<'a> Assembler<'a> {
     pub(super) fn new(texts: &'a Texts<'a>, diagnostics: &'a Diagnostics) -> Self {
-        Self { texts, diagnostics, is_incomplete: Cell::new(false) }
+        Self { texts, diagnostics, is_incomplete: Cell::new(false), keeps_variables: false }
+    }
+
+    fn interpolate(&self, document: &mut Node) {
+        if !self.keeps_variables {
+            interpolate(document, &mut String::new(), self.diagnostics);
+        }
     }
 
     /// The merged document of a project. None if a file of it cannot be read; the problem is reported.
@@ -63,7 +71,7 @@ impl<'a> Assembler<'a> {
             let mut chain = outer.to_vec();
             chain.push(file.clone());
             for mut document in self.documents(file, &part.folder, &part.variables).unwrap_or_default() {
-                interpolate(&mut document, &mut String::new(), self.diagnostics);
+                self.interpolate(&mut document);
                 let document = self.add_included(document, &chain);
                 let document = Extender { assembler: self, files: BTreeMap::new() }.extend_all(document);
                 let mut next = match merged {
@@ -297,7 +305,7 @@ impl Extender<'_> {
         if let Some(services) = self.files.get(file) {
             return Some(Rc::clone(services));
         }
-        let Assembler { texts, diagnostics, .. } = self.assembler;
+        let texts = self.assembler.texts;
         if let Err(error) = texts.read(file) {
             cursor.problem(texts.unreadable(file, &error));
             return None;
@@ -305,7 +313,7 @@ impl Extender<'_> {
         let folder = file.parent().unwrap_or(file);
         let mut merged = Node::new(Content::Map(Vec::new()), cursor.node.at.clone());
         for mut document in self.assembler.documents(file, folder, &cursor.node.at.source.variables)? {
-            interpolate(&mut document, &mut String::new(), diagnostics);
+            self.assembler.interpolate(&mut document);
             merged = merge(merged, document, &mut Vec::new());
         }
         let services = merged.get("services").map(services_of).unwrap_or_default();

@@ -25,13 +25,9 @@ const OVERRIDE_NAMES: [&str; 4] = [
 /// Finds the files, the folder and the variables of a project. None if there is no file; the problem is reported.
 pub(super) fn find(request: &Request, assembler: &Assembler<'_>) -> Option<Part> {
     let texts = assembler.texts;
-    let mut variables = Variables::new(request.environment.clone());
     let given: Vec<PathBuf> = request.files.iter().map(|file| texts.absolute(file)).collect();
     let chosen_folder = request.project_directory.as_ref().map(|folder| texts.absolute(folder));
-    // `.env` can name the compose files, so it is read before they are known.
-    let first_folder =
-        chosen_folder.clone().or_else(|| folder_of(&given)).unwrap_or_else(|| texts.current.to_owned());
-    read_env_files(request, &first_folder, assembler, &mut variables);
+    let (first_folder, mut variables) = first_variables(request, assembler);
     let listed = variables.get("COMPOSE_FILE").unwrap_or_default();
     let separator = variables.non_empty("COMPOSE_PATH_SEPARATOR").unwrap_or(":");
     let listed =
@@ -45,6 +41,17 @@ pub(super) fn find(request: &Request, assembler: &Assembler<'_>) -> Option<Part>
         read_env_files(request, &folder, assembler, &mut variables);
     }
     Some(Part { files, folder, variables: Arc::new(variables) })
+}
+
+/// The folder at which the search begins, and its variables. They can name the compose files, so they are read first.
+pub(super) fn first_variables(request: &Request, assembler: &Assembler<'_>) -> (PathBuf, Variables) {
+    let texts = assembler.texts;
+    let given: Vec<PathBuf> = request.files.iter().map(|file| texts.absolute(file)).collect();
+    let chosen = request.project_directory.as_ref().map(|folder| texts.absolute(folder));
+    let folder = chosen.or_else(|| folder_of(&given)).unwrap_or_else(|| texts.current.to_owned());
+    let mut variables = Variables::new(request.environment.clone());
+    read_env_files(request, &folder, assembler, &mut variables);
+    (folder, variables)
 }
 
 fn folder_of(files: &[PathBuf]) -> Option<PathBuf> {

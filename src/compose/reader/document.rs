@@ -55,7 +55,8 @@ fn read_yaml(name: &Path, text: &str) -> Result<Value, Vec<Problem>> {
     diagnostics.finish().map(|_| value)
 }
 
-fn to_json(node: &Node) -> Value {
+/// The value of a node, without its place.
+pub(super) fn to_json(node: &Node) -> Value {
     match &node.content {
         Content::List(items) => items.iter().map(to_json).collect(),
         Content::Map(entries) => Value::Object(

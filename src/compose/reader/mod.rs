@@ -15,9 +15,12 @@
 //! Keys that the specification has and mesita cannot honour are in the table of `not_honoured`; each use is a
 //! [`Warning`].
 //!
+//! [`describe`] reads the same files for `mesita compose config`, and returns their [`Canonical`] form.
+//!
 //! This module does not turn services into apps, and it uses no disk: the caller passes [`Files`].
 
 mod assemble;
+mod canonical;
 mod cursor;
 mod discover;
 mod document;
@@ -39,10 +42,12 @@ mod units;
 mod variables;
 mod yaml;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use canonical::{Canonical, Notation, SkippedSteps, yaml_text};
+pub use substitute::VariableUse;
 pub use document::read_document;
 pub use model::Project;
 pub use problem::{Definition, Position, Problem, ProblemKind, Warning, WarningKind};
@@ -50,7 +55,9 @@ pub use summary::summaries;
 pub use texts::{FileError, Files};
 pub use typed::one_off::OneOffChanges;
 
-use self::assemble::Assembler;
+use self::assemble::{Assembler, Part};
+use self::model::Service;
+use self::node::Node;
 use self::problem::Diagnostics;
 use self::texts::Texts;
 
@@ -73,6 +80,9 @@ pub struct Request {
     pub env_files: Vec<PathBuf>,
     /// The environment of the shell.
     pub environment: BTreeMap<String, String>,
+    /// The caller creates no container, so the files in `env_file` may be missing. Those of services that `services` do
+    /// not need may always be missing.
+    pub allows_missing_env_files: bool,
 }
 
 /// A project, and what the user should know about it.
@@ -84,6 +94,21 @@ pub struct Loaded {
     pub warnings: Vec<Warning>,
     /// All files that were read, to watch them.
     pub files: Vec<PathBuf>,
+    /// The result of [`Canonical::hashed_texts`] for the enabled services.
+    pub hashed_texts: BTreeMap<String, String>,
+}
+
+/// What the files of a project say, whether or not mesita can run it.
+#[derive(Clone, Debug)]
+pub struct Description {
+    /// The chosen services, and what they use.
+    pub canonical: Canonical,
+    /// The names of the enabled services, each after those that it depends on.
+    pub start_order: Vec<String>,
+    /// The variables that the files can use.
+    pub variables: BTreeMap<String, String>,
+    /// What works differently than the user may expect.
+    pub warnings: Vec<Warning>,
 }
 
 /// Where a project is, and what it is called.
@@ -113,11 +138,14 @@ pub fn locate(request: &Request, files: &dyn Files) -> Option<ProjectPlace> {
 pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>> {
     let diagnostics = Diagnostics::default();
     let texts = Texts::new(files, &request.current_directory);
-    let project = load_project(request, &texts, &diagnostics);
+    let merged = merge_files(request, &Assembler::new(&texts, &diagnostics));
+    let project = merged.as_ref().and_then(|merged| typed_project(request, merged, &texts, &diagnostics));
     let warnings = diagnostics.finish()?;
     // Without a project there is a problem.
-    let project = project.ok_or_else(Vec::new)?;
-    Ok(Loaded { project, warnings, files: texts.into_paths() })
+    let (merged, project) = merged.zip(project).ok_or_else(Vec::new)?;
+    let mut canonical = Canonical::new(&merged.document, &merged.name, &merged.part.folder, SkippedSteps::default());
+    canonical.select(&project, &[], SkippedSteps::default());
+    Ok(Loaded { project, warnings, files: texts.into_paths(), hashed_texts: canonical.hashed_texts() })
 }
 
 /// Turns a service of the project of `request` into a single task of it.
@@ -125,7 +153,7 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
 /// # Errors
 /// A change is not valid, or one of its files cannot be read.
 pub fn make_one_off(
-    service: &mut model::Service,
+    service: &mut Service,
     changes: &OneOffChanges,
     request: &Request,
     files: &dyn Files,
@@ -150,23 +178,108 @@ fn project_variables(request: &Request, texts: &Texts<'_>) -> Arc<variables::Var
     )
 }
 
-fn load_project(request: &Request, texts: &Texts<'_>, diagnostics: &Diagnostics) -> Option<Project> {
-    let assembler = Assembler::new(texts, diagnostics);
-    let mut part = discover::find(request, &assembler)?;
-    let name = discover::project_name(request, &part, &assembler);
+/// Reads a compose project in order to show it. What only mesita cannot run is no problem here.
+///
+/// # Errors
+/// The same as those of [`load`].
+pub fn describe(request: &Request, files: &dyn Files, skipped: SkippedSteps) -> Result<Description, Vec<Problem>> {
+    let diagnostics = Diagnostics::default();
+    let texts = Texts::new(files, &request.current_directory);
+    let mut assembler = Assembler::new(&texts, &diagnostics);
+    assembler.keeps_variables = skipped.interpolation;
+    let merged = merge_files(request, &assembler);
+    let mut project = None;
+    if let Some(merged) = merged.as_ref().filter(|_| !skipped.interpolation && !diagnostics.has_problems()) {
+        let request = Request { allows_missing_env_files: skipped.env_files, ..request.clone() };
+        project = typed_project(&request, merged, &texts, &diagnostics);
+        diagnostics.forget(|problem| is_limit_of_mesita(problem, &merged.document) || skipped.consistency && is_inconsistency(problem));
+    }
+    let warnings = diagnostics.finish()?;
+    let merged = merged.ok_or_else(Vec::new)?;
+    let mut canonical = Canonical::new(&merged.document, &merged.name, &merged.part.folder, skipped);
+    if let Some(project) = &project {
+        canonical.select(project, &request.services, skipped);
+    }
+    let order = project.and_then(|project| typed::start_order(&project.services).ok());
+    let start_order = order.unwrap_or_else(|| canonical.names("services"));
+    Ok(Description { canonical, start_order, variables: merged.part.variables.own().clone(), warnings })
+}
+
+/// The variables of the shell and of the environment files, as far as they are known before any compose file is read. A
+/// later [`load`] reports the problems of those files.
+pub fn first_variables(request: &Request, files: &dyn Files) -> BTreeMap<String, String> {
+    let (texts, unreported) = (Texts::new(files, &request.current_directory), Diagnostics::default());
+    discover::first_variables(request, &Assembler::new(&texts, &unreported)).1.own().clone()
+}
+
+/// The `chosen` services and those that they depend on, or all services if none is chosen.
+#[must_use]
+pub fn needed_services(services: &BTreeMap<String, Service>, chosen: &[String]) -> BTreeSet<String> {
+    let mut next: Vec<&String> = if chosen.is_empty() { services.keys().collect() } else { chosen.iter().collect() };
+    let mut needed = BTreeSet::new();
+    while let Some(name) = next.pop() {
+        if let Some(service) = services.get(name)
+            && needed.insert(name.clone())
+        {
+            next.extend(service.depends_on.keys());
+        }
+    }
+    needed
+}
+
+/// The files of a project as one document.
+struct Merged {
+    name: String,
+    part: Part,
+    document: Node,
+}
+
+fn merge_files(request: &Request, assembler: &Assembler<'_>) -> Option<Merged> {
+    let mut part = discover::find(request, assembler)?;
+    let name = discover::project_name(request, &part, assembler);
     // Files can use the name as a variable.
     Arc::make_mut(&mut part.variables).set("COMPOSE_PROJECT_NAME", &name);
     let document = assembler.assemble_project(&part)?;
+    Some(Merged { name, part, document })
+}
+
+fn typed_project(request: &Request, merged: &Merged, texts: &Texts<'_>, diagnostics: &Diagnostics) -> Option<Project> {
+    let Merged { name, part, document } = merged;
     let choices = typed::Choices {
-        name: &name,
+        name,
         folder: &part.folder,
         profiles: &discover::profiles(request, &part.variables),
         services: &request.services,
     };
-    let mut project = typed::project(&document, &choices, texts, diagnostics)?;
+    let mut project = typed::project(document, &choices, texts, diagnostics)?;
     let platform = part.variables.get("DOCKER_DEFAULT_PLATFORM").filter(|text| !text.is_empty());
     for service in project.services.values_mut().filter(|service| service.platform.is_none()) {
         service.platform = platform.map(str::to_owned);
     }
+    let needed = needed_services(&project.services, &request.services);
+    for name in project.services.keys().filter(|name| request.allows_missing_env_files || !needed.contains(*name)) {
+        let path = format!("services.{name}.env_file");
+        diagnostics.forget(|problem| matches!(problem.kind, ProblemKind::Unreadable { .. }) && problem.path.starts_with(&path));
+    }
     Some(project)
+}
+
+/// Whether the file is valid, and only mesita cannot run it.
+fn is_limit_of_mesita(problem: &Problem, document: &Node) -> bool {
+    let service = || document.get("services")?.get(problem.path.strip_prefix("services.")?);
+    match problem.kind {
+        ProblemKind::Unsupported { .. } | ProblemKind::Refused { .. } | ProblemKind::Missing { key: "services" } => true,
+        ProblemKind::Missing { .. } => service().is_some_and(|service| service.get("provider").is_some()),
+        _ => false,
+    }
+}
+
+/// Whether each value is valid, and only the parts of the project do not fit together.
+fn is_inconsistency(problem: &Problem) -> bool {
+    match problem.kind {
+        ProblemKind::Undefined { .. } => problem.position.is_some(),
+        ProblemKind::Missing { key } => key == "image or build",
+        ProblemKind::DisabledService { .. } | ProblemKind::Conflict { .. } | ProblemKind::Cycle { .. } => true,
+        _ => false,
+    }
 }

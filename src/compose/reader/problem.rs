@@ -344,6 +344,15 @@ impl Diagnostics {
         });
     }
 
+    /// Drops the problems that do not matter to the caller.
+    pub(super) fn forget(&self, is_irrelevant: impl Fn(&Problem) -> bool) {
+        self.problems.borrow_mut().retain(|problem| !is_irrelevant(problem));
+    }
+
+    pub(super) fn has_problems(&self) -> bool {
+        !self.problems.borrow().is_empty()
+    }
+
     fn add(&self, problem: Problem) {
         let mut problems = self.problems.borrow_mut();
         if problems.len() < MAX_PROBLEMS {

@@ -1,5 +1,7 @@
 //! Replaces variables in text: `$NAME`, `${NAME}`, `${NAME:-default}` and the other forms of the Compose Specification.
 
+use std::collections::BTreeMap;
+
 /// Maximum length of a value after its variables were replaced, in bytes. Linux accepts 128 KiB for one variable.
 const MAX_VALUE_BYTES: usize = 1 << 20;
 
@@ -26,6 +28,38 @@ enum Operator {
     Required,
     /// `+`: the text replaces an existing value.
     Alternative,
+}
+
+/// How a file uses a variable.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VariableUse {
+    /// The text after `-`, which replaces a missing value.
+    pub default: String,
+    /// The text after `+`, which replaces an existing value.
+    pub alternative: String,
+    /// Whether a missing value is an error (`?`).
+    pub is_required: bool,
+}
+
+/// Adds the variables that `text` uses, also those in defaults. Of several uses of one variable, the last one counts.
+pub(super) fn add_uses(text: &str, uses: &mut BTreeMap<String, VariableUse>) {
+    let mut rest = text;
+    while let Some((_, after)) = rest.split_once('$') {
+        if let Some(after) = after.strip_prefix('$') {
+            rest = after;
+            continue;
+        }
+        let braced = after.strip_prefix('{');
+        let name;
+        (name, rest) = split_name(braced.unwrap_or(after));
+        let operation = braced.and_then(|_| closing_brace(rest)).map_or("", |end| &rest[..end]);
+        let operation = operation.strip_prefix(':').unwrap_or(operation);
+        let after_sign = |sign: char| operation.strip_prefix(sign).unwrap_or_default().to_owned();
+        if !name.is_empty() {
+            let found = VariableUse { default: after_sign('-'), alternative: after_sign('+'), is_required: operation.starts_with('?') };
+            uses.insert(name.to_owned(), found);
+        }
+    }
 }
 
 /// Replaces the variables in `text`. `unset` is called with each variable that has neither value nor default.

@@ -12,7 +12,7 @@ const HERE: &str = "/home/me/project";
 
 /// Files in memory, by absolute path.
 #[derive(Default)]
-struct Memory(BTreeMap<PathBuf, String>);
+pub(super) struct Memory(BTreeMap<PathBuf, String>);
 
 impl Files for Memory {
     fn read_text(&self, path: &Path) -> Result<String, FileError> {
@@ -25,11 +25,11 @@ impl Files for Memory {
     }
 }
 
-fn memory(files: &[(&str, &str)]) -> Memory {
+pub(super) fn memory(files: &[(&str, &str)]) -> Memory {
     Memory(files.iter().map(|(name, text)| (Path::new(HERE).join(name), (*text).to_owned())).collect())
 }
 
-fn request() -> Request {
+pub(super) fn request() -> Request {
     let environment = [("HOME", "/home/me"), ("TOKEN", "s3cret")];
     Request {
         current_directory: HERE.into(),

@@ -31,6 +31,11 @@ impl Variables {
         self.get(name).filter(|value| !value.is_empty())
     }
 
+    /// The variables, without those of an including project.
+    pub(super) fn own(&self) -> &BTreeMap<String, String> {
+        &self.own
+    }
+
     /// Adds variables that are not set yet.
     pub(super) fn add_missing(&mut self, more: BTreeMap<String, String>) {
         for (name, value) in more {

@@ -18,6 +18,7 @@ use std::path::Path;
 
 use mesita_base::nearest::similar;
 pub(super) use mounts::target as mount_target;
+pub(super) use order::start_order;
 
 use self::references::{Definitions, References, Target};
 use self::volumes_from::VolumesFrom;
