@@ -43,6 +43,10 @@ use crate::options::global::GlobalArgs;
     about = "A whole Mesos-style cluster in one binary: Raft-replicated master, local agent and service framework"
 )]
 #[command(infer_subcommands = false, arg_required_else_help = true, disable_help_subcommand = true)]
+#[command(
+    after_help = "Commands act on the project of the current folder. -f, -p, --project-directory, --profile and --env-file \
+    choose another one, before or after the command."
+)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) global: GlobalArgs,
@@ -62,6 +66,10 @@ pub(crate) enum Command {
     /// `mesita up -d` starts a cluster for the project in the background, deploys the services and waits until they are
     /// healthy. If the cluster runs already, this only deploys what changed. It continues after a crash or a restart of
     /// the machine.
+    ///
+    /// With a flag that only Compose's `up` has, such as --wait, --exit-code-from, --abort-on-container-exit,
+    /// --force-recreate, --no-deps, --scale, --pull or --no-build, this command is `mesita compose up`. All flags then
+    /// mean what they mean there: --timeout is the time that a container gets to stop, in seconds.
     Up(Up),
     /// Stop the project of this folder, and remove everything of it except for named volumes.
     ///

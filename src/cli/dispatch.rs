@@ -2,10 +2,11 @@
 
 use std::process::ExitCode;
 
+use clap::FromArgMatches as _;
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use mesita_base::text::without_passwords;
 use mesita_deploy::cluster::target::Target;
+use mesita_deploy::local::folder;
 use mesita_deploy::project::cluster_search;
 use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
@@ -17,16 +18,24 @@ use crate::commands::{
     ui, up, version, volume, wait, with,
 };
 use crate::options::global::Global;
+use crate::options::project;
 use crate::output::{Printer, Report};
-use crate::{config_layers, output, own_log, suggestions};
+use crate::routing::{self, Route};
+use crate::{compose, config_layers, output, own_log, suggestions};
 
 /// Runs the program and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
-    if let Some(arguments) = crate::compose::entry::arguments(std::env::args_os()) {
-        return crate::compose::entry::main(arguments);
-    }
-    let cli = match Cli::try_parse() {
+    let program = routing::program();
+    let (words, mut choice) = match routing::route(&program, std::env::args_os().collect()) {
+        Route::Compose(call) => return compose::entry::main(call),
+        Route::Own { words, choice } => (words, choice),
+    };
+    let parsed = program.try_get_matches_from(words).and_then(|found| {
+        found.subcommand().into_iter().for_each(|(_, of_command)| project::add_to(&mut choice, of_command));
+        Cli::from_arg_matches(&found)
+    });
+    let cli = match parsed {
         Ok(cli) => cli,
         Err(mut error) => {
             suggestions::improve(&mut error, std::env::args_os().skip(1));
@@ -40,7 +49,8 @@ pub fn main() -> ExitCode {
     let mut layers = Layers::default();
     config_layers::add_flags(&cli, &mut layers);
     let outcome = config_layers::add_environment(&cli, &mut layers)
-        .and_then(|()| config_layers::add_files(&cli, &mut layers));
+        .and_then(|()| config_layers::add_files(&cli, &mut layers))
+        .and_then(|()| folder::choose(choice));
     // The global options do not depend on the command. If a configuration source has a mistake, the error is printed
     // in the format that the other sources ask for.
     let global = Global::new(&cli.global, &layers.effective(NodeCommand::Node));
@@ -139,10 +149,9 @@ async fn dispatch(
         Command::Config { command } => {
             config::config(&command, layers).and_then(|report| show(printer, &report))
         }
-        Command::Completion(arguments) => {
-            completion::completion(&arguments, Cli::command()).and_then(|report| show(printer, &report))
-        }
-        Command::Man(arguments) => man::man(&arguments, Cli::command()),
+        Command::Completion(arguments) => completion::completion(&arguments, routing::documented_program())
+            .and_then(|report| show(printer, &report)),
+        Command::Man(arguments) => man::man(&arguments, routing::documented_program()),
         Command::Version => show(printer, &version::report()),
         Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
         Command::Launcher { .. } => Err(ClientError::with(Exit::Usage, "the launcher was started above")),
@@ -162,6 +171,7 @@ fn show(printer: Printer, report: &Report) -> Result<Exit, ClientError> {
 
 #[cfg(test)]
 mod tests {
+    use clap::{CommandFactory as _, Parser as _};
 
     use super::*;
     use crate::output::formats::Format;

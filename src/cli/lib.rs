@@ -1,5 +1,6 @@
-//! The command line. `args` lists the commands, `dispatch` runs one, and each has a module in `commands` with its
-//! arguments. A command returns data or a [`ClientError`], and `output` prints it. What talks to a cluster or an engine
+//! The command line. `routing` tells mesita's own commands from those of `compose`. `args` lists the former, `dispatch`
+//! runs one, and each has a module in `commands` with its arguments.
+//! A command returns data or a [`ClientError`], and `output` prints it. What talks to a cluster or an engine
 //! is in the library `mesita_deploy`.
 //!
 //! To add a command, write `commands/NAME.rs`, and name it in `commands`, `args::Command` and `dispatch::dispatch`.
@@ -19,6 +20,7 @@ mod preview;
 mod project_update;
 #[cfg(test)]
 mod reference_tests;
+mod routing;
 mod service_logs;
 mod suggestions;
 

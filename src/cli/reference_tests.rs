@@ -2,24 +2,34 @@
 
 use std::path::Path;
 
-use clap::{Arg, Command, CommandFactory as _};
+use clap::{Arg, Command};
 use mesita_deploy::Exit;
 use mesita_node::settings::{Commands, KEYS, NodeCommand};
 
-use crate::args::Cli;
+use crate::options::project;
+use crate::{compose, routing};
 
 const UPDATE: &str = "MESITA_UPDATE=1 cargo test -p mesita-cli reference";
 
 #[test]
 fn the_page_of_commands_is_current() {
-    let mut program = Cli::command();
+    let mut program = routing::program();
     program.build();
-    let mut page =
-        format!("# Commands\n\n<!-- Generated: {UPDATE} -->\n\nEvery command has these options:\n\n");
+    let mut page = format!(
+        "# Commands\n\n<!-- Generated: {UPDATE} -->\n\nEvery command except those of [`mesita compose`](#mesita-compose) has these options:\n\n"
+    );
     page += &options(program.get_arguments().filter(|argument| argument.is_global_set()));
-    for command in program.get_subcommands() {
+    page += "Commands act on the project of the current folder. These options choose another one, before the command, or \
+             after it if the command does not use the letter for something else:\n\n";
+    let mut project_flags = project::add_flags(Command::new("project"));
+    project_flags.build();
+    page += &options(project_flags.get_arguments());
+    let is_own =
+        |command: &&Command| command.get_name() != "compose" && !routing::is_passed_on(command.get_name());
+    for command in program.get_subcommands().filter(is_own) {
         describe(command, "mesita", &mut page);
     }
+    describe_compose(&mut page);
     compare("commands.md", &page);
 }
 
@@ -79,11 +89,39 @@ fn describe(command: &Command, parent: &str, page: &mut String) {
     }
     let name = format!("{parent} {}", command.get_name());
     let about = command.get_long_about().or_else(|| command.get_about()).expect("a description").to_string();
+    let is_specific =
+        |argument: &&Arg| !argument.is_global_set() && argument.get_help_heading() != Some(project::HEADING);
     let level = "#".repeat(name.split(' ').count().min(3));
     *page += &format!("{level} {name}\n\n{}.\n\n", about.trim_end_matches('.'));
-    *page += &options(command.get_arguments().filter(|argument| !argument.is_global_set()));
+    *page += &options(command.get_arguments().filter(is_specific));
     for inner in command.get_subcommands() {
         describe(inner, &name, page);
+    }
+}
+
+/// One row for each command of Compose: its users know the flags, and need only see which ones exist.
+fn describe_compose(page: &mut String) {
+    let mut program = compose::entry::command();
+    program.build();
+    *page += "## mesita compose\n\nRun a command of Docker Compose, with its flags, output and exit codes. These options stand \
+              before the command:\n\n";
+    *page += &options(program.get_arguments());
+    *page += "`mesita compose COMMAND --help` explains the flags of a command. The commands with a star also work without the \
+              word `compose`.\n\n| command | meaning | flags |\n|---|---|---|\n";
+    for command in
+        program.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+    {
+        let shown = command
+            .get_arguments()
+            .filter(|flag| !flag.is_hide_set() && !flag.is_global_set() && flag.get_id() != "help");
+        let names = |flag: &Arg| {
+            let short = flag.get_short().map(|letter| format!("-{letter}, ")).unwrap_or_default();
+            Some(format!("`{short}--{}`", flag.get_long()?))
+        };
+        let flags = shown.filter_map(names).collect::<Vec<_>>().join(" ");
+        let (name, about) = (command.get_name(), command.get_about().expect("a description").to_string());
+        let star = if routing::is_passed_on(name) { " \\*" } else { "" };
+        *page += &format!("| `{name}`{star} | {}. | {flags} |\n", cell(about.trim_end_matches('.')));
     }
 }
 

@@ -16,12 +16,12 @@ type Slip = (&'static str, &'static [&'static str], &'static [&'static str]);
 const COMMON_SLIPS: &[Slip] = &[
     (
         "mesita",
-        &["ls", "list", "get", "status", "services", "apps", "tasks", "port"],
+        &["ls", "list", "get", "status", "services", "apps", "tasks"],
         &["`mesita ps` lists the services, and `mesita ps SERVICE` the instances of one"],
     ),
     (
         "mesita",
-        &["start", "apply", "create", "add", "launch", "submit", "update"],
+        &["apply", "add", "launch", "submit", "update"],
         &[
             "`mesita up -d` starts the project of this folder",
             "`mesita deploy FILE` starts the services of an app file",
@@ -29,7 +29,7 @@ const COMMON_SLIPS: &[Slip] = &[
     ),
     (
         "mesita",
-        &["rm", "remove", "delete", "destroy", "kill", "undeploy"],
+        &["remove", "delete", "destroy", "undeploy"],
         &[
             "`mesita stop SERVICE` stops a service and removes it",
             "`mesita down` stops the project of this folder",
@@ -38,7 +38,7 @@ const COMMON_SLIPS: &[Slip] = &[
     ("mesita", &["reload", "rollout"], &["`mesita restart SERVICE` replaces all instances of a service"]),
     (
         "mesita",
-        &["attach", "shell", "ssh"],
+        &["shell", "ssh"],
         &["`mesita exec SERVICE COMMAND` runs a command in an instance, for example a shell"],
     ),
     (
@@ -163,7 +163,7 @@ mod tests {
     fn words_of_other_tools_get_the_right_command() {
         for (line, advice) in [
             ("mesita list", "mesita ps"),
-            ("mesita --addr 127.0.0.1:1 rm web", "mesita stop SERVICE"),
+            ("mesita --addr 127.0.0.1:1 remove web", "mesita stop SERVICE"),
             ("mesita rollout restart web", "mesita restart SERVICE"),
             ("mesita cluster list", "mesita cluster status"),
             ("mesita cluster token rm x", "mesita cluster token revoke NAME"),

@@ -23,22 +23,22 @@ pub(crate) fn man(arguments: &Man, program: clap::Command) -> Result<Exit, Clien
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
-    use crate::args::Cli;
+    use crate::routing::documented_program;
 
     #[test]
     fn each_visible_command_has_a_page() {
         let folder = tempfile::tempdir().expect("a folder");
         let directory = folder.path().join("man1");
-        assert_eq!(man(&Man { directory: directory.clone() }, Cli::command()), Ok(Exit::Ok));
+        assert_eq!(man(&Man { directory: directory.clone() }, documented_program()), Ok(Exit::Ok));
         let page = |name: &str| std::fs::read_to_string(directory.join(name));
         assert!(page("mesita.1").expect("a page").contains("mesita\\-dev(1)"));
         assert!(page("mesita-cluster-join-token.1").expect("a page").contains("\\-\\-rotate"));
+        assert!(page("mesita-compose-config.1").expect("a page").contains("\\-\\-services"));
         assert!(page("mesita-launcher.1").is_err());
 
-        let error = man(&Man { directory: directory.join("mesita.1") }, Cli::command()).expect_err("a file");
+        let error =
+            man(&Man { directory: directory.join("mesita.1") }, documented_program()).expect_err("a file");
         assert!(error.message.contains("mesita.1 cannot be written"), "{error}");
     }
 }

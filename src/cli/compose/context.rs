@@ -1,12 +1,15 @@
 //! What every command of `mesita compose` gets: the global flags, the project that they mean, and the output.
 
-use mesita_compose::reader::{Loaded, Request};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use mesita_compose::reader::{self, Loaded, Request, Warning};
 use mesita_deploy::ClientError;
 use mesita_deploy::containers::ProjectContainers;
-use mesita_deploy::local::folder;
+use mesita_deploy::local::folder::{self, DiskFiles};
 use mesita_node::settings::Settings;
 
 use super::args::ComposeFlags;
+use super::phrases;
 use super::progress::Progress;
 use crate::options::global::Global;
 use crate::output::Printer;
@@ -20,6 +23,10 @@ pub(super) struct Context {
     pub(super) settings: Settings,
     pub(super) printer: Printer,
     pub(super) progress: Progress,
+    /// Whether the command gives containers their environment, so that their `env_file` must exist.
+    pub(super) creates_containers: bool,
+    /// Whether the warnings about the files were printed, or are not wanted.
+    pub(super) has_warned: AtomicBool,
 }
 
 /// A project for a command that also works without its files.
@@ -32,21 +39,29 @@ pub(super) struct NamedProject {
 impl Context {
     /// The request for the project's files. The profiles of `services` are enabled.
     pub(super) fn request(&self, services: &[String]) -> Result<Request, ClientError> {
-        let flags = self.flags.clone();
         Ok(Request {
-            files: flags.files,
-            project_name: flags.project_name,
-            project_directory: flags.project_directory,
-            profiles: flags.profiles,
-            env_files: flags.env_files,
             services: services.to_vec(),
-            ..folder::request()?
+            allows_missing_env_files: !self.creates_containers,
+            ..self.flags.request()?
         })
     }
 
-    /// Reads the project with all its enabled services.
+    /// Reads the project with all its enabled services. The warnings that are left in the result matter only to commands
+    /// that create containers.
     pub(super) fn load(&self, services: &[String]) -> Result<Loaded, ClientError> {
-        folder::load(&self.request(services)?)
+        let request = self.request(services)?;
+        let mut loaded =
+            reader::load(&request, &DiskFiles).map_err(|problems| phrases::error(&problems, &request))?;
+        self.print_general_warnings(&mut loaded.warnings);
+        Ok(loaded)
+    }
+
+    /// Removes the warnings that matter to every command, and prints them unless the files were read before.
+    pub(super) fn print_general_warnings(&self, warnings: &mut Vec<Warning>) {
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
+            warnings.iter().filter_map(phrases::general_warning).for_each(|text| self.printer.warning(&text));
+        }
+        warnings.retain(|warning| phrases::general_warning(warning).is_none());
     }
 
     /// Reads the project, unless the user gives a name and no file. A name in the environment is enough if the files cannot

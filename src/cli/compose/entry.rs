@@ -1,71 +1,205 @@
 //! The entry point of `mesita compose`.
 
 use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::atomic::AtomicBool;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser as _};
+use mesita_compose::reader;
+use mesita_deploy::local::folder::DiskFiles;
 use mesita_deploy::{ClientError, Exit};
-use mesita_node::settings::{Layers, NodeCommand};
+use mesita_node::settings::{self, Layers, NodeCommand, Settings};
+use serde_json::json;
 
-use super::args::{Command, ComposeCli};
+use super::args::{Command, ComposeCli, ComposeFlags};
 use super::context::Context;
+use super::docker_flags::DockerFlags;
 use super::progress::Progress;
-use super::{config, images, inspect, lifecycle, sessions};
+use super::{config, images, inspect, lifecycle, sessions, usage};
 use crate::args::Cli;
 use crate::options::global::Global;
 use crate::output::formats::Format;
 use crate::output::{self, Printer};
+use crate::own_cluster::setup;
 use crate::{config_layers, own_log};
 
-/// The arguments for Compose's command line, if the program was called as Compose.
-pub(crate) fn arguments(mut words: impl Iterator<Item = OsString>) -> Option<Vec<OsString>> {
-    let is_compose = Path::new(&words.next()?).file_name().is_some_and(|name| name == "docker-compose");
-    let mut words = words.peekable();
-    let has_command = words.next_if(|word| word == "compose").is_some();
-    (is_compose || has_command).then(|| words.collect())
+/// The commands that give containers their environment.
+const CREATING_COMMANDS: [&str; 5] = ["up", "create", "run", "scale", "watch"];
+
+/// The variables that choose the environment files, and so cannot come from one.
+const ENV_FILE_VARIABLES: [&str; 2] = ["COMPOSE_ENV_FILES", "COMPOSE_DISABLE_ENV_FILE"];
+
+/// A call of the program as Compose.
+#[derive(Debug)]
+pub(crate) struct Call {
+    /// What the user has typed before the flags, for the help.
+    name: &'static str,
+    /// mesita's global flags, such as `--addr`.
+    pub(crate) own_flags: Vec<OsString>,
+    /// The arguments for Compose's command line.
+    pub(crate) words: Vec<OsString>,
 }
 
-/// Runs a command, and returns its exit code. As with Compose, that is 1 for all failures of the program itself.
-pub(crate) fn main(arguments: Vec<OsString>) -> ExitCode {
-    let cli = match ComposeCli::try_parse_from(std::iter::once("compose".into()).chain(arguments)) {
-        Ok(cli) => cli,
-        Err(error) => {
-            output::usage(&error);
-            return ExitCode::from(u8::from(error.use_stderr()));
-        }
-    };
-    match start(cli) {
-        Ok(exit) => exit.into(),
-        Err(error) if error.is_quiet() => ExitCode::SUCCESS,
-        Err(error) => {
-            output::say(&error.message);
-            error.hint.iter().for_each(|hint| output::say(&format!("hint: {hint}")));
-            if let Exit::Command(code) = error.exit { code.into() } else { ExitCode::FAILURE }
-        }
+impl Call {
+    /// A call as `mesita compose`.
+    pub(crate) fn of_mesita(own_flags: Vec<OsString>, words: Vec<OsString>) -> Self {
+        Self { name: "mesita compose", own_flags, words }
     }
 }
 
-fn start(cli: ComposeCli) -> Result<Exit, ClientError> {
-    let printer = Printer::new(Format::Table);
-    let Some(command) = cli.command else {
-        return printer.data(&[ComposeCli::command().render_help().to_string()]).map(|()| Exit::Ok);
+/// The call that the words mean if the first one, the name of the program, is `docker-compose`.
+pub(crate) fn call_by_name(words: &[OsString]) -> Option<Call> {
+    let (_, words) =
+        words.split_first().filter(|(program, _)| Path::new(program).ends_with("docker-compose"))?;
+    // The program starts itself with these commands, under the name that its file has.
+    let is_internal = match words {
+        [first, ..] if first == "launcher" || first == "demo-web" => true,
+        [first, rest @ ..] => {
+            first == "dev" && rest.iter().any(|word| word.as_encoded_bytes().starts_with(b"--background"))
+        }
+        [] => false,
     };
-    // mesita's variables and configuration files apply as they do for `mesita up`.
-    let (own, mut layers) = (Cli::parse_from(["mesita", "up"]), Layers::default());
-    config_layers::add_environment(&own, &mut layers)?;
-    config_layers::add_files(&own, &mut layers)?;
-    let global = Global::new(&own.global, &layers.effective(NodeCommand::Node));
+    // The `docker` command passes its own flags to a plugin, and then the plugin's name.
+    let mut words = words.to_vec();
+    let start = usize::from(words.first().is_some_and(|word| is_completion(word) || word == "help"));
+    let place = start + DockerFlags::count(&words[start..]);
+    let plugin = words.get(place).is_some_and(|word| word == "compose").then(|| words.remove(place));
+    let name = if plugin.is_some() { "docker compose" } else { "docker-compose" };
+    (!is_internal).then(|| Call { name, own_flags: Vec::new(), words })
+}
+
+/// Compose's command line.
+pub(crate) fn command() -> clap::Command {
+    ComposeCli::command()
+}
+
+/// Runs a command, and returns its exit code. As with Compose, that is 1 for all failures of the program itself.
+pub(crate) fn main(call: Call) -> ExitCode {
+    let (mut command, printer) = (command().bin_name(call.name), Printer::new(Format::Table));
+    match call.words.split_first() {
+        Some((first, _)) if first == "docker-cli-plugin-metadata" => {
+            return finish(printer.document(&config::plugin_metadata()).map(|()| Exit::Ok), false);
+        }
+        Some((first, rest)) if is_completion(first) => {
+            return finish(printer.data(&config::complete(&command, rest)).map(|()| Exit::Ok), false);
+        }
+        _ => {}
+    }
+    let parsed = usage::parse(&mut command, call.words).and_then(|found| {
+        let own = Cli::try_parse_from(
+            [vec![OsString::from("mesita")], call.own_flags, vec!["up".into()]].concat(),
+        )?;
+        let creates_containers =
+            found.subcommand_name().is_some_and(|name| CREATING_COMMANDS.contains(&name));
+        Ok((ComposeCli::from_arg_matches(&found)?, own, creates_containers))
+    });
+    let (cli, own, creates_containers) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => {
+            usage::print(&error);
+            return ExitCode::from(u8::from(error.use_stderr()));
+        }
+    };
+    let is_json = cli.global.progress.as_deref() == Some("json");
+    let outcome = match cli.command {
+        _ if cli.version => config::Version::default().print(printer),
+        // The version does not depend on any file, so a mistake in one must not hide it.
+        Some(Command::Config(config::Command::Version(version))) => version.print(printer),
+        Some(command) => start(command, cli.global, &own, creates_containers),
+        None => printer.data(&[command.render_help().to_string()]).map(|()| Exit::Ok),
+    };
+    finish(outcome, is_json)
+}
+
+fn is_completion(word: &OsString) -> bool {
+    word == "__complete" || word == "__completeNoDesc"
+}
+
+fn finish(outcome: Result<Exit, ClientError>, is_json: bool) -> ExitCode {
+    let error = match outcome {
+        Ok(exit) => return exit.into(),
+        Err(error) if error.is_quiet() => return ExitCode::SUCCESS,
+        Err(error) => error,
+    };
+    if is_json {
+        output::say(&json!({ "error": true, "message": error.message }).to_string());
+    } else {
+        output::say(&error.message);
+        error.hint.iter().for_each(|hint| output::say(&format!("hint: {hint}")));
+    }
+    if let Exit::Command(code) = error.exit { code.into() } else { ExitCode::FAILURE }
+}
+
+fn start(
+    command: Command,
+    mut flags: ComposeFlags,
+    own: &Cli,
+    creates_containers: bool,
+) -> Result<Exit, ClientError> {
+    complete_environment(&flags)?;
+    flags.add_variables(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
+    let (global, settings) = own_options(own, flags.docker.is_verbose())?;
     own_log::start(&global)?;
-    let (settings, progress) =
-        (layers.effective(NodeCommand::Dev), Progress::new(cli.global.progress.as_deref()));
-    let context = Context { flags: cli.global, global, settings, printer, progress };
+    let (printer, has_warned) = (Printer::new(Format::Table), AtomicBool::new(flags.docker.hides_warnings()));
+    let progress = Progress::new(flags.progress.as_deref());
+    let context = Context { flags, global, settings, printer, progress, creates_containers, has_warned };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|error| ClientError::new(format!("the runtime could not start: {error}")))?;
     let exit = runtime.block_on(run(command, &context));
     runtime.shutdown_background();
     exit
+}
+
+/// Gives this process the variables that Docker's flags stand for, and the `COMPOSE_*` variables of `.env`. A process cannot
+/// change its environment safely, so if one of them is missing, the program replaces itself and does not return.
+fn complete_environment(flags: &ComposeFlags) -> Result<(), ClientError> {
+    let mut changes = flags.docker.as_variables()?;
+    let variables = reader::first_variables(&flags.request()?, &DiskFiles).into_iter();
+    let of_compose = variables
+        .filter(|(name, _)| name.starts_with("COMPOSE_") && !ENV_FILE_VARIABLES.contains(&name.as_str()));
+    changes.extend(of_compose.map(|(name, value)| (name, Some(value.into()))));
+    changes.retain(|(name, value)| std::env::var_os(name) != *value);
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let (mut again, mut words) = (std::process::Command::new(setup::own_program()?), std::env::args_os());
+    again.arg0(words.next().unwrap_or_default()).args(words);
+    for (name, value) in changes {
+        match value {
+            Some(value) => again.env(name, value),
+            None => again.env_remove(name),
+        };
+    }
+    Err(ClientError::new(format!(
+        "this program cannot start with the variables of the project: {}",
+        again.exec()
+    )))
+}
+
+/// mesita's flags, variables and configuration files apply as they do for `mesita up`.
+fn own_options(own: &Cli, is_verbose: bool) -> Result<(Global, Settings), ClientError> {
+    if own.global.json
+        || own.global.quiet
+        || own.global.flags.has(&settings::OUTPUT)
+        || own.global.flags.has(&settings::COLOR)
+    {
+        return Err(ClientError::new(
+            "--json, --output, --quiet and --color of mesita do not apply to this command of Compose",
+        )
+        .hint("its --help lists its own flags, such as --format"));
+    }
+    let mut layers = Layers::default();
+    config_layers::add_flags(own, &mut layers);
+    config_layers::add_environment(own, &mut layers)?;
+    config_layers::add_files(own, &mut layers)?;
+    let mut global = Global::new(&own.global, &layers.effective(NodeCommand::Node));
+    if is_verbose {
+        global.log_level = ("debug".to_owned(), "--verbose".to_owned());
+    }
+    Ok((global, layers.effective(NodeCommand::Dev)))
 }
 
 async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {

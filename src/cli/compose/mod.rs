@@ -1,6 +1,6 @@
 //! `mesita compose`: the command line of Docker Compose v5, with its defaults, output and exit codes.
 //!
-//! [`entry::arguments`] recognizes the ways in which the program is called as Compose, and [`entry::main`] parses the
+//! [`entry::call_by_name`] recognizes a call under the name `docker-compose`, and [`entry::main`] parses the
 //! command line and runs a command with a `context::Context`. The commands are in groups: `lifecycle` changes what runs, with
 //! one request to the cluster each. `inspect` and `sessions` look at containers and into them, through the engine. `images`
 //! builds, pulls and pushes, and `config` only reads the files.
@@ -8,9 +8,12 @@
 mod args;
 mod config;
 mod context;
+mod docker_flags;
 pub(crate) mod entry;
 mod images;
 mod inspect;
 mod lifecycle;
+mod phrases;
 mod progress;
 mod sessions;
+mod usage;

@@ -3,4 +3,5 @@
 pub(crate) mod flags;
 pub(crate) mod global;
 
+pub(crate) mod project;
 pub(crate) mod sources;

@@ -47,10 +47,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use canonical::{Canonical, Notation, SkippedSteps, yaml_text};
-pub use substitute::VariableUse;
 pub use document::read_document;
 pub use model::Project;
 pub use problem::{Definition, Position, Problem, ProblemKind, Warning, WarningKind};
+pub use substitute::VariableUse;
 pub use summary::summaries;
 pub use texts::{FileError, Files};
 pub use typed::one_off::OneOffChanges;
@@ -143,7 +143,8 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
     let warnings = diagnostics.finish()?;
     // Without a project there is a problem.
     let (merged, project) = merged.zip(project).ok_or_else(Vec::new)?;
-    let mut canonical = Canonical::new(&merged.document, &merged.name, &merged.part.folder, SkippedSteps::default());
+    let mut canonical =
+        Canonical::new(&merged.document, &merged.name, &merged.part.folder, SkippedSteps::default());
     canonical.select(&project, &[], SkippedSteps::default());
     Ok(Loaded { project, warnings, files: texts.into_paths(), hashed_texts: canonical.hashed_texts() })
 }
@@ -182,7 +183,11 @@ fn project_variables(request: &Request, texts: &Texts<'_>) -> Arc<variables::Var
 ///
 /// # Errors
 /// The same as those of [`load`].
-pub fn describe(request: &Request, files: &dyn Files, skipped: SkippedSteps) -> Result<Description, Vec<Problem>> {
+pub fn describe(
+    request: &Request,
+    files: &dyn Files,
+    skipped: SkippedSteps,
+) -> Result<Description, Vec<Problem>> {
     let diagnostics = Diagnostics::default();
     let texts = Texts::new(files, &request.current_directory);
     let mut assembler = Assembler::new(&texts, &diagnostics);
@@ -192,7 +197,9 @@ pub fn describe(request: &Request, files: &dyn Files, skipped: SkippedSteps) -> 
     if let Some(merged) = merged.as_ref().filter(|_| !skipped.interpolation && !diagnostics.has_problems()) {
         let request = Request { allows_missing_env_files: skipped.env_files, ..request.clone() };
         project = typed_project(&request, merged, &texts, &diagnostics);
-        diagnostics.forget(|problem| is_limit_of_mesita(problem, &merged.document) || skipped.consistency && is_inconsistency(problem));
+        diagnostics.forget(|problem| {
+            is_limit_of_mesita(problem, &merged.document) || skipped.consistency && is_inconsistency(problem)
+        });
     }
     let warnings = diagnostics.finish()?;
     let merged = merged.ok_or_else(Vec::new)?;
@@ -215,7 +222,8 @@ pub fn first_variables(request: &Request, files: &dyn Files) -> BTreeMap<String,
 /// The `chosen` services and those that they depend on, or all services if none is chosen.
 #[must_use]
 pub fn needed_services(services: &BTreeMap<String, Service>, chosen: &[String]) -> BTreeSet<String> {
-    let mut next: Vec<&String> = if chosen.is_empty() { services.keys().collect() } else { chosen.iter().collect() };
+    let mut next: Vec<&String> =
+        if chosen.is_empty() { services.keys().collect() } else { chosen.iter().collect() };
     let mut needed = BTreeSet::new();
     while let Some(name) = next.pop() {
         if let Some(service) = services.get(name)
@@ -243,7 +251,12 @@ fn merge_files(request: &Request, assembler: &Assembler<'_>) -> Option<Merged> {
     Some(Merged { name, part, document })
 }
 
-fn typed_project(request: &Request, merged: &Merged, texts: &Texts<'_>, diagnostics: &Diagnostics) -> Option<Project> {
+fn typed_project(
+    request: &Request,
+    merged: &Merged,
+    texts: &Texts<'_>,
+    diagnostics: &Diagnostics,
+) -> Option<Project> {
     let Merged { name, part, document } = merged;
     let choices = typed::Choices {
         name,
@@ -257,9 +270,13 @@ fn typed_project(request: &Request, merged: &Merged, texts: &Texts<'_>, diagnost
         service.platform = platform.map(str::to_owned);
     }
     let needed = needed_services(&project.services, &request.services);
-    for name in project.services.keys().filter(|name| request.allows_missing_env_files || !needed.contains(*name)) {
+    for name in
+        project.services.keys().filter(|name| request.allows_missing_env_files || !needed.contains(*name))
+    {
         let path = format!("services.{name}.env_file");
-        diagnostics.forget(|problem| matches!(problem.kind, ProblemKind::Unreadable { .. }) && problem.path.starts_with(&path));
+        diagnostics.forget(|problem| {
+            matches!(problem.kind, ProblemKind::Unreadable { .. }) && problem.path.starts_with(&path)
+        });
     }
     Some(project)
 }
@@ -268,7 +285,9 @@ fn typed_project(request: &Request, merged: &Merged, texts: &Texts<'_>, diagnost
 fn is_limit_of_mesita(problem: &Problem, document: &Node) -> bool {
     let service = || document.get("services")?.get(problem.path.strip_prefix("services.")?);
     match problem.kind {
-        ProblemKind::Unsupported { .. } | ProblemKind::Refused { .. } | ProblemKind::Missing { key: "services" } => true,
+        ProblemKind::Unsupported { .. }
+        | ProblemKind::Refused { .. }
+        | ProblemKind::Missing { key: "services" } => true,
         ProblemKind::Missing { .. } => service().is_some_and(|service| service.get("provider").is_some()),
         _ => false,
     }
@@ -279,7 +298,9 @@ fn is_inconsistency(problem: &Problem) -> bool {
     match problem.kind {
         ProblemKind::Undefined { .. } => problem.position.is_some(),
         ProblemKind::Missing { key } => key == "image or build",
-        ProblemKind::DisabledService { .. } | ProblemKind::Conflict { .. } | ProblemKind::Cycle { .. } => true,
+        ProblemKind::DisabledService { .. } | ProblemKind::Conflict { .. } | ProblemKind::Cycle { .. } => {
+            true
+        }
         _ => false,
     }
 }

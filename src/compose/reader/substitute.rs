@@ -56,7 +56,11 @@ pub(super) fn add_uses(text: &str, uses: &mut BTreeMap<String, VariableUse>) {
         let operation = operation.strip_prefix(':').unwrap_or(operation);
         let after_sign = |sign: char| operation.strip_prefix(sign).unwrap_or_default().to_owned();
         if !name.is_empty() {
-            let found = VariableUse { default: after_sign('-'), alternative: after_sign('+'), is_required: operation.starts_with('?') };
+            let found = VariableUse {
+                default: after_sign('-'),
+                alternative: after_sign('+'),
+                is_required: operation.starts_with('?'),
+            };
             uses.insert(name.to_owned(), found);
         }
     }

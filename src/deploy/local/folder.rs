@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::{env, fs, io};
 
 use mesita_base::text;
@@ -16,6 +17,44 @@ use crate::{ClientError, Exit};
 
 /// Maximum size of a compose file, in bytes. A long one has a few thousand lines.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
+
+/// The choice of the command line. Like the current directory and the environment, it holds for the whole process.
+static CHOICE: OnceLock<ProjectChoice> = OnceLock::new();
+
+/// Standard input, which can be read only once, although a command may read its compose file several times.
+static STANDARD_INPUT: OnceLock<Result<String, FileError>> = OnceLock::new();
+
+/// What a command line says about the project that it means instead of that of the current folder.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProjectChoice {
+    /// Its compose files.
+    pub files: Vec<PathBuf>,
+    /// Its name.
+    pub name: Option<String>,
+    /// Its folder.
+    pub folder: Option<PathBuf>,
+    /// Its active profiles.
+    pub profiles: Vec<String>,
+    /// Its environment files.
+    pub env_files: Vec<PathBuf>,
+}
+
+/// Makes the functions of this module mean the chosen project. A program calls this at most once, before them.
+///
+/// # Errors
+/// A file or the folder does not exist. A command must not fall back to another project then.
+pub fn choose(choice: ProjectChoice) -> Result<(), ClientError> {
+    let mut paths = choice
+        .files
+        .iter()
+        .filter(|file| *file != Path::new("-"))
+        .chain(&choice.env_files)
+        .chain(&choice.folder);
+    if let Some((path, error)) = paths.find_map(|path| Some((path, fs::metadata(path).err()?))) {
+        return Err(ClientError::with(Exit::Usage, format!("cannot read {}: {error}", path.display())));
+    }
+    CHOICE.set(choice).map_err(|_| ClientError::new("the project is chosen already"))
+}
 
 /// The compose project to which the current folder belongs, or else just the folder.
 ///
@@ -38,7 +77,7 @@ pub fn without_compose_file() -> Result<Project, ClientError> {
 }
 
 /// The project of the current folder with the name under which it was started, because `up` can choose another name or
-/// file. `started` has the projects to choose from. COMPOSE_PROJECT_NAME overrides all of them.
+/// file. `started` has the projects to choose from. A chosen name or file overrides all of them.
 ///
 /// # Errors
 /// The current directory does not exist any more.
@@ -47,12 +86,19 @@ pub fn as_started(started: impl Iterator<Item = ProjectRecord>) -> Result<Projec
     if let Some(name) = chosen_name() {
         return Ok(Project { name: Some(name), ..here });
     }
+    if here.name.is_some()
+        && CHOICE.get().is_some_and(|choice| !choice.files.is_empty() || !choice.env_files.is_empty())
+    {
+        // Other files of the same folder may describe another project.
+        return Ok(here);
+    }
     Ok(started_in_folder(&here, started, &EngineChoice::current()).unwrap_or(here))
 }
 
-/// The name that the environment gives to the project.
+/// The name that the command line or the environment gives to the project.
 pub fn chosen_name() -> Option<String> {
-    env::var("COMPOSE_PROJECT_NAME").ok().filter(|name| !name.is_empty())
+    let typed = CHOICE.get().and_then(|choice| choice.name.clone());
+    typed.or_else(|| env::var("COMPOSE_PROJECT_NAME").ok()).filter(|name| !name.is_empty())
 }
 
 /// The project that a command without definitions means: that of the current folder as it runs, or else that of the
@@ -106,14 +152,21 @@ pub fn has_compose_file(request: &Request) -> bool {
     compose_folder(request).is_some()
 }
 
-/// A request for the project of the current folder.
+/// A request for the project of the current folder, or for the chosen one.
 ///
 /// # Errors
 /// The current directory does not exist any more.
 pub fn request() -> Result<Request, ClientError> {
     let variables = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let ProjectChoice { files, name, folder, profiles, env_files } =
+        CHOICE.get().cloned().unwrap_or_default();
     Ok(Request {
+        files,
+        project_name: name,
+        project_directory: folder,
+        profiles,
+        env_files,
         current_directory: current_directory()?,
         environment: variables.collect::<BTreeMap<_, _>>(),
         ..Request::default()
@@ -134,27 +187,31 @@ pub struct DiskFiles;
 
 impl Files for DiskFiles {
     fn read_text(&self, path: &Path) -> Result<String, FileError> {
-        let unreadable = |error: io::Error| match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => FileError::Missing,
-            _ => FileError::Unreadable(error.to_string()),
-        };
-        let is_stdin = path == Path::new("-");
-        let source: Box<dyn io::Read> = if is_stdin {
-            Box::new(io::stdin())
-        } else {
-            Box::new(fs::File::open(path).map_err(unreadable)?)
-        };
-        let mut bytes = Vec::new();
-        source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
-        if bytes.len() as u64 > MAX_FILE_BYTES {
-            return Err(FileError::Unreadable(format!("it has more than {MAX_FILE_BYTES} bytes")));
+        if path == Path::new("-") {
+            return STANDARD_INPUT.get_or_init(|| read_text(&mut io::stdin())).clone();
         }
-        text::decode(&bytes).map_err(|problem| FileError::Unreadable(problem.to_owned()))
+        read_text(&mut fs::File::open(path).map_err(unreadable)?)
     }
 
     fn names(&self, folder: &Path) -> Vec<String> {
         let entries = fs::read_dir(folder).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+    }
+}
+
+fn read_text(source: &mut dyn io::Read) -> Result<String, FileError> {
+    let mut bytes = Vec::new();
+    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    if bytes.len() as u64 > MAX_FILE_BYTES {
+        return Err(FileError::Unreadable(format!("it has more than {MAX_FILE_BYTES} bytes")));
+    }
+    text::decode(&bytes).map_err(|problem| FileError::Unreadable(problem.to_owned()))
+}
+
+fn unreadable(error: io::Error) -> FileError {
+    match error.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => FileError::Missing,
+        _ => FileError::Unreadable(error.to_string()),
     }
 }
 

@@ -42,7 +42,7 @@ pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use error::EngineError;
 pub use events::{PastEvent, past_events};
 pub use existing::{has_network, has_volume};
-pub use origin::{ImageOrigin, origin_of};
+pub use origin::{ImageOrigin, digest_in_registry, origin_of};
 pub use platform::{find_image_for, platform_of};
 pub use port_tunnel::connect_inside;
 pub use pull::{LayerProgress, PullError, PullProgress, check_source, pull, pull_for};

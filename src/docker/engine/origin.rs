@@ -62,6 +62,23 @@ pub async fn origin_of(
     })
 }
 
+/// The digest that an image has in its registry now.
+///
+/// # Errors
+/// The registry does not answer or does not have the image, or the engine is Podman, which cannot ask it.
+pub async fn digest_in_registry(
+    client: &bollard::Docker,
+    image: &str,
+    logins: &RegistryLogins,
+) -> Result<String, String> {
+    let (credentials, _) = credentials_for(registry(image), logins).await;
+    let found = client
+        .inspect_registry_image(&with_tag(image), credentials)
+        .await
+        .map_err(|error| explain(&error))?;
+    found.descriptor.digest.ok_or_else(|| "the registry names no digest".to_owned())
+}
+
 /// Checks that the registry has the tag, and the content that this engine has. The tag may have moved on since the pull.
 async fn ask_docker(
     client: &bollard::Docker,

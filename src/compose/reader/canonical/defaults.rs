@@ -18,7 +18,8 @@ pub(super) fn add(document: &mut Map<String, Value>, project: &str, variables: &
         add_missing(document.entry("networks").or_insert(Value::Null), "default", json!({}));
     }
     for section in ["networks", "volumes", "secrets", "configs"] {
-        for (key, resource) in document.get_mut(section).and_then(Value::as_object_mut).into_iter().flatten() {
+        for (key, resource) in document.get_mut(section).and_then(Value::as_object_mut).into_iter().flatten()
+        {
             let name = if is_true(&resource["external"]) { key.clone() } else { format!("{project}_{key}") };
             add_missing(resource, "name", name);
         }
@@ -26,7 +27,10 @@ pub(super) fn add(document: &mut Map<String, Value>, project: &str, variables: &
 }
 
 fn complete_service(service: &mut Value, variables: &Variables) {
-    if service["provider"].is_null() && service["network_mode"].is_null() && entries(&service["networks"]).next().is_none() {
+    if service["provider"].is_null()
+        && service["network_mode"].is_null()
+        && entries(&service["networks"]).next().is_none()
+    {
         service["networks"] = json!({ "default": null });
     }
     if service["pull_policy"] == "if_not_present" {
@@ -55,13 +59,16 @@ fn complete_service(service: &mut Value, variables: &Variables) {
 /// The services that a service uses, each with whether a restart of it restarts the user.
 fn implied_dependencies(service: &Value) -> Vec<(String, bool)> {
     let name = |entry: &String| entry.split(':').next().unwrap_or_default().to_owned();
-    let mut found: Vec<(String, bool)> = texts(&service["links"]).iter().map(|link| (name(link), true)).collect();
+    let mut found: Vec<(String, bool)> =
+        texts(&service["links"]).iter().map(|link| (name(link), true)).collect();
     for namespace in ["network_mode", "ipc", "pid", "uts", "cgroup"] {
         let owner = service[namespace].as_str().and_then(|mode| mode.strip_prefix("service:"));
         found.extend(owner.map(|owner| (owner.to_owned(), true)));
     }
     let sources = texts(&service["volumes_from"]);
-    found.extend(sources.iter().filter(|source| !source.starts_with("container:")).map(|source| (name(source), false)));
+    found.extend(
+        sources.iter().filter(|source| !source.starts_with("container:")).map(|source| (name(source), false)),
+    );
     found
 }
 

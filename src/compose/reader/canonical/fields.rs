@@ -21,7 +21,10 @@ pub(super) fn project(name: &str, document: &Value, notation: Notation) -> Value
     if !name.is_empty() {
         all.insert("name".to_owned(), json!(name));
     }
-    all.insert("services".to_owned(), convert(&document["services"], Shape::Map(&Shape::Record(schema::SERVICE)), notation));
+    all.insert(
+        "services".to_owned(),
+        convert(&document["services"], Shape::Map(&Shape::Record(schema::SERVICE)), notation),
+    );
     all.extend(record(document, schema::PROJECT, notation));
     if notation == Notation::Json {
         all.shift_remove("models");
@@ -40,7 +43,9 @@ pub(super) fn service(service: &Value, notation: Notation) -> Value {
 pub(super) fn sorted(value: &Value, notation: Notation) -> Value {
     match value {
         Value::Array(list) => list.iter().map(|item| sorted(item, notation)).collect(),
-        Value::Object(map) => ordered(map.iter().map(|(key, value)| (key.clone(), sorted(value, notation))), notation).into(),
+        Value::Object(map) => {
+            ordered(map.iter().map(|(key, value)| (key.clone(), sorted(value, notation))), notation).into()
+        }
         _ => value.clone(),
     }
 }
@@ -66,7 +71,9 @@ fn natural_order(key: &str) -> Vec<(u8, u64)> {
                 parts.push((NUMBER, number.saturating_mul(10).saturating_add(digit)));
             }
             (Some(digit), None) => parts.push((NUMBER, digit)),
-            (None, _) => parts.push((if letter.is_alphabetic() == number.is_some() { 0 } else { 2 }, letter.into())),
+            (None, _) => {
+                parts.push((if letter.is_alphabetic() == number.is_some() { 0 } else { 2 }, letter.into()))
+            }
         }
     }
     parts
@@ -78,7 +85,9 @@ fn extensions(mapping: &Value, notation: Notation) -> Map<String, Value> {
 }
 
 fn record(mapping: &Value, keys: Keys, notation: Notation) -> Map<String, Value> {
-    let printed = keys.iter().filter_map(|(key, shape)| Some(((*key).to_owned(), field(&mapping[key], *shape, notation)?)));
+    let printed = keys
+        .iter()
+        .filter_map(|(key, shape)| Some(((*key).to_owned(), field(&mapping[key], *shape, notation)?)));
     let mut printed: Map<String, Value> = printed.collect();
     if notation == Notation::Yaml {
         printed.extend(extensions(mapping, notation));
@@ -124,25 +133,38 @@ fn convert(value: &Value, shape: Shape, notation: Notation) -> Value {
         Shape::Bytes => json!(units::bytes(&written).map_or(written, |bytes| bytes.to_string())),
         Shape::Duration => json!(units::duration_ms(&written).map_or(written, duration)),
         Shape::Mode => json!(value.as_u64().map_or(written, |mode| format!("0{mode:o}"))),
-        Shape::Pairs => ordered(pairs(value).map(|(name, value)| (name, json!(value.unwrap_or_default()))), notation).into(),
+        Shape::Pairs => {
+            ordered(pairs(value).map(|(name, value)| (name, json!(value.unwrap_or_default()))), notation)
+                .into()
+        }
         Shape::Variables => ordered(pairs(value).map(|(name, value)| (name, json!(value))), notation).into(),
         Shape::Hosts => json!(hosts(value)),
-        Shape::Ssh => pairs(value).map(|(id, path)| path.map_or_else(|| id.clone(), |path| format!("{id}: {path}"))).collect(),
+        Shape::Ssh => pairs(value)
+            .map(|(id, path)| path.map_or_else(|| id.clone(), |path| format!("{id}: {path}")))
+            .collect(),
         Shape::Ulimit if value.is_object() => {
-            let limit = if notation == Notation::Json { Shape::Integer } else { Shape::Explicit(&Shape::Integer) };
-            ["soft", "hard"].into_iter().filter_map(|key| Some((key, field(&value[key], limit, notation)?))).collect()
+            let limit =
+                if notation == Notation::Json { Shape::Integer } else { Shape::Explicit(&Shape::Integer) };
+            ["soft", "hard"]
+                .into_iter()
+                .filter_map(|key| Some((key, field(&value[key], limit, notation)?)))
+                .collect()
         }
         Shape::Ulimit => convert(value, Shape::Integer, notation),
         Shape::Device(key, limit) => {
-            let name = |key: &str| if notation == Notation::Json { key[..1].to_uppercase() + &key[1..] } else { key.to_owned() };
+            let name = |key: &str| {
+                if notation == Notation::Json { key[..1].to_uppercase() + &key[1..] } else { key.to_owned() }
+            };
             json!({ name("path"): value["path"], name(key): convert(&value[key], *limit, notation) })
         }
         Shape::Explicit(inner) => convert(value, *inner, notation),
         Shape::Record(keys) | Shape::Embedded(keys) => record(value, keys, notation).into(),
         Shape::List(item) => items(value).iter().map(|value| convert(value, *item, notation)).collect(),
-        Shape::Map(entry) => {
-            ordered(entries(value).map(|(key, value)| (key.clone(), convert(value, *entry, notation))), notation).into()
-        }
+        Shape::Map(entry) => ordered(
+            entries(value).map(|(key, value)| (key.clone(), convert(value, *entry, notation))),
+            notation,
+        )
+        .into(),
     }
 }
 
@@ -184,7 +206,9 @@ fn hosts(value: &Value) -> Vec<String> {
         hosts.extend(texts(addresses).iter().map(|address| entry(name, address)));
     }
     for item in texts(value) {
-        hosts.extend(item.split_once('=').or_else(|| item.split_once(':')).map(|(name, address)| entry(name, address)));
+        hosts.extend(
+            item.split_once('=').or_else(|| item.split_once(':')).map(|(name, address)| entry(name, address)),
+        );
     }
     hosts.sort();
     hosts

@@ -33,7 +33,9 @@ impl LongForm<'_> {
         let mut value: Value = match &node.content {
             Content::Scalar(_) => to_json(node),
             Content::List(list) => list.iter().map(|item| below(ITEM, item)).collect(),
-            Content::Map(map) => map.iter().map(|entry| (entry.key.clone(), below(&entry.key, &entry.value))).collect(),
+            Content::Map(map) => {
+                map.iter().map(|entry| (entry.key.clone(), below(&entry.key, &entry.value))).collect()
+            }
         };
         match path.as_slice() {
             _ if value.is_null() => {}
@@ -46,8 +48,12 @@ impl LongForm<'_> {
             ["secrets" | "configs", _, "file"] => value = self.path(&node.at, &value),
             [section @ ("networks" | "volumes" | "secrets" | "configs"), _] => {
                 expand_external(&mut value);
-                let is_bound = *section == "volumes" && value["driver"] == "local" && value["driver_opts"]["o"] == "bind";
-                if let Some(device) = node.get("driver_opts").and_then(|options| options.get("device")).filter(|_| is_bound) {
+                let is_bound = *section == "volumes"
+                    && value["driver"] == "local"
+                    && value["driver_opts"]["o"] == "bind";
+                if let Some(device) =
+                    node.get("driver_opts").and_then(|options| options.get("device")).filter(|_| is_bound)
+                {
                     value["driver_opts"]["device"] = self.path(&device.at, &to_json(device));
                 }
             }
@@ -72,7 +78,10 @@ impl LongForm<'_> {
 
     /// The context of a build: a path, an address or another service.
     fn context(&self, at: &Location, value: &Value) -> Value {
-        let is_remote = |text: &str| text.contains("://") || ["service:", "git@", "github.com/"].iter().any(|start| text.starts_with(start));
+        let is_remote = |text: &str| {
+            text.contains("://")
+                || ["service:", "git@", "github.com/"].iter().any(|start| text.starts_with(start))
+        };
         if value.as_str().is_some_and(is_remote) { value.clone() } else { self.path(at, value) }
     }
 
@@ -105,14 +114,18 @@ impl LongForm<'_> {
     fn expand_files(&self, key: &[&str], node: &Node, value: &mut Value) {
         let at = &node.at;
         match key {
-            ["env_file"] if !value.is_array() => *value = json!([{ "path": self.path(at, value), "required": true }]),
+            ["env_file"] if !value.is_array() => {
+                *value = json!([{ "path": self.path(at, value), "required": true }])
+            }
             ["env_file", ITEM] if value.is_object() => add_missing(value, "required", true),
             ["env_file", ITEM] => *value = json!({ "path": self.path(at, value), "required": true }),
             ["label_file"] if !value.is_array() => *value = json!([self.path(at, value)]),
             ["env_file", ITEM, "path"] | ["label_file", ITEM] | ["develop", "watch", ITEM, "path"] => {
                 *value = self.path(at, value);
             }
-            ["secrets" | "configs", ITEM, "mode"] | ["volumes", ITEM, "tmpfs", "mode"] => expand_mode(node, value),
+            ["secrets" | "configs", ITEM, "mode"] | ["volumes", ITEM, "tmpfs", "mode"] => {
+                expand_mode(node, value)
+            }
             ["volumes", ITEM] => {
                 if let Some(mount) = value.as_str().and_then(short_mount) {
                     *value = mount;
@@ -136,7 +149,11 @@ impl LongForm<'_> {
 fn expand_settings(key: &[&str], value: &mut Value) {
     match key {
         ["depends_on" | "networks" | "models"] if value.is_array() => {
-            let each = if key == ["depends_on"] { json!({ "condition": "service_started", "required": true }) } else { Value::Null };
+            let each = if key == ["depends_on"] {
+                json!({ "condition": "service_started", "required": true })
+            } else {
+                Value::Null
+            };
             *value = texts(value).into_iter().map(|name| (name, each.clone())).collect();
         }
         ["depends_on", _] => {
@@ -146,7 +163,9 @@ fn expand_settings(key: &[&str], value: &mut Value) {
         ["dns"] => *value = texts(value).into_iter().filter(|server| !server.is_empty()).collect(),
         ["develop", "watch", ITEM, "ignore" | "include"] => *value = json!(texts(value)),
         ["gpus"] if value.is_string() => *value = json!([{ "count": "all" }]),
-        ["gpus", ITEM] | ["deploy", "resources", "reservations", "devices", ITEM] if value["device_ids"].is_null() => {
+        ["gpus", ITEM] | ["deploy", "resources", "reservations", "devices", ITEM]
+            if value["device_ids"].is_null() =>
+        {
             add_missing(value, "count", "all");
         }
         ["devices", ITEM] if value.is_string() => {
@@ -187,7 +206,8 @@ fn expand_external(resource: &mut Value) {
 
 /// The list stays as it is if an entry has a variable.
 fn expand_ports(list: &mut Value) {
-    let long = |port: &Value| if port.is_object() { Some(vec![port.clone()]) } else { short_ports(&text(port)?) };
+    let long =
+        |port: &Value| if port.is_object() { Some(vec![port.clone()]) } else { short_ports(&text(port)?) };
     if let Some(ports) = items(list).iter().map(long).collect::<Option<Vec<_>>>() {
         *list = ports.into_iter().flatten().collect();
     }
@@ -205,13 +225,15 @@ fn short_ports(written: &str) -> Option<Vec<Value>> {
     };
     let (address, protocol) = written.rsplit_once('/').unwrap_or((written, "tcp"));
     let mut parts = address.rsplitn(3, ':');
-    let (targets, host, ip) = (range(parts.next()?)?, parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let (targets, host, ip) =
+        (range(parts.next()?)?, parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     let mut hosts = if host.is_empty() { None } else { Some(range(host)?) };
     let is_single = targets.start() == targets.end();
     let port = |target: u16| {
         let mut port = json!({ "target": target, "protocol": protocol.to_ascii_lowercase() });
         if let Some(next) = hosts.as_mut().and_then(Iterator::next) {
-            port["published"] = json!(if is_single && host.contains('-') { host.to_owned() } else { next.to_string() });
+            port["published"] =
+                json!(if is_single && host.contains('-') { host.to_owned() } else { next.to_string() });
         }
         if !ip.is_empty() {
             port["host_ip"] = json!(ip.trim_matches(['[', ']']));
@@ -244,7 +266,9 @@ fn short_mount(written: &str) -> Option<Value> {
             "rw" if mount["read_only"] == true => mount["read_only"] = json!(false),
             "nocopy" => mount["volume"]["nocopy"] = json!(true),
             "z" | "Z" => mount["bind"]["selinux"] = json!(option),
-            "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => mount["bind"]["propagation"] = json!(option),
+            "private" | "rprivate" | "shared" | "rshared" | "slave" | "rslave" => {
+                mount["bind"]["propagation"] = json!(option)
+            }
             _ => {}
         }
     }
@@ -257,12 +281,16 @@ fn short_mount(written: &str) -> Option<Value> {
 /// Removes the items of a list of a service that a later item replaces.
 fn remove_repetitions(key: &[&str], list: &mut Value) {
     match key {
-        ["cap_add" | "cap_drop" | "dns" | "dns_opt" | "dns_search" | "expose" | "links" | "profiles" | "tmpfs"]
+        [
+            "cap_add" | "cap_drop" | "dns" | "dns_opt" | "dns_search" | "expose" | "links" | "profiles"
+            | "tmpfs",
+        ]
         | ["networks", _, "aliases" | "link_local_ips"] => keep_last(list, text),
         ["volumes" | "devices" | "secrets"] => keep_last(list, |item| text(&item["target"])),
         ["env_file"] => keep_last(list, |item| text(&item["path"])),
         ["ports"] => keep_last(list, |port| {
-            let parts = ["host_ip", "published", "target", "protocol"].map(|part| text(&port[part]).unwrap_or_default());
+            let parts = ["host_ip", "published", "target", "protocol"]
+                .map(|part| text(&port[part]).unwrap_or_default());
             port.is_object().then(|| parts.join(" "))
         }),
         _ => {}

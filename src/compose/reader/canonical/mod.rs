@@ -79,7 +79,9 @@ impl Canonical {
         let Some(services) = self.document.get_mut("services").and_then(Value::as_object_mut) else { return };
         services.retain(|name, _| needed.contains(name));
         for (name, service) in services {
-            let (Some(typed), Some(service)) = (project.services.get(name), service.as_object_mut()) else { continue };
+            let (Some(typed), Some(service)) = (project.services.get(name), service.as_object_mut()) else {
+                continue;
+            };
             if !skipped.env_files {
                 service.shift_remove("env_file");
                 service.insert("environment".to_owned(), json!(typed.process.environment));
@@ -136,7 +138,9 @@ impl Canonical {
         let hashed = |service: &Value| {
             let mut service = service.clone();
             if let Some(keys) = service.as_object_mut() {
-                keys.retain(|key, _| !["build", "pull_policy", "scale", "depends_on", "profiles"].contains(&key.as_str()));
+                keys.retain(|key, _| {
+                    !["build", "pull_policy", "scale", "depends_on", "profiles"].contains(&key.as_str())
+                });
             }
             if let Some(Value::Object(deploy)) = service.get_mut("deploy") {
                 deploy.shift_remove("replicas");
@@ -161,7 +165,9 @@ impl Canonical {
 /// Escapes the characters that Go's JSON encoder escapes beyond what JSON requires. They occur only inside strings.
 fn escaped_json(json: &str) -> String {
     let special = ['<', '>', '&', '\u{2028}', '\u{2029}'];
-    special.into_iter().fold(json.to_owned(), |json, letter| json.replace(letter, &format!("\\u{:04x}", u32::from(letter))))
+    special
+        .into_iter()
+        .fold(json.to_owned(), |json, letter| json.replace(letter, &format!("\\u{:04x}", u32::from(letter))))
 }
 
 /// The entries of a mapping; none for other values.

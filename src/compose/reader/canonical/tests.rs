@@ -64,7 +64,10 @@ fn yaml_has_only_the_chosen_services_and_what_they_use() {
     assert_eq!(db.text(Notation::Yaml), expected);
     assert_eq!(db.profiles, ["tools".to_owned()].into());
     let web = shop(&["web"], SkippedSteps::default()).text(Notation::Yaml);
-    assert!(web.contains("      A9: \"1\"\n      A10: \"yes\"\n") && web.contains("    x-note: kept\n"), "{web}");
+    assert!(
+        web.contains("      A9: \"1\"\n      A10: \"yes\"\n") && web.contains("    x-note: kept\n"),
+        "{web}"
+    );
 }
 
 #[test]
@@ -101,7 +104,10 @@ fn a_missing_env_file_matters_only_to_services_that_are_needed() {
 
 #[test]
 fn every_text_is_read_back_as_it_was() {
-    let texts = ["", "1", "0x1f", "no", "~", "a: b", "a #b", "- a", "*a", "it's", " a", "a\tb", "a\nb", "a\n", "a\n\n", " a\nb", "a \nb", "\u{1b}"];
+    let texts = [
+        "", "1", "0x1f", "no", "~", "a: b", "a #b", "- a", "*a", "it's", " a", "a\tb", "a\nb", "a\n",
+        "a\n\n", " a\nb", "a \nb", "\u{1b}",
+    ];
     for text in texts {
         let value = json!({ "list": [text, { "key": text }, [text]], "last": {} });
         let written = yaml_text(&value, 2);

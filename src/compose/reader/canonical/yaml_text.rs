@@ -70,7 +70,9 @@ fn needs_escape(letter: char) -> bool {
 /// Whether a text has several lines, and a block (`|`) keeps all of its characters visible.
 fn can_be_literal(text: &str) -> bool {
     let has_hidden_space = text.ends_with(' ') || text.contains(" \n") || text.starts_with('\t');
-    text.contains('\n') && !has_hidden_space && !text.contains(|letter| !matches!(letter, '\n' | '\t') && needs_escape(letter))
+    text.contains('\n')
+        && !has_hidden_space
+        && !text.contains(|letter| !matches!(letter, '\n' | '\t') && needs_escape(letter))
 }
 
 /// A text on one line.
@@ -97,8 +99,10 @@ fn inline(text: &str) -> String {
 
 /// Whether a reader of YAML 1.1 or 1.2 would take the unquoted text for null, a boolean, a number or a date.
 fn resembles_other_type(text: &str) -> bool {
-    const WORDS: [&str; 16] =
-        ["", "~", "null", "true", "false", "y", "n", "yes", "no", "on", "off", ".inf", "+.inf", "-.inf", ".nan", "<<"];
+    const WORDS: [&str; 16] = [
+        "", "~", "null", "true", "false", "y", "n", "yes", "no", "on", "off", ".inf", "+.inf", "-.inf",
+        ".nan", "<<",
+    ];
     if WORDS.contains(&text.to_ascii_lowercase().as_str()) {
         return true;
     }
@@ -107,12 +111,20 @@ fn resembles_other_type(text: &str) -> bool {
         return false;
     }
     let digits = unsigned.replace('_', "");
-    let has_radix = |(prefix, radix)| digits.strip_prefix(prefix).is_some_and(|rest| u64::from_str_radix(rest, radix).is_ok());
-    let is_below = |part: &str, limit: u64| part.len() <= 2 && part.parse::<u64>().is_ok_and(|number| number < limit);
+    let has_radix = |(prefix, radix): (&str, u32)| {
+        digits.strip_prefix(prefix).is_some_and(|rest| u64::from_str_radix(rest, radix).is_ok())
+    };
+    let is_below =
+        |part: &str, limit: u64| part.len() <= 2 && part.parse::<u64>().is_ok_and(|number| number < limit);
     let is_base_60 = digits.split_once(':').is_some_and(|(first, rest)| {
-        first.parse::<u64>().is_ok() && rest.split('.').next().unwrap_or(rest).split(':').all(|part| is_below(part, 60))
+        first.parse::<u64>().is_ok()
+            && rest.split('.').next().unwrap_or(rest).split(':').all(|part| is_below(part, 60))
     });
     let date: Vec<&str> = text.split(['T', 't', ' ']).next().unwrap_or(text).split('-').collect();
-    let is_date = matches!(date[..], [year, month, day] if year.len() == 4 && is_below(month, 13) && is_below(day, 32));
-    digits.parse().is_ok_and(f64::is_finite) || [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().any(has_radix) || is_base_60 || is_date
+    let is_date =
+        matches!(date[..], [year, month, day] if year.len() == 4 && is_below(month, 13) && is_below(day, 32));
+    digits.parse().is_ok_and(f64::is_finite)
+        || [("0x", 16), ("0o", 8), ("0b", 2)].into_iter().any(has_radix)
+        || is_base_60
+        || is_date
 }

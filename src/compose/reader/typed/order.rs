@@ -8,7 +8,9 @@ use crate::reader::model::Service;
 ///
 /// # Errors
 /// Services wait for each other in a cycle. The result names its members, with the first one again at the end.
-pub(in crate::reader) fn start_order(services: &BTreeMap<String, Service>) -> Result<Vec<String>, Vec<String>> {
+pub(in crate::reader) fn start_order(
+    services: &BTreeMap<String, Service>,
+) -> Result<Vec<String>, Vec<String>> {
     let mut missing: BTreeMap<&str, usize> = BTreeMap::new();
     let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, service) in services {

@@ -62,6 +62,12 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
         .collect()
 }
 
+/// The hash that Docker Compose gives to the definition of a service. `hashed_text` is from [`Loaded::hashed_texts`].
+#[must_use]
+pub fn config_hash(hashed_text: &str) -> String {
+    mounted_files::sha256(hashed_text.as_bytes())
+}
+
 /// The user of a service as `USER[:GROUP]`: the one that its definition names, or else that of its image. Empty for root.
 ///
 /// # Errors

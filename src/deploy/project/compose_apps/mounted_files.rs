@@ -131,7 +131,7 @@ fn copy_path(state: &Path, service: &str, original: &Path) -> PathBuf {
     state.join(COPIES).join(format!("{service}-{checksum:08x}"))
 }
 
-fn sha256(bytes: &[u8]) -> String {
+pub(super) fn sha256(bytes: &[u8]) -> String {
     digest(&SHA256, bytes).as_ref().iter().fold(String::new(), |mut text, byte| {
         // Writing to a string cannot fail.
         let _ = write!(text, "{byte:02x}");
