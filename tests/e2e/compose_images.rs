@@ -81,5 +81,5 @@ fn pull_and_push_say_what_they_skip_and_what_fails() {
         code == Some(1) && progress.contains(" built Skipped") && progress.contains("cannot push"),
         "{progress}"
     );
-    assert_eq!(run(&["push", "--quiet", "--ignore-push-failures"]), (Some(0), String::new()));
+    assert_eq!(run(&["push", "--ignore-push-failures"]).0, Some(0));
 }

@@ -56,20 +56,26 @@ impl Progress {
         self.print(kind, name, "Warning", text, "");
     }
 
+    /// Reports a step that was not needed. `reason` may be empty.
+    pub(super) fn skipped(self, kind: &str, name: &str, reason: &str) {
+        self.print(kind, name, "Done", "Skipped", reason);
+    }
+
     /// Reports a step that has failed.
     pub(super) fn error(self, kind: &str, name: &str, details: &str) {
         self.print(kind, name, "Error", "Error", details);
     }
 
     fn print(self, kind: &str, name: &str, status: &str, text: &str, details: &str) {
+        let id = if kind.is_empty() { name.to_owned() } else { format!("{kind} {name}") };
         match self.form {
             Form::Quiet => {}
             Form::Plain => {
                 let prefix = if self.is_dry_run { " DRY-RUN MODE - " } else { "" };
-                say(&format!("{prefix} {kind} {name} {text} {details}"));
+                say(&format!("{prefix} {id} {text} {details}"));
             }
             Form::Json => {
-                let mut line = json!({ "id": format!("{kind} {name}"), "status": status, "text": text });
+                let mut line = json!({ "id": id, "status": status, "text": text });
                 if !details.is_empty() {
                     line["details"] = details.into();
                 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Seek as _, Write as _};
 use std::process::Stdio;
 
-use mesita_compose::reader::model::{Build, BuildContext, BuildSecret, NamedContext};
+use mesita_compose::reader::model::{Build, BuildSecret};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
@@ -12,6 +12,7 @@ use tokio::process::Command;
 use super::bake;
 use super::build_order::Show;
 use super::error::BuildFailure;
+use super::gaps::HOST_NETWORK;
 use super::options::{BuilderChoice, ImageOptions};
 use super::output::ERROR_LINES;
 use super::targets::Targets;
@@ -53,31 +54,15 @@ fn buildx() -> Command {
 
 /// Gives bake what the compose file gives the build. Otherwise it would ask the user.
 fn allow(command: &mut Command, build: &Build) {
-    let mut paths = Vec::from_iter(build.ssh.values().flatten());
-    if let BuildContext::Folder(folder) = &build.context {
-        paths.push(folder);
-    }
-    for context in build.named_contexts.values() {
-        if let NamedContext::Folder(folder) = context {
-            paths.push(folder);
-        }
-    }
-    for secret in build.secrets.values() {
-        match secret {
-            BuildSecret::File(path) => paths.push(path),
-            BuildSecret::Variable { name, value } => drop(command.env(name, value)),
-        }
-    }
-    command.args(
-        paths.iter().filter(|path| path.exists()).map(|path| format!("--allow=fs.read={}", path.display())),
-    );
+    // Each path in the file is one that the user has written, and `--allow` cannot name a cache folder that does not exist yet.
+    command.env("BUILDX_BAKE_ENTITLEMENTS_FS", "0");
     command.args(build.entitlements.iter().map(|name| format!("--allow={name}")));
-    command.args((!build.ssh.is_empty()).then_some("--allow=ssh"));
-    command.args((build.network.as_deref() == Some("host")).then_some("--allow=network.host"));
-    let caches = build.cache_from.iter().chain(&build.cache_to).flat_map(|cache| cache.split(','));
-    let folders =
-        caches.filter_map(|option| option.strip_prefix("src=").or_else(|| option.strip_prefix("dest=")));
-    command.args(folders.map(|folder| format!("--allow=fs={folder}")));
+    command.args((build.network.as_deref() == Some("host")).then(|| format!("--allow={HOST_NETWORK}")));
+    for secret in build.secrets.values() {
+        if let BuildSecret::Variable { name, value } = secret {
+            command.env(name, value);
+        }
+    }
 }
 
 /// Runs bake with a file, and shows both of its streams.

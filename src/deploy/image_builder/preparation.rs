@@ -140,7 +140,7 @@ impl Preparation<'_> {
     async fn facts(&self, job: &Job) -> Result<Vec<(String, ImageFacts)>, PrepareError> {
         let mut found = Vec::new();
         for (service, name) in &job.images {
-            let image = match self.find(&job, name).await? {
+            let image = match self.find(job, name).await? {
                 Some(image) => Some(image),
                 // The classic image store keeps one platform for each name, and another service may need another one.
                 None => {

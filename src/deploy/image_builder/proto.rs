@@ -29,7 +29,12 @@ pub(super) mod secrets {
     include!("generated/moby.buildkit.secrets.v1.rs");
 }
 
-#[expect(unreachable_pub, clippy::allow_attributes, reason = "generated from the .proto file")]
+#[expect(
+    unreachable_pub,
+    clippy::allow_attributes,
+    clippy::too_many_lines,
+    reason = "generated from the .proto file"
+)]
 pub(super) mod ssh {
     include!("generated/moby.sshforward.v1.rs");
 }

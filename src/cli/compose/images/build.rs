@@ -5,10 +5,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mesita_api::docker::parse_bytes;
+use mesita_compose::reader::first_variables;
 use mesita_deploy::ClientError;
 use mesita_deploy::image_builder::{
     BuildOverrides, BuildPurpose, ImageOptions, ImageRequest, bake_file, provide,
 };
+use mesita_deploy::local::folder::DiskFiles;
 use mesita_docker::engine::RegistryLogins;
 
 use super::display::ImageDisplay;
@@ -95,14 +97,18 @@ pub(super) async fn run(args: BuildArgs, context: &Context) -> Result<(), Client
         return context.printer.file(&file, Vec::new());
     }
     let form = if args.quiet { Some("quiet") } else { args.progress.as_deref() };
-    let progress = if form.is_some() { Progress::new(form) } else { context.progress };
+    let progress = if form.is_some() {
+        Progress::new(form).with_dry_run(context.flags.dry_run)
+    } else {
+        context.progress
+    };
     let display = ImageDisplay::new(context.printer, progress, true, true);
     display.finish(provide(&request, &options, &|event| display.show(event)).await)
 }
 
 fn overrides(args: &BuildArgs, context: &Context) -> Result<BuildOverrides, ClientError> {
     let request = context.request(&[])?;
-    let variables = &request.environment;
+    let variables = first_variables(&request, &DiskFiles);
     let argument = |text: &String| match text.split_once('=') {
         Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
         None => (text.clone(), variables.get(text).cloned()),

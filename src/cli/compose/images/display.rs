@@ -3,9 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use mesita_deploy::ClientError;
 use mesita_deploy::image_builder::{ImageEvent, PrepareError};
 use mesita_docker::engine::PullProgress;
+use serde_json::json;
 
 use crate::compose::progress::Progress;
 use crate::output::Printer;
@@ -55,7 +58,7 @@ impl ImageDisplay {
             }
             ImageEvent::Skipped { service, image, reason } => {
                 let (kind, name) = image.map_or(("", service), |image| ("Image", image));
-                progress.event(kind, &name, format!("Skipped {reason}").trim_end());
+                progress.skipped(kind, &name, reason);
             }
             ImageEvent::Warning { text } => self.printer.warning(&text),
         }
@@ -71,7 +74,8 @@ impl ImageDisplay {
     fn build_output(&self, line: String) {
         if self.shows_builds
             && self.failure.get().is_none()
-            && let Err(error) = self.printer.data(&[line])
+            && let Err(error) =
+                self.printer.data(&[if self.progress.is_json() { raw_json(&line) } else { line }])
         {
             self.failure.get_or_init(|| error);
         }
@@ -86,4 +90,9 @@ impl ImageDisplay {
             }
         }
     }
+}
+
+/// A line of a build's output, as BuildKit's `rawjson` has the output of steps.
+fn raw_json(line: &str) -> String {
+    json!({ "logs": [{ "stream": 1, "data": STANDARD.encode(format!("{line}\n")) }] }).to_string()
 }

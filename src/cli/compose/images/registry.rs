@@ -9,7 +9,6 @@ use super::display::ImageDisplay;
 use super::preparation::PullFlag;
 use super::selection;
 use crate::compose::context::Context;
-use crate::compose::progress::Progress;
 
 /// The arguments of `pull`.
 #[derive(Debug, Args)]
@@ -29,7 +28,7 @@ pub(in crate::compose) struct PullArgs {
     /// When to pull an image, instead of its `pull_policy`.
     #[arg(long, value_name = "WHEN")]
     policy: Option<PullFlag>,
-    /// Show no progress.
+    /// Do not show the progress of single layers.
     #[arg(short, long)]
     quiet: bool,
     /// Obsolete; the global `--parallel` limits the pulls.
@@ -49,9 +48,9 @@ pub(in crate::compose) struct PushArgs {
     /// Also push the images of the services that these depend on.
     #[arg(long)]
     include_deps: bool,
-    /// Show no progress.
-    #[arg(short, long)]
-    quiet: bool,
+    /// Has no effect, because a push never shows the progress of single layers.
+    #[arg(short = 'q', long = "quiet")]
+    _quiet: bool,
 }
 
 pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<(), ClientError> {
@@ -66,7 +65,8 @@ pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<(), Client
         skips_buildable: args.ignore_buildable,
         ignores_failures: args.ignore_pull_failures,
     };
-    let (engine, display) = (Engine::default(), display(context, args.quiet));
+    let (engine, display) =
+        (Engine::default(), ImageDisplay::new(context.printer, context.progress, false, !args.quiet));
     let transfers = Transfers {
         client: engine.client().await.map_err(ClientError::new)?,
         logins: &RegistryLogins::of_user(),
@@ -78,7 +78,8 @@ pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<(), Client
 
 pub(super) async fn push(args: PushArgs, context: &Context) -> Result<(), ClientError> {
     let project = selection::load(context, &args.services, args.include_deps)?;
-    let (engine, display) = (Engine::default(), display(context, args.quiet));
+    let (engine, display) =
+        (Engine::default(), ImageDisplay::new(context.printer, context.progress, false, false));
     let transfers = Transfers {
         client: engine.client().await.map_err(ClientError::new)?,
         logins: &RegistryLogins::of_user(),
@@ -86,9 +87,4 @@ pub(super) async fn push(args: PushArgs, context: &Context) -> Result<(), Client
         events: &|event| display.show(event),
     };
     display.finish(transfers.push_services(&project.services, args.ignore_push_failures).await)
-}
-
-fn display(context: &Context, is_quiet: bool) -> ImageDisplay {
-    let progress = if is_quiet { Progress::new(Some("quiet")) } else { context.progress };
-    ImageDisplay::new(context.printer, progress, true, true)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_compose::reader::{Project, summaries};
+use mesita_compose::reader::{Project, needed_services, summaries};
 use mesita_deploy::ClientError;
 use mesita_deploy::image_builder::{BuilderChoice, ImageOptions};
 
@@ -19,17 +19,15 @@ pub(super) fn load(
 ) -> Result<Project, ClientError> {
     let loaded = context.load(names)?;
     // Keys of containers do not matter here.
-    let is_relevant =
-        |path: &str| !path.starts_with("services.") || path.contains(".build") || path.contains(".image");
-    let warnings = loaded.warnings.iter().filter(|warning| is_relevant(&warning.path));
+    let warnings = loaded.warnings.iter().filter(|warning| warning.path.contains(".build."));
     summaries(warnings).iter().for_each(|warning| context.printer.warning(warning));
     let mut project = loaded.project;
-    let (mut chosen, mut next) = (BTreeSet::new(), names.to_vec());
-    while let Some(name) = next.pop() {
-        let service = project.services.get(&name).filter(|_| chosen.insert(name) && has_dependencies);
-        next.extend(service.into_iter().flat_map(|service| service.depends_on.keys().cloned()));
-    }
-    project.services.retain(|name, _| names.is_empty() || chosen.contains(name));
+    let chosen = if has_dependencies || names.is_empty() {
+        needed_services(&project.services, names)
+    } else {
+        BTreeSet::from_iter(names.iter().cloned())
+    };
+    project.services.retain(|name, _| chosen.contains(name));
     Ok(project)
 }
 
