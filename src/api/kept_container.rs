@@ -2,6 +2,7 @@
 //! with the same number and the same hash starts the container again, with its files.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +13,9 @@ pub const KEPT_CONTAINER: &str = "mesita/container";
 
 /// Label of a task with [`KEPT_CONTAINER`]: the number of its container among those of its service, from 1.
 pub const CONTAINER_NUMBER: &str = "mesita/container-number";
+
+/// Label of a task with [`KEPT_CONTAINER`]: how many containers its service has at the launch.
+pub const CONTAINER_COUNT: &str = "mesita/container-count";
 
 /// Label of an app and of its tasks: [`Hooks`] as JSON.
 pub const HOOKS: &str = "mesita/hooks";
@@ -34,6 +38,8 @@ pub mod compose_labels {
     pub const ONE_OFF: &str = "com.docker.compose.oneoff";
     /// Stands for the definition of a container.
     pub const CONFIG_HASH: &str = "com.docker.compose.config-hash";
+    /// A random text that identifies a container of `run`.
+    pub const SLUG: &str = "com.docker.compose.slug";
     /// The dependencies of a service, each as `SERVICE:CONDITION:RESTART`, with commas.
     pub const DEPENDS_ON: &str = "com.docker.compose.depends_on";
     /// The id of the image of a container.
@@ -74,6 +80,8 @@ pub struct KeptContainer {
     /// A new container takes over the unnamed volumes of its predecessor if that has the same number here. Otherwise it gets
     /// empty ones.
     pub volumes_generation: u64,
+    /// A new container does not take over the unnamed volumes of a container of Docker Compose.
+    pub renews_volumes: bool,
     /// What the files of the project say.
     pub identity: ComposeIdentity,
     /// The number of containers while the service is stopped, and so has no instances.
@@ -103,6 +111,23 @@ impl KeptContainer {
         let chosen = self.one_off.as_ref().map(|one_off| one_off.name.as_str()).or(given);
         chosen.map_or_else(|| format!("{project}-{service}-{number}"), str::to_owned)
     }
+}
+
+/// The health check of a service as its compose file has it. The engine runs it too, so that `docker ps` shows a result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EngineHealthCheck {
+    /// `CMD` and the words of a command, or `CMD-SHELL` and a line.
+    pub test: Vec<String>,
+    /// Time between two checks.
+    pub interval: Duration,
+    /// Time that a check may take.
+    pub timeout: Duration,
+    /// Number of consecutive failures after which the container is unhealthy.
+    pub retries: u32,
+    /// Time after the start in which failures do not count.
+    pub start_period: Duration,
+    /// Time between two checks in this period.
+    pub start_interval: Option<Duration>,
 }
 
 /// Commands that run around the program of a container (Compose's lifecycle hooks).

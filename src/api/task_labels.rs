@@ -5,13 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::discovery::{NETWORK_SCOPE, ProjectService};
 use super::docker::{is_name, is_own_label};
 use super::v1;
-use crate::kept_container::{CONTAINER_NUMBER, HOOKS, Hooks, KEPT_CONTAINER, KeptContainer};
+use crate::kept_container::{
+    CONTAINER_COUNT, CONTAINER_NUMBER, EngineHealthCheck, HOOKS, Hooks, KEPT_CONTAINER, KeptContainer,
+};
 
 /// Label of a task: settings of its health check, as JSON ([`HealthSettings`]).
 pub const HEALTH: &str = "mesita/health";
@@ -88,6 +91,12 @@ pub struct TaskService {
     pub kept: Option<Box<KeptContainer>>,
     /// The number of such a container.
     pub number: u32,
+    /// How many such containers the service has.
+    pub count: Option<u32>,
+    /// Its health check, if that runs a command.
+    pub health_check: Option<EngineHealthCheck>,
+    /// Time between the stop signal and SIGKILL, in whole seconds, if the task has a kill policy.
+    pub grace_seconds: Option<i64>,
     /// What runs around its program.
     pub hooks: Hooks,
 }
@@ -220,8 +229,12 @@ impl TaskLabels {
         let kept = find(KEPT_CONTAINER).map(|text| json(KEPT_CONTAINER, text)).transpose()?;
         let number = find(CONTAINER_NUMBER).map(|text| json(CONTAINER_NUMBER, text)).transpose()?;
         let hooks = find(HOOKS).map(|text| json(HOOKS, text)).transpose()?.unwrap_or_default();
+        let count = find(CONTAINER_COUNT).map(|text| json(CONTAINER_COUNT, text)).transpose()?;
+        let health = find(HEALTH).map(health).transpose()?;
+        let health_check = task.health_check.as_ref().and_then(|check| for_engine(check, health.as_ref()?));
+        let grace = task.kill_policy.and_then(|policy| policy.grace_period);
         Ok(Self {
-            health: find(HEALTH).map(health).transpose()?,
+            health,
             networks: find(NETWORKS).map(networks).transpose()?.unwrap_or_default(),
             host_addresses,
             host_ports,
@@ -233,11 +246,36 @@ impl TaskLabels {
                 selinux_labels,
                 kept,
                 number: number.unwrap_or(1),
+                count,
+                health_check,
+                grace_seconds: grace
+                    .map(|grace| grace.nanoseconds.saturating_add(999_999_999) / 1_000_000_000),
                 hooks,
             }),
             keeps_logs: find(FORWARD_LOGS).map(forward_logs).transpose()? == Some(false),
         })
     }
+}
+
+/// Reads the health check of a compose service back from its task.
+fn for_engine(check: &v1::HealthCheck, settings: &HealthSettings) -> Option<EngineHealthCheck> {
+    let time = |seconds: f64| Duration::try_from_secs_f64((seconds * 1_000.0).round() / 1_000.0).ok();
+    let test = match settings.argv.as_slice() {
+        [] => vec!["CMD-SHELL".to_owned(), check.command.as_ref()?.value.clone()?],
+        words => [&["CMD".to_owned()], words].concat(),
+    };
+    let (interval, retries) = (time(check.interval_seconds())?, settings.retries.unwrap_or(1));
+    let start_interval = settings.start_interval.and_then(time);
+    // The grace period includes the time that the agent saves by checking more often until the first success.
+    let saved = interval.saturating_sub(start_interval.unwrap_or(interval)).saturating_mul(retries);
+    Some(EngineHealthCheck {
+        test,
+        interval,
+        timeout: time(check.timeout_seconds())?,
+        retries,
+        start_period: time(check.grace_period_seconds())?.saturating_sub(saved),
+        start_interval,
+    })
 }
 
 fn value<'a>(labels: &'a v1::Labels, name: &str) -> Option<&'a str> {

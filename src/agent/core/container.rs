@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use mesita_api::kept_container::KeptContainer;
 use mesita_api::secrets::SecretValue;
 use mesita_api::task_labels::{NetworkSettings, TaskService};
 use mesita_api::v1;
@@ -83,6 +84,13 @@ pub struct LaunchSpec {
 }
 
 impl LaunchSpec {
+    /// Set if the container outlives its task.
+    #[must_use]
+    pub fn kept(&self) -> Option<&KeptContainer> {
+        let is_own_container = self.kind == Kind::Docker && self.parent.is_none();
+        self.service.as_ref().filter(|_| is_own_container)?.kept.as_deref()
+    }
+
     /// The ports of the host on which the container may listen, as inclusive ranges.
     #[must_use]
     pub fn host_ports(&self) -> Vec<(u16, u16)> {

@@ -88,6 +88,10 @@ pub(super) fn of_command(
     task: &v1::TaskInfo,
     spec: &LaunchSpec,
 ) -> Vec<(String, String)> {
+    if spec.kept().is_some() {
+        // The container outlives the executor that the variables of Mesos describe.
+        return Variables(config.extra_environment.clone()).finish(task.command.as_ref());
+    }
     let endpoint = host_port(&config.hostname, config.port);
     let mut variables = Variables::of_executor(config, run, spec, endpoint);
     variables.set(

@@ -12,7 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use mesita_api::discovery::ProjectService;
+use mesita_api::task_labels::TaskService;
 use mesita_base::address::Subnet;
+
+/// For whom an address is kept. A container that outlives its task needs its address again, so the containers of a service
+/// do not share theirs.
+pub(super) fn holder_of(service: &TaskService) -> ProjectService {
+    match service.number {
+        0 | 1 => service.own.clone(),
+        number => service.sibling(&format!("{}/{number}", service.own.service)),
+    }
+}
 
 /// The addresses that services have or had in one network.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@
 //! agents that race, at least one sees the claim of the other, and Compose fails because its name is taken.
 //!
 //! The claims go when the last container of the service has ended. They stay while a node is stopped, as its
-//! containers do.
+//! containers do. A container that outlives its task has such a name itself, and needs no claim.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -44,6 +44,8 @@ struct ClaimedService {
 /// A container of this agent that needs the claims of its service.
 struct User {
     is_one_off: bool,
+    /// The container holds its name itself.
+    is_kept: bool,
     command: (Option<String>, Vec<String>),
     data: Vec<UsedData>,
 }
@@ -59,8 +61,13 @@ struct ClaimUse {
 impl Drop for ClaimUse {
     fn drop(&mut self) {
         let Some(shared) = self.shared.upgrade() else { return };
-        if let Some(claimed) = shared.claims.services().get_mut(&self.service) {
-            claimed.users.remove(&self.container_id);
+        let user = shared
+            .claims
+            .services()
+            .get_mut(&self.service)
+            .and_then(|one| one.users.remove(&self.container_id));
+        if user.is_some_and(|user| user.is_kept) {
+            return shared.claims.forget_unused(&self.service, 0);
         }
         // Without a runtime, the agent has ended. Its next start removes the claims, or `mesita reap` does.
         if tokio::runtime::Handle::try_current().is_ok() {
@@ -82,6 +89,13 @@ impl Claims {
 
     fn lock_of(&self, service: &ProjectService) -> Arc<tokio::sync::Mutex<()>> {
         Arc::clone(&self.services().entry(service.clone()).or_default().changing)
+    }
+
+    /// Forgets a service without users, unless another task waits for its lock. The caller has `held` references to that.
+    fn forget_unused(&self, service: &ProjectService, held: usize) {
+        self.services().retain(|other, claimed| {
+            other != service || !claimed.users.is_empty() || Arc::strong_count(&claimed.changing) > held + 1
+        });
     }
 
     /// Refuses a one-off task beside an instance with the same command on the same data, and the reverse. That is the
@@ -117,7 +131,7 @@ impl Claims {
 
 impl Shared {
     /// Makes sure that no other owner runs the service of a new container, or starts it while the result is kept. `data`
-    /// is what the container mounts.
+    /// is what the container mounts. If the container outlives its task, also returns the containers of its project.
     ///
     /// # Errors
     /// Another owner has the service, or the engine does not answer. The text says what to do.
@@ -126,8 +140,26 @@ impl Shared {
         client: &Docker,
         spec: &LaunchSpec,
         data: Vec<UsedData>,
+    ) -> Result<(Option<ServiceGuard>, Vec<ProjectContainer>), String> {
+        let Some(service) = &spec.service else { return Ok((None, Vec::new())) };
+        let Some(kept) = spec.kept() else {
+            return Ok((self.claim_names(client, spec, service, data).await?, Vec::new()));
+        };
+        let guard = self.keep_claims(spec, data.clone());
+        // Docker Compose runs such twins, and so does the command that stands in for it.
+        if kept.takes_over_before.is_none() {
+            self.claims.check_twin(&service.own, &spec.container_id)?;
+        }
+        Ok((guard, self.containers_beside(client, spec, service, &data).await?))
+    }
+
+    async fn claim_names(
+        self: &Arc<Self>,
+        client: &Docker,
+        spec: &LaunchSpec,
+        service: &TaskService,
+        data: Vec<UsedData>,
     ) -> Result<Option<ServiceGuard>, String> {
-        let Some(service) = &spec.service else { return Ok(None) };
         let Some(guard) = self.keep_claims(spec, data.clone()) else {
             return self.check_owners(client, spec, service, &data).await.map(|_| None);
         };
@@ -161,7 +193,7 @@ impl Shared {
     ) -> Option<ServiceGuard> {
         let service = spec.service.as_ref().filter(|_| data.iter().any(|data| data.is_written))?;
         let command = (spec.command.value.clone(), spec.command.arguments.clone());
-        let user = User { is_one_off: service.is_one_off, command, data };
+        let user = User { is_one_off: service.is_one_off, is_kept: spec.kept().is_some(), command, data };
         self.claims
             .services()
             .entry(service.own.clone())
@@ -176,8 +208,7 @@ impl Shared {
         }))
     }
 
-    /// Refuses if another owner has the service, and removes what earlier owners have left. Returns whether this
-    /// cluster has a claim.
+    /// As [`Self::containers_beside`], but returns whether this cluster has a claim.
     async fn check_owners(
         &self,
         client: &Docker,
@@ -185,16 +216,35 @@ impl Shared {
         service: &TaskService,
         data: &[UsedData],
     ) -> Result<bool, String> {
+        let containers = self.containers_beside(client, spec, service, data).await?;
+        let mut claims = containers.iter().filter(|found| found.role == Role::Claim);
+        Ok(claims.any(|found| {
+            found.is_of(&service.own.service) && found.is_of_framework(spec.framework_id.as_str())
+        }))
+    }
+
+    /// Refuses if another owner has the service, and removes what earlier owners have left. Returns the containers that
+    /// the project had before that.
+    pub(super) async fn containers_beside(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+        service: &TaskService,
+        data: &[UsedData],
+    ) -> Result<Vec<ProjectContainer>, String> {
         let (project, framework) = (&service.own.project, spec.framework_id.as_str());
         let (name, is_one_off, now) =
             (service.own.service.as_str(), service.is_one_off, seconds(&self.clock));
         let containers = of_project(client, project, now).await?;
         let new_container =
             NewContainer { node: &self.config.owner, framework, service: name, is_one_off, data, now };
-        let verdict = ownership::judge(&new_container, &containers, &ownership::state_of);
+        let before = spec.kept().and_then(|kept| kept.takes_over_before);
+        let rivals: Vec<_> =
+            containers.iter().filter(|found| !found.is_taken_over(before)).cloned().collect();
+        let verdict = ownership::judge(&new_container, &rivals, &ownership::state_of);
         for obsolete in verdict.map_err(|holder| holder.refusal(project))? {
             if obsolete.role == Role::Stopped {
-                tracing::warn!(container = %obsolete.name, "replacing a stopped container of Docker Compose; its volumes stay");
+                tracing::warn!(container = %obsolete.name, "replacing a stopped container of another owner; its volumes stay");
             }
             // Without force, the engine refuses if the container has started in the meantime.
             match client.remove_container(&obsolete.id, None).await {
@@ -212,8 +262,7 @@ impl Shared {
                 Ok(()) => {}
             }
         }
-        let mut claims = containers.iter().filter(|found| found.role == Role::Claim);
-        Ok(claims.any(|found| found.is_of(name) && found.is_of_framework(framework)))
+        Ok(containers)
     }
 
     /// Returns false if the name is taken.
@@ -246,21 +295,18 @@ impl Shared {
     async fn release(&self, service: &ProjectService, framework: &str) -> Result<(), String> {
         let changing = self.claims.lock_of(service);
         let _changing = changing.lock().await;
-        let is_used = || self.claims.services().get(service).is_some_and(|claimed| !claimed.users.is_empty());
-        if is_used() {
+        let is_needed = |claimed: &ClaimedService| claimed.users.values().any(|user| !user.is_kept);
+        if self.claims.services().get(service).is_some_and(is_needed) {
             return Ok(());
         }
         let mut own = of_project(self.engine.client().await?, &service.project, seconds(&self.clock)).await?;
         own.retain(|found| found.is_of(&service.service) && found.is_of_framework(framework));
-        if own.iter().all(|found| found.role != Role::Active) {
+        if own.iter().all(|found| found.role != Role::Active || found.is_kept()) {
             for claim in own.iter().filter(|found| found.role == Role::Claim) {
                 self.end(&claim.id).await;
             }
         }
-        // The map and this function have the only references to the lock, unless another task waits for it.
-        self.claims.services().retain(|other, claimed| {
-            other != service || !claimed.users.is_empty() || Arc::strong_count(&claimed.changing) > 2
-        });
+        self.claims.forget_unused(service, 1);
         Ok(())
     }
 
@@ -335,11 +381,16 @@ fn compose_names(service: &TaskService) -> Vec<String> {
 }
 
 /// Seconds since 1970.
-fn seconds(clock: &SystemClock) -> i64 {
+pub(super) fn seconds(clock: &SystemClock) -> i64 {
     clock.now().wall.nanos() / 1_000_000_000
 }
 
-async fn of_project(client: &Docker, project: &str, now: i64) -> Result<Vec<ProjectContainer>, String> {
+/// The containers of a project, whoever owns them.
+pub(super) async fn of_project(
+    client: &Docker,
+    project: &str,
+    now: i64,
+) -> Result<Vec<ProjectContainer>, String> {
     let of_compose = format!("{COMPOSE_PROJECT}={project}");
     let (of_mesita, of_compose) = ([labels::OWNER], [of_compose.as_str()]);
     let (mut listed, more) = tokio::try_join!(list(client, &of_mesita), list(client, &of_compose))?;
@@ -352,7 +403,7 @@ async fn of_project(client: &Docker, project: &str, now: i64) -> Result<Vec<Proj
 }
 
 /// The containers with all of these labels, running or not.
-async fn list(client: &Docker, labels: &[&str]) -> Result<Vec<ContainerSummary>, String> {
+pub(super) async fn list(client: &Docker, labels: &[&str]) -> Result<Vec<ContainerSummary>, String> {
     let filters = HashMap::from([("label", labels.to_vec())]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
     let listed = client.list_containers(Some(options)).await;

@@ -19,7 +19,7 @@ use super::{logs, parameters, ports};
 /// Path of the sandbox in the container.
 pub(super) const SANDBOX_PATH: &str = "/mnt/mesos/sandbox";
 /// Start of the names of all containers of tasks.
-pub(super) const NAME_PREFIX: &str = "mesos-";
+const NAME_PREFIX: &str = "mesos-";
 
 /// The container's name in the engine.
 pub(super) fn name_of(container_id: &str) -> String {

@@ -6,12 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bollard::errors::Error;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkSettings};
-use bollard::query_parameters::{
-    KillContainerOptionsBuilder, RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder,
-};
-use futures_util::StreamExt;
+use bollard::query_parameters::KillContainerOptionsBuilder;
 use mesita_agent::containerizer::{
     AttachError, Attachment, ContainerError, ContainerStatistics, Containerizer, Events, ExecCommand,
     ExecError, Rotation, Session,
@@ -22,7 +18,7 @@ use mesita_agent::core::container::{
 use mesita_api::config::HostAccess;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{ContainerDns, ServiceNetwork};
-use mesita_base::backoff::Backoff;
+use mesita_api::projects::{Prune, Pruned};
 use mesita_base::clock::SystemClock;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, ContainerId};
@@ -34,10 +30,10 @@ use tokio::task::JoinSet;
 
 use super::claims::Claims;
 use super::commands::ContainerCommands;
-use super::container_plan::name_of;
-use super::engine_absence::ProcessWatch;
 use super::group_network::{GroupNetworks, JoinedNetworks};
+use super::hooks::{HookState, PreStop};
 use super::image::Pulls;
+use super::kept_runs::KeptRun;
 use super::labels::DataOwner;
 use super::logs::{self, Attached, Copier};
 use super::networks::Networks;
@@ -86,6 +82,7 @@ pub(super) struct Shared {
     pub(super) networks: Networks,
     pub(super) groups: GroupNetworks,
     pub(super) claims: Claims,
+    pub(super) hooks: HookState,
     pub(super) events: Events,
     /// The images and files that the masters keep. `None` if other machines cannot join the cluster.
     pub(super) archives: Option<Arc<dyn ArchiveSource>>,
@@ -101,6 +98,8 @@ pub(super) struct Shared {
 pub(super) struct State {
     pub(super) agent_id: Option<AgentId>,
     pub(super) running: BTreeMap<ContainerId, Running>,
+    /// The tasks whose containers outlive them, until the agent has recorded their ends.
+    pub(super) kept: BTreeMap<ContainerId, KeptRun>,
     /// Whether the engine has, or had, containers or networks of this agent.
     pub(super) used: bool,
     /// Containers that are being started, until all receivers are dropped. True: the agent cancelled the launch.
@@ -123,6 +122,8 @@ pub(super) struct Running {
     pub(super) network_owner: Option<String>,
     /// The agent stops the container because its network is gone.
     pub(super) is_cut_off: bool,
+    pub(super) started_at: Option<Timestamp>,
+    pub(super) pre_stop: PreStop,
 }
 
 impl DockerContainerizer {
@@ -138,6 +139,7 @@ impl DockerContainerizer {
             networks,
             groups: GroupNetworks::default(),
             claims: Claims::default(),
+            hooks: HookState::default(),
             engine: Engine::default(),
             pulls: Pulls::default(),
             events,
@@ -185,6 +187,8 @@ impl Shared {
             stop_signal: stop_signal.filter(|text| !text.is_empty()),
             network_owner: mode.and_then(|mode| mode.strip_prefix("container:")).map(str::to_owned),
             is_cut_off: false,
+            started_at: started_at(found),
+            pre_stop: PreStop::default(),
         };
         networks.uses.iter_mut().for_each(|network| network.note_address(&spec, found));
         let log_config = found.host_config.as_ref().and_then(|host| host.log_config.as_ref());
@@ -247,7 +251,7 @@ impl Shared {
         attached: Option<Attached>,
         networks: JoinedNetworks,
     ) {
-        let name = name_of(spec.container_id.as_str());
+        let name = self.engine_name(&spec.container_id);
         let (ended, has_ended) = watch::channel(false);
         // Dropping the set stops the copying.
         let mut output = JoinSet::new();
@@ -269,6 +273,7 @@ impl Shared {
         if !copier.finish(async { drop(output.join_next().await) }).await {
             tracing::warn!(container = %name, "the last output of a container is missing");
         }
+        self.release_container(&spec.container_id);
         // Sending fails if the agent has ended, and then the event does not matter.
         let _ = self.events.send(ContainerEvent::Exited {
             container_id: spec.container_id.clone(),
@@ -285,71 +290,35 @@ impl Shared {
             account,
             checkpoint: self.checkpoint_file(&spec.container_id),
             rotation: self.config.rotation,
+            earlier_output_until: self
+                .kept_run(&spec.container_id)
+                .and_then(|run| run.earlier_output_until()),
         }
     }
 
-    fn checkpoint_file(&self, container_id: &ContainerId) -> PathBuf {
+    pub(super) fn checkpoint_file(&self, container_id: &ContainerId) -> PathBuf {
         self.config.log_checkpoint_dir.join(container_id.as_str())
-    }
-
-    /// Waits until a container has ended, also if the engine restarts meanwhile.
-    async fn wait_for_end(&self, container_id: &ContainerId, name: &str) -> (Exit, bool, Timestamp) {
-        let mut process = self.watch_process(container_id);
-        let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
-        let mut was_absent = false;
-        loop {
-            let problem = match self.engine.client().await {
-                Ok(client) => match wait_once(client, name).await {
-                    Ok(()) => match self.inspect_end(client, name, was_absent).await {
-                        Ok(Some((exit, out_of_memory))) => {
-                            return (exit, out_of_memory, self.clock.now().wall);
-                        }
-                        Ok(None) => {
-                            // It has another process now.
-                            process = ProcessWatch::default();
-                            "it runs again".to_owned()
-                        }
-                        Err(error) if is_absent(&error) => return (Exit::Lost, false, self.clock.now().wall),
-                        Err(error) => explain(&error),
-                    },
-                    Err(error) if is_absent(&error) => return (Exit::Lost, false, self.clock.now().wall),
-                    Err(error) => explain(&error),
-                },
-                Err(problem) => problem.to_string(),
-            };
-            was_absent = true;
-            let now = self.clock.now();
-            if process.is_lost(now.mono) {
-                tracing::warn!(%problem, container = %name, "the processes of a container are gone");
-                return (Exit::Lost, false, now.wall);
-            }
-            tracing::warn!(%problem, container = %name, "cannot wait for a container; trying again");
-            tokio::time::sleep(backoff.next_delay()).await;
-        }
-    }
-
-    /// How a container ended, and whether it ran out of memory. `None` if it still runs.
-    async fn inspect_end(
-        &self,
-        client: &bollard::Docker,
-        name: &str,
-        was_absent: bool,
-    ) -> Result<Option<(Exit, bool)>, Error> {
-        let found = client.inspect_container(name, None).await?;
-        if was_absent { self.end_after_absence(client, &found).await } else { Ok(end_of(&found)) }
     }
 
     async fn signal(&self, container_id: &ContainerId, signal: Signal) -> Result<(), String> {
         let Some(running) = self.state().running.get(container_id).cloned() else { return Ok(()) };
+        match signal {
+            Signal::Term => self.run_pre_stop(&running).await,
+            Signal::Kill => self.wait_for_pre_stop(&running).await,
+        }
         let term = running.stop_signal.as_deref().unwrap_or("SIGTERM");
         self.send_signal(container_id, if signal == Signal::Term { term } else { "SIGKILL" }).await
     }
 
     /// Sends a signal to the first process of a container. The engine does so, which may run on another machine.
     async fn send_signal(&self, container_id: &ContainerId, name: &str) -> Result<(), String> {
+        if self.kept_run(container_id).is_some_and(|run| run.has_ended) {
+            // The container may run for the next task.
+            return Ok(());
+        }
         let options = KillContainerOptionsBuilder::new().signal(name).build();
         let client = self.engine.client().await?;
-        match client.kill_container(&name_of(container_id.as_str()), Some(options)).await {
+        match client.kill_container(&self.engine_name(container_id), Some(options)).await {
             // The container has ended in the meantime.
             Err(error) if is_absent(&error) || is_conflict(&error) => Ok(()),
             other => other.map_err(|error| explain(&error)),
@@ -357,67 +326,23 @@ impl Shared {
     }
 
     /// The way into a running container.
-    async fn commands(&self, running: &Running) -> Result<ContainerCommands, String> {
+    pub(super) async fn commands(&self, running: &Running) -> Result<ContainerCommands, String> {
         Ok(ContainerCommands {
             client: self.engine.client().await?.clone(),
-            name: name_of(running.spec.container_id.as_str()),
+            name: self.engine_name(&running.spec.container_id),
             engine_id: running.probe_target.engine_id.clone(),
         })
     }
-
-    /// Removes a container, running or not, with its anonymous volumes.
-    pub(super) async fn remove(&self, name: &str) -> Result<(), String> {
-        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-        match self.engine.client().await?.remove_container(name, Some(options)).await {
-            // The container is already removed, or is being removed.
-            Err(error) if is_absent(&error) || is_conflict(&error) => Ok(()),
-            other => other.map_err(|error| explain(&error)),
-        }
-    }
-
-    /// Removes a container, and returns when the engine no longer has it.
-    pub(super) async fn end(&self, name: &str) {
-        let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
-        loop {
-            let ended = async {
-                self.remove(name).await?;
-                let client = self.engine.client().await?;
-                // An earlier removal may still be in progress.
-                match client.inspect_container(name, None).await {
-                    Err(error) if is_absent(&error) => Ok(()),
-                    Ok(_) => Err("it is still there".to_owned()),
-                    Err(error) => Err(explain(&error)),
-                }
-            };
-            let Err(problem) = ended.await else { return };
-            tracing::warn!(%problem, container = %name, "cannot remove a container; trying again");
-            tokio::time::sleep(backoff.next_delay()).await;
-        }
-    }
 }
 
-/// Returns when a container does not run, or when the engine reports an error.
-async fn wait_once(client: &bollard::Docker, name: &str) -> Result<(), Error> {
-    let options = WaitContainerOptionsBuilder::new().condition("not-running").build();
-    let mut ended = Box::pin(client.wait_container(name, Some(options)));
-    match ended.next().await {
-        // The client returns an exit status other than zero as an error.
-        Some(Ok(_) | Err(Error::DockerContainerWaitError { .. })) => Ok(()),
-        Some(Err(error)) => Err(error),
-        None => Err(Error::RequestTimeoutError),
-    }
+/// When a container was started last.
+pub(super) fn started_at(found: &ContainerInspectResponse) -> Option<Timestamp> {
+    Timestamp::parse_rfc3339(found.state.as_ref()?.started_at.as_deref()?).ok()
 }
 
-/// How a container ended, and whether it ran out of memory. None if it still runs or never started.
-pub(super) fn end_of(found: &ContainerInspectResponse) -> Option<(Exit, bool)> {
-    let state = found.state.as_ref().filter(|state| state.running != Some(true))?;
-    let finished = state.finished_at.as_deref().unwrap_or_default();
-    // The engine reports the year 1 if the container has never ended.
-    if finished.is_empty() || finished.starts_with("0001-") {
-        return None;
-    }
-    let code = i32::try_from(state.exit_code?).ok()?;
-    Some((Exit::Code(code), state.oom_killed == Some(true)))
+/// Whether a container runs, or is paused.
+pub(super) fn is_running(found: &ContainerInspectResponse) -> bool {
+    found.state.as_ref().is_some_and(|state| state.running == Some(true))
 }
 
 /// Measures what a container uses. `None` if its processes are not visible on this machine. Blocks.
@@ -465,7 +390,7 @@ impl Containerizer for DockerContainerizer {
             // Without this entry, the background task does not report the end of the container.
             let runs = self.shared.state().running.remove(&container_id).is_some();
             if runs {
-                self.shared.end(&name_of(container_id.as_str())).await;
+                self.shared.end_run(&container_id).await;
             }
             Ok(())
         })
@@ -492,7 +417,7 @@ impl Containerizer for DockerContainerizer {
             let Some(running) = self.shared.state().running.get(&container_id).cloned() else {
                 return ProbeResult::Failed("the container does not run".to_owned());
             };
-            let name = name_of(container_id.as_str());
+            let name = self.shared.engine_name(&container_id);
             match self.shared.engine.client().await {
                 Ok(client) => probe::run(client, &name, &running.probe_target, &what, timeout).await,
                 Err(problem) => ProbeResult::Failed(problem.to_string()),
@@ -550,11 +475,14 @@ impl Containerizer for DockerContainerizer {
         Box::pin(async move {
             logs::forget(&self.shared.checkpoint_file(&container_id))
                 .map_err(|error| ContainerError::System(error.to_string()))?;
-            Arc::clone(&self.shared)
-                .remove_ended(name_of(container_id.as_str()))
-                .await
-                .map_err(ContainerError::Engine)
+            let obsolete = self.shared.forget_run(&container_id).await.map_err(ContainerError::Engine)?;
+            let Some(name) = obsolete else { return Ok(()) };
+            Arc::clone(&self.shared).remove_ended(name).await.map_err(ContainerError::Engine)
         })
+    }
+
+    fn prune(&self, request: Prune) -> BoxFuture<'_, Result<Pruned, ContainerError>> {
+        Box::pin(async move { self.shared.prune(&request).await.map_err(ContainerError::Engine) })
     }
 
     fn remove_volume(&self, name: String) -> BoxFuture<'_, Result<(), ContainerError>> {
@@ -587,7 +515,3 @@ impl Containerizer for DockerContainerizer {
         })
     }
 }
-
-#[cfg(test)]
-#[path = "containers_tests.rs"]
-mod tests;

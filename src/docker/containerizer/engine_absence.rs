@@ -21,7 +21,8 @@ use mesita_base::backoff::Backoff;
 use mesita_base::id::ContainerId;
 use mesita_base::time::{Clock as _, Mono};
 
-use super::containers::{RETRY_DELAYS, Shared, end_of};
+use super::containers::{RETRY_DELAYS, Shared};
+use super::ends::end_of;
 use super::probe::ProbeTarget;
 use crate::engine::{PastEvent, is_podman, past_events};
 

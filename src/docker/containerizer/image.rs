@@ -157,8 +157,10 @@ async fn find_rebuilt(images: &BTreeMap<String, String>) -> Result<BTreeSet<Stri
     let containers = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
     let mut found = BTreeSet::new();
     for container in containers {
-        let task = container.labels.as_ref().and_then(|own| own.get(labels::TASK));
-        let Some((task, name)) = task.and_then(|task| images.get_key_value(task)) else { continue };
+        let own = container.labels.unwrap_or_default();
+        let first = own.get(labels::TASK).and_then(|task| images.get_key_value(task));
+        let later = || images.iter().find(|(task, _)| labels::is_kept_for_app_of(&own, task));
+        let Some((task, name)) = first.or_else(later) else { continue };
         // Skip a task whose image name no longer exists: there is no new image to run.
         if let Ok(image) = client.inspect_image(name).await
             && image.id.is_some()

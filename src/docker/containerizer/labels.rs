@@ -41,8 +41,23 @@ pub(super) const NETWORK: &str = "mesita.network";
 pub(super) const NETWORK_SETTINGS: &str = "mesita.network-settings";
 /// Marks a network whose subnet the engine has proposed, so that agents may choose any of its addresses.
 pub(super) const FREE_SUBNET: &str = "mesita.free-subnet";
+/// Marks a container that outlives its task. A later task starts it again if its plan has this digest
+/// (`kept_plan::digest`). [`TASK`] names only its first task.
+pub(super) const KEPT: &str = "mesita.kept";
+/// The generation of the unnamed volumes of such a container.
+pub(super) const VOLUMES_GENERATION: &str = "mesita.volumes-generation";
+/// The directory with the sandboxes of its agent. Without it, no agent can find the container again.
+pub(super) const SANDBOXES: &str = "mesita.sandboxes";
 /// The test run that created the container.
 const RUN_ID: &str = "MESITA_RUN_ID";
+
+/// Whether a container with these labels outlives its tasks, and belongs to the same app as a task.
+pub(super) fn is_kept_for_app_of(labels: &HashMap<String, String>, task: &str) -> bool {
+    let app = |task: &str| task.rsplit_once(".instance-").map(|(app, _)| app.to_owned());
+    labels.contains_key(KEPT)
+        && app(task).is_some()
+        && labels.get(TASK).and_then(|first| app(first)) == app(task)
+}
 
 /// The labels of a new container.
 pub(super) fn of(spec: &LaunchSpec, owner: &DataOwner, run_id: Option<&str>) -> HashMap<String, String> {

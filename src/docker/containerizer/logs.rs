@@ -16,6 +16,7 @@
 //! [`Stream::take`] restores it.
 
 mod checkpoint;
+pub(super) mod earlier_runs;
 pub(super) mod read_ahead;
 mod spool;
 
@@ -87,6 +88,8 @@ pub(super) struct Target {
     /// File of the checkpoint. Files beside it store where the newest output file of each stream begins.
     pub(super) checkpoint: PathBuf,
     pub(super) rotation: Rotation,
+    /// The entries up to this time come from earlier runs of the container.
+    pub(super) earlier_output_until: Option<Timestamp>,
 }
 
 impl Target {
@@ -258,6 +261,9 @@ impl Reading {
 
     /// Adds a log entry, which consists of a timestamp, a space and the output.
     fn entry(&mut self, is_stderr: bool, bytes: &[u8], target: &Target) -> io::Result<()> {
+        if target.earlier_output_until.is_some_and(|until| earlier_runs::is_written_by(bytes, until)) {
+            return Ok(());
+        }
         let (second, content) = self.split(bytes);
         if second < self.checkpoint.before_second {
             // The next reading must start at the beginning of the log. From the checkpoint it would miss this entry.
@@ -527,7 +533,8 @@ impl Copier {
             |error: io::Error| format!("cannot store the output in {}: {error}", target.sandbox.display());
         let client = engine.client().await?;
         let mut reading = Reading::open(target, purpose).map_err(disk)?;
-        let since = i32::try_from(reading.checkpoint.before_second).unwrap_or(0);
+        let earlier = target.earlier_output_until.map_or(0, |time| time.nanos() / 1_000_000_000);
+        let since = i32::try_from(reading.checkpoint.before_second.max(earlier)).unwrap_or(0);
         let follow = self.follow && purpose == Purpose::Copy;
         let options =
             LogsOptionsBuilder::new().follow(follow).stdout(true).stderr(true).timestamps(true).since(since);

@@ -6,7 +6,13 @@ use std::os::unix::fs::symlink;
 use super::*;
 
 fn rotated(folder: &Path, rotation: Rotation) -> Target {
-    Target { sandbox: folder.to_owned(), account: None, checkpoint: folder.join("checkpoints/one"), rotation }
+    Target {
+        sandbox: folder.to_owned(),
+        account: None,
+        checkpoint: folder.join("checkpoints/one"),
+        rotation,
+        earlier_output_until: None,
+    }
 }
 
 fn target(folder: &Path) -> Target {

@@ -10,6 +10,9 @@
 //! connects to the engine only for its first docker task, so an agent without Docker starts as fast as any other.
 //! `engine_absence` describes what happens while the engine restarts.
 //!
+//! The container of a project's service has Docker Compose's name and labels instead, and outlives its task
+//! (`kept_start`), until the cluster has it removed (`prune`). Lifecycle hooks run around its program (`hooks`).
+//!
 //! The containers of a task group share a network (`group_network`). Those of a compose project find its services on
 //! other machines (`services`, `later_services`), and can use the network of another service (`service_network`). Other
 //! containers ask the DNS server of the node (`name_servers`). A service keeps its address (`addresses`).
@@ -24,28 +27,38 @@ mod claims;
 mod commands;
 mod container_plan;
 mod containers;
+mod ends;
 mod engine_absence;
 mod group_network;
 mod holder_image;
+mod hooks;
 mod image;
+mod kept_plan;
+mod kept_runs;
+mod kept_start;
 pub(super) mod labels;
 mod later_services;
 mod logs;
 mod main_process;
 mod mesos_image;
 mod name_servers;
+mod network_errors;
 mod networks;
 mod ownership;
 mod parameters;
 mod policy;
 mod ports;
 mod probe;
+mod project_networks;
+mod prune;
 mod reap;
 mod recovery;
+mod replacement;
 mod secrets;
 mod service_network;
 mod services;
 mod start;
+mod start_permit;
 mod subnets;
 mod task_container;
 mod terminal_stream;

@@ -23,6 +23,7 @@ use bollard::models::{ContainerInspectResponse, Ipam, IpamConfig, Network, Netwo
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 use mesita_agent::containerizer::Leftovers;
 use mesita_agent::core::container::LaunchSpec;
+use mesita_api::kept_container::compose_labels::CONFIG_HASH;
 use mesita_api::network_ranges;
 use mesita_api::task_labels::NetworkSettings;
 use mesita_base::backoff::Backoff;
@@ -31,12 +32,13 @@ use mesita_base::id::FrameworkId;
 use mesita_base::time::{Clock, Mono};
 use tokio::task::JoinSet;
 
-use super::addresses::AddressBook;
-use super::container_plan::NAME_PREFIX;
+use super::addresses::{AddressBook, holder_of};
 use super::labels::{self, DataOwner};
+use super::network_errors::{describe, is_out_of_addresses, may_be_created_by_another};
+use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
 use super::services::describe as engine_network;
-use super::subnets::{self, subnets_of};
+use super::subnets;
 use crate::engine::{explain, is_absent};
 
 /// How long a network stays without a task that uses it.
@@ -86,7 +88,7 @@ impl Key {
 }
 
 /// A number that follows from a text, as 12 hexadecimal digits (FNV-1a). It stays the same in all versions of mesita.
-fn digest(text: &str) -> String {
+pub(super) fn digest(text: &str) -> String {
     let add = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325, add);
     format!("{:012x}", hash & 0xffff_ffff_ffff)
@@ -148,8 +150,8 @@ impl NetworkUse {
         let range = is_free.then(|| network_ranges::of_instances(network.subnet));
         let mut networks = self.usage.networks();
         let Some(entry) = networks.get_mut(&self.key) else { return Ok(None) };
-        self.address = entry.addresses.choose(&service.own, network.subnet, range, &network.taken);
-        self.address.inspect(|address| entry.addresses.hold(&service.own, *address));
+        self.address = entry.addresses.choose(&holder_of(service), network.subnet, range, &network.taken);
+        self.address.inspect(|address| entry.addresses.hold(&holder_of(service), *address));
         Ok(self.address)
     }
 
@@ -164,7 +166,7 @@ impl NetworkUse {
             return;
         };
         self.address.replace(address).inspect(|chosen| entry.addresses.release(*chosen));
-        entry.addresses.hold(&service.own, address);
+        entry.addresses.hold(&holder_of(service), address);
     }
 }
 
@@ -226,7 +228,12 @@ impl Usage {
                 entry.and_then(|entry| entry.name.clone())
             };
             let Some(name) = name else { continue };
-            match remove(client, &name).await {
+            // The engine would remove it, and then refuse to start the stopped containers.
+            let removed = match project_networks::has_containers(client, &name, CONFIG_HASH).await {
+                true => Err("it has containers of a project".to_owned()),
+                false => remove(client, &name).await,
+            };
+            match removed {
                 Ok(()) => self.set_name(&key, None),
                 Err(problem) => {
                     tracing::debug!(%problem, network = %name, "cannot remove an unused network; trying again later");
@@ -266,19 +273,28 @@ impl Networks {
         let key = Key::new(&spec.framework_id, name, settings)?;
         let (network_use, changing) = self.usage.begin(key.clone());
         let _changing = changing.lock().await;
-        let name = Box::pin(self.find_or_create(client, &key, settings, spec.service.is_some())).await?;
+        let name = Box::pin(self.find_or_create(client, &key, settings, spec)).await?;
         self.usage.set_name(&key, Some(name.clone()));
         Ok((name, network_use))
     }
 
-    /// `chooses_addresses` says whether the agent wants to choose the addresses of containers there.
     async fn find_or_create(
         &self,
         client: &bollard::Docker,
         key: &Key,
         settings: &NetworkSettings,
-        chooses_addresses: bool,
+        spec: &LaunchSpec,
     ) -> Result<String, String> {
+        let (chooses_addresses, project) =
+            (spec.service.is_some(), ProjectNetwork::of(spec, &key.name, &self.owner));
+        let request = |name: &str| {
+            let mut request = self.request(key, name, settings);
+            request
+                .labels
+                .get_or_insert_default()
+                .extend(project.iter().flat_map(|project| project.labels(name)));
+            request
+        };
         let is_plain =
             settings.driver.as_deref().is_none_or(|driver| driver == "bridge") && settings.subnet.is_none();
         let mut probes_left =
@@ -291,8 +307,24 @@ impl Networks {
             if let Some(found) = existing.iter().find(|network| Key::of(network).as_ref() == Some(key)) {
                 return Ok(found.name.clone().unwrap_or_default());
             }
-            if let Some(name) = self.replace_earlier(client, key, settings, &existing).await? {
-                return Ok(name);
+            let left =
+                project.as_ref().and_then(|project| existing.iter().find(|one| project.may_take_over(one)));
+            if left.is_some_and(|left| project_networks::fits(left, &request(&key.name))) {
+                return Ok(key.name.clone());
+            }
+            let wanted = request(&key.other_name());
+            let is_earlier = |network: &&Network| {
+                let is_own = Key::of(network)
+                    .is_some_and(|own| own.framework == key.framework && own.name == key.name);
+                // The services of a project must stay in one network, also those that do not change.
+                is_own && (project.is_some() || subnets::excludes(network, &wanted))
+            };
+            if let Some(old) = existing.iter().find(is_earlier).or(left) {
+                let name = old.name.clone().unwrap_or_default();
+                return match self.replace(client, key, old.clone(), request(&name)).await {
+                    Ok(()) => Ok(name),
+                    Err(problem) => Err(describe(client, &key.name, settings, &problem).await),
+                };
             }
             let is_taken = existing.iter().any(|network| network.name.as_ref() == Some(&key.name));
             if is_taken && !has_cleaned_up {
@@ -304,8 +336,7 @@ impl Networks {
             let name = if is_taken { key.other_name() } else { key.name.clone() };
             let has_probed = probes_left > 0;
             probes_left = probes_left.saturating_sub(1);
-            let Err(problem) = self.create(client, self.request(key, &name, settings), has_probed).await
-            else {
+            let Err(problem) = self.create(client, request(&name), has_probed).await else {
                 if is_taken {
                     tracing::warn!(network = %key.name, engine_name = %name, "the name of a network is taken; using another name");
                 }
@@ -354,26 +385,18 @@ impl Networks {
         Ok(())
     }
 
-    /// Replaces the network with earlier settings, if the engine cannot have the new one beside it. Returns its name.
-    async fn replace_earlier(
+    /// Replaces a network that has earlier settings.
+    async fn replace(
         &self,
         client: &bollard::Docker,
         key: &Key,
-        settings: &NetworkSettings,
-        existing: &[Network],
-    ) -> Result<Option<String>, String> {
-        let wanted = self.request(key, &key.other_name(), settings);
-        let found =
-            existing.iter().filter(|network| subnets::excludes(network, &wanted)).find_map(|network| {
-                let earlier = Key::of(network)
-                    .filter(|other| other.framework == key.framework && other.name == key.name)?;
-                Some((network.clone(), network.name.clone()?, earlier))
-            });
-        let Some((old, name, earlier)) = found else { return Ok(None) };
-        tracing::info!(network = %name, "replacing a network whose settings have changed");
-        if let Err(problem) = subnets::replace(client, old, self.request(key, &name, settings)).await {
-            return Err(describe(client, &key.name, settings, &problem).await);
-        }
+        old: Network,
+        new: NetworkCreateRequest,
+    ) -> Result<(), String> {
+        tracing::info!(network = %new.name, "replacing a network whose settings have changed");
+        let earlier = Key::of(&old);
+        subnets::replace(client, old, new).await?;
+        let Some(earlier) = earlier else { return Ok(()) };
         self.usage.set_name(&earlier, None);
         let mut networks = self.usage.networks();
         // The containers of the earlier settings keep their addresses, which the engine reports.
@@ -381,7 +404,7 @@ impl Networks {
         if let Some((entry, addresses)) = networks.get_mut(key).zip(addresses) {
             entry.addresses = addresses;
         }
-        Ok(Some(name))
+        Ok(())
     }
 
     fn request(&self, key: &Key, name: &str, settings: &NetworkSettings) -> NetworkCreateRequest {
@@ -475,7 +498,7 @@ impl Networks {
         let removals = names.iter().map(|name| async move {
             let Err(problem) = remove(client, name).await else { return };
             // The last agent that uses a network removes it.
-            if !is_used_by_tasks(client, name).await {
+            if !project_networks::has_containers(client, name, labels::OWNER).await {
                 tracing::warn!(%problem, network = %name, "cannot remove a network");
             }
         });
@@ -524,53 +547,6 @@ pub(super) async fn remove(client: &bollard::Docker, name: &str) -> Result<(), S
         Err(error) if !is_absent(&error) => Err(explain(&error)),
         _ => Ok(()),
     }
-}
-
-/// Whether a network has containers of tasks.
-async fn is_used_by_tasks(client: &bollard::Docker, name: &str) -> bool {
-    let found = client.inspect_network(name, None).await;
-    let containers = found.ok().and_then(|network| network.containers).unwrap_or_default();
-    containers
-        .values()
-        .filter_map(|container| container.name.as_ref())
-        .any(|name| name.starts_with(NAME_PREFIX))
-}
-
-fn is_out_of_addresses(problem: &str) -> bool {
-    problem.contains("address pool") && !problem.contains("overlaps")
-}
-
-/// Whether the engine may have refused a network because another agent is creating it. Then the network is there soon.
-fn may_be_created_by_another(problem: &str) -> bool {
-    ["same bridge name", "already exists", "overlaps", "already used"]
-        .iter()
-        .any(|part| problem.contains(part))
-}
-
-/// Explains why a network was not created.
-async fn describe(client: &bollard::Docker, name: &str, settings: &NetworkSettings, problem: &str) -> String {
-    let failed = format!("Failed to create the network {name:?}");
-    if is_out_of_addresses(problem) {
-        return format!(
-            "{failed}: the Docker engine has no address range left. Remove unused networks (docker network prune), or add address ranges to default-address-pools in /etc/docker/daemon.json"
-        );
-    }
-    let Some(subnet) = settings.subnet.as_ref().filter(|_| problem.contains("overlaps")) else {
-        return format!("{failed}: {problem}");
-    };
-    let others = match client.list_networks(None).await {
-        Ok(others) => others,
-        Err(error) => return format!("{failed}: {problem}, and the others are unknown: {}", explain(&error)),
-    };
-    let wanted = Vec::from_iter(subnet.parse());
-    let has_overlap = |network: &&Network| subnets::overlap(&wanted, &subnets_of(network.ipam.as_ref()));
-    let names: Vec<String> =
-        others.iter().filter(has_overlap).filter_map(|network| network.name.clone()).collect();
-    if names.is_empty() {
-        // It overlaps with a route of the host.
-        return format!("{failed}: {problem}. Choose another subnet than {subnet}");
-    }
-    format!("{failed}: its subnet {subnet} overlaps with that of {}. Choose another one", names.join(", "))
 }
 
 #[cfg(test)]

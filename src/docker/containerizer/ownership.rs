@@ -4,11 +4,12 @@
 //! service starts only if no other owner has a container of it there. [`ProjectContainer::read`] recognizes such
 //! containers by their labels, and [`judge`] decides. `claims` asks the engine, and excludes races.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, MountPoint};
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State, MountPoint};
 use mesita_api::docker::{OTHER_OWNER, is_data_path};
+use mesita_api::kept_container::compose_labels;
 use mesita_os::owner::{self, Owner};
 use serde::{Deserialize, Serialize};
 
@@ -38,8 +39,13 @@ pub struct ProjectContainer {
     pub(super) id: String,
     pub(super) role: Role,
     /// Seconds since 1970.
-    created: i64,
+    pub(super) created: i64,
     data: Vec<UsedData>,
+    /// Whether it has processes.
+    pub(super) is_running: bool,
+    pub(super) labels: HashMap<String, String>,
+    /// The names of its volumes, by their paths in the container.
+    pub(super) volumes: BTreeMap<String, String>,
 }
 
 /// The program that started a container.
@@ -98,8 +104,13 @@ impl UsedData {
 
     /// Whether the engine has named this volume. Only its container tells the user what it holds.
     fn is_anonymous(&self) -> bool {
-        self.source.len() == 64 && self.source.bytes().all(|byte| byte.is_ascii_hexdigit())
+        is_anonymous(&self.source)
     }
+}
+
+/// Whether the engine has chosen this name of a volume.
+pub(super) fn is_anonymous(volume: &str) -> bool {
+    volume.len() == 64 && volume.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The first data that both sides use, and that at least one of them writes to.
@@ -169,15 +180,19 @@ impl ProjectContainer {
         let (service, is_one_off, owner) = identify(labels, project)?;
         let claimed = labels.get(labels::CLAIM);
         let created = container.created.unwrap_or_default();
-        let is_abandoned = matches!(owner, ContainerOwner::Compose { .. })
-            && now.saturating_sub(created) > UNSTARTED_SECONDS;
+        let outlives_task =
+            matches!(owner, ContainerOwner::Compose { .. }) || labels.contains_key(labels::KEPT);
+        let is_abandoned = outlives_task && now.saturating_sub(created) > UNSTARTED_SECONDS;
         let role = match container.state {
             _ if claimed.is_some() => Role::Claim,
-            Some(ContainerSummaryStateEnum::EXITED | ContainerSummaryStateEnum::DEAD) => Role::Stopped,
-            Some(ContainerSummaryStateEnum::CREATED) if is_abandoned => Role::Stopped,
+            Some(State::EXITED | State::DEAD) => Role::Stopped,
+            Some(State::CREATED) if is_abandoned => Role::Stopped,
             _ => Role::Active,
         };
         let mounted = || container.mounts.iter().flatten().filter_map(UsedData::of_mount).collect();
+        let volume = |mount: &MountPoint| {
+            Some((mount.destination.clone()?, mount.name.clone().filter(|name| !name.is_empty())?))
+        };
         let id = container.id.clone()?;
         // The engine also lists the names by which links lead to a container, such as `/web/db`.
         let mut names = container.names.iter().flatten().map(|name| name.trim_start_matches('/'));
@@ -190,7 +205,30 @@ impl ProjectContainer {
             role,
             created,
             data: claimed.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_else(mounted),
+            is_running: matches!(container.state, Some(State::RUNNING | State::PAUSED | State::RESTARTING)),
+            labels: labels.clone(),
+            volumes: container.mounts.iter().flatten().filter_map(volume).collect(),
         })
+    }
+
+    /// Whether a cluster has created the container so that it outlives its tasks.
+    pub(super) fn is_kept(&self) -> bool {
+        self.labels.contains_key(labels::KEPT)
+    }
+
+    /// Its number among the containers of its service. Claims and containers that end with their tasks have none.
+    pub(super) fn number(&self) -> Option<u32> {
+        self.labels.get(compose_labels::CONTAINER_NUMBER)?.parse().ok()
+    }
+
+    /// Whether Docker Compose has created the container.
+    pub(super) fn is_of_compose(&self) -> bool {
+        matches!(self.owner, ContainerOwner::Compose { .. })
+    }
+
+    /// Whether the container is one of Docker Compose that the user has told the cluster to take over.
+    pub(super) fn is_taken_over(&self, before: Option<i64>) -> bool {
+        self.is_of_compose() && before.is_some_and(|time| self.created < time)
     }
 
     /// Whether the container belongs to a service. The ids of tasks have only a plain form of its name.
@@ -314,6 +352,15 @@ pub(super) fn judge<'a>(
             // container of Compose would.
             (Role::Stopped, ContainerOwner::Compose { .. }) if shares_data(other) && !other.is_one_off => {
                 !other.data.iter().any(UsedData::is_anonymous)
+            }
+            // The same holds for another cluster. Of a start and a removal at the same time, the engine refuses one.
+            (Role::Stopped, ContainerOwner::Mesita { .. })
+                if other.is_kept()
+                    && shares_data(other)
+                    && !other.is_one_off
+                    && !new_container.is_one_off =>
+            {
+                true
             }
             _ => continue,
         };

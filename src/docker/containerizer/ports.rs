@@ -141,7 +141,8 @@ fn publishes(container: &ContainerSummary, port: u16, is_udp: bool) -> bool {
 
 fn name_of(container: &ContainerSummary) -> String {
     let name = container.names.iter().flatten().next().map_or("", |name| name.trim_start_matches('/'));
-    match container.labels.as_ref().and_then(|labels| labels.get(labels::TASK)) {
+    let own = container.labels.as_ref().filter(|own| !own.contains_key(labels::KEPT));
+    match own.and_then(|own| own.get(labels::TASK)) {
         Some(task) => format!("the task {task} (container {name})"),
         None => format!("the container {name}"),
     }

@@ -156,10 +156,15 @@ impl ContainerPorts {
     async fn find(&self, port: &TaskPort) -> Option<(&bollard::Docker, ProbeTarget)> {
         let client = self.engine.client().await.ok()?;
         let (framework, task) = &port.task;
-        let wanted = vec![format!("{}={framework}", labels::FRAMEWORK), format!("{}={task}", labels::TASK)];
+        let wanted = vec![format!("{}={framework}", labels::FRAMEWORK)];
         let options =
             ListContainersOptionsBuilder::new().filters(&HashMap::from([("label", wanted)])).build();
-        let engine_id = client.list_containers(Some(options)).await.ok()?.pop()?.id?;
+        let (listed, task) = (client.list_containers(Some(options)).await.ok()?, task.to_string());
+        let running = || listed.iter().filter_map(|found| found.id.as_ref().zip(found.labels.as_ref()));
+        // The labels of a container that outlives its tasks name only the first one.
+        let kept: Vec<_> = running().filter(|(_, own)| labels::is_kept_for_app_of(own, &task)).collect();
+        let only = kept.first().copied().filter(|_| kept.len() == 1);
+        let engine_id = running().find(|(_, own)| own.get(labels::TASK) == Some(&task)).or(only)?.0.clone();
         let found = client.inspect_container(&engine_id, None).await.ok()?;
         let networks = found.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
         let target = ProbeTarget {

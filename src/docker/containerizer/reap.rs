@@ -68,6 +68,7 @@ impl Reaper {
             let has_lost_sandbox = |path: &Path| {
                 let mut inside = mounts.clone().map(Path::new).filter(|source| source.starts_with(path));
                 inside.any(is_removed)
+                    || labels.get(labels::SANDBOXES).is_some_and(|own| is_removed(Path::new(own)))
             };
             let is_leftover = is_leftover(&labels, leftovers, &here, &has_lost_sandbox);
             let (Some(id), true) = (container.id, is_leftover) else { continue };

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bollard::query_parameters::ListContainersOptionsBuilder;
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use mesita_agent::core::container::{Exit, LaunchSpec, Survivor, SurvivorState};
 use mesita_base::backoff::Backoff;
 use mesita_base::id::AgentId;
@@ -16,19 +16,14 @@ use super::containers::{RETRY_DELAYS, Shared};
 use super::engine_absence::RECOVERY_PATIENCE;
 use super::group_network::{JoinedNetworks, is_holder};
 use super::logs::{self, Copier};
-use super::{binds, labels};
+use super::{binds, claims, labels};
 use crate::engine::{explain, is_absent};
 
 impl Shared {
-    /// Names of every container of an agent, running or not.
-    async fn list(&self, agent_id: &AgentId) -> Result<Vec<String>, String> {
+    /// Every container of an agent, running or not.
+    async fn list(&self, agent_id: &AgentId) -> Result<Vec<ContainerSummary>, String> {
         let label = format!("{}={agent_id}", labels::AGENT);
-        let filters = HashMap::from([("label".to_owned(), vec![label])]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let client = self.engine.client().await?;
-        let found = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
-        let names = found.into_iter().filter_map(|container| container.names?.into_iter().next());
-        Ok(names.map(|name| name.trim_start_matches('/').to_owned()).collect())
+        claims::list(self.engine.client().await?, &[&label]).await
     }
 
     pub(super) async fn recover(
@@ -53,6 +48,17 @@ impl Shared {
         let client = self.engine.client().await?;
         self.networks.recover(client).await?;
         self.state().used = !listed.is_empty() || !self.networks.is_empty();
+        known.iter().for_each(|spec| self.load_run(spec));
+        let is_kept =
+            |found: &ContainerSummary| found.labels.iter().any(|own| own.contains_key(labels::KEPT));
+        let (kept, listed): (Vec<_>, Vec<_>) = listed.into_iter().partition(is_kept);
+        let running =
+            kept.into_iter().filter(|found| found.state == Some(ContainerSummaryStateEnum::RUNNING));
+        for id in running.filter_map(|found| found.id).filter(|id| !self.is_held(id)) {
+            tracing::warn!(container = %id, "stopping a container that no task owns");
+            self.halt(&id).await;
+        }
+        let listed = names_of(listed);
         for orphan in &listed {
             let is_known = known.iter().any(|spec| &name_of(spec.container_id.as_str()) == orphan);
             if !is_known && !is_holder(orphan) {
@@ -63,7 +69,11 @@ impl Shared {
         let mut survivors = Vec::new();
         for spec in known {
             let container_id = spec.container_id.clone();
-            survivors.push(Survivor { container_id, state: Arc::clone(&self).survivor(spec).await? });
+            let state = Arc::clone(&self).survivor(spec).await?;
+            if !matches!(state, SurvivorState::Running(_)) {
+                self.release_container(&container_id);
+            }
+            survivors.push(Survivor { container_id, state });
         }
         // The survivors have joined their groups again. Other groups are over.
         for holder in listed.iter().filter(|name| is_holder(name) && !self.groups.need(name)) {
@@ -77,7 +87,10 @@ impl Shared {
     async fn survivor(self: Arc<Self>, spec: LaunchSpec) -> Result<SurvivorState, String> {
         let at = self.clock.now().wall;
         let lost = SurvivorState::Ended { exit: Exit::Lost, at, out_of_memory: false };
-        let name = name_of(spec.container_id.as_str());
+        let (name, run) = (self.engine_name(&spec.container_id), self.kept_run(&spec.container_id));
+        if run.is_some() && spec.kept().is_some_and(|kept| kept.is_create_only) {
+            return Ok(SurvivorState::Ended { exit: Exit::Code(0), at, out_of_memory: false });
+        }
         let client = self.engine.client().await?;
         let found = match client.inspect_container(&name, None).await {
             Ok(found) => found,
@@ -105,7 +118,8 @@ impl Shared {
             let started = Arc::clone(&self).track(spec, account, &found, attached, networks);
             return Ok(SurvivorState::Running(started));
         }
-        match self.end_after_absence(client, &found).await.map_err(|error| explain(&error))? {
+        let end = self.end_after_absence(client, &found).await.map_err(|error| explain(&error))?;
+        match end.filter(|_| run.is_none_or(|run| run.has_started(&found))) {
             Some((exit, out_of_memory)) => {
                 // Copy what the container wrote while the agent did not run. Report its exit even if that fails.
                 let copier = Copier::new(self.target(&spec, account), None);
@@ -117,7 +131,7 @@ impl Shared {
             }
             // The container never started, or the engine is just starting it for an agent that was killed.
             None => {
-                self.end(&name).await;
+                self.end_run(&spec.container_id).await;
                 Ok(lost)
             }
         }
@@ -144,10 +158,14 @@ impl Shared {
                 self.release_unused_claims().await?;
                 return self.networks.remove_all(self.engine.client().await?).await;
             }
-            for name in left {
-                self.remove(&name).await?;
-            }
+            let names = names_of(left);
+            futures_util::future::try_join_all(names.iter().map(|name| self.remove(name))).await?;
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
+}
+
+fn names_of(containers: Vec<ContainerSummary>) -> Vec<String> {
+    let names = containers.into_iter().filter_map(|container| container.names?.into_iter().next());
+    names.map(|name| name.trim_start_matches('/').to_owned()).collect()
 }

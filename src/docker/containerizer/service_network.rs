@@ -6,16 +6,21 @@
 //! network ends with it, and no engine can give a running container another one. So as soon as the service runs again,
 //! the agent ends the containers that are cut off, and the service framework replaces them.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::Docker;
+use bollard::models::{ContainerInspectResponse, HostConfig};
 use mesita_agent::core::container::LaunchSpec;
+use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use mesita_base::id::ContainerId;
 
-use super::container_plan::{ContainerPlan, docker_info, name_of};
-use super::containers::Shared;
+use super::claims;
+use super::container_plan::{ContainerPlan, docker_info};
+use super::containers::{Shared, is_running, started_at};
 use super::group_network::GroupMember;
+use super::ownership::ProjectContainer;
 use crate::engine::{explain, is_absent, is_conflict};
 
 /// How long the agent leaves a container without its network. A deployment that replaced the owner of the network ends
@@ -34,31 +39,70 @@ impl Shared {
         plan: &mut ContainerPlan,
     ) -> Result<Option<GroupMember>, String> {
         let Some(service) = plan.network_of.take() else { return Ok(None) };
-        let mut newest: Option<(Option<String>, _, _)> = None;
-        for container_id in self.containers_of_sibling(spec, &service) {
-            let name = name_of(container_id.as_str());
-            let found = match client.inspect_container(&name, None).await {
-                Ok(found) => found,
-                // It has ended in the meantime.
-                Err(error) if is_absent(&error) => continue,
-                Err(error) => return Err(explain(&error)),
-            };
-            let Some(state) = found.state.as_ref().filter(|state| state.running == Some(true)) else {
+        let (owner, name) = self.container_of_service(client, spec, &service, "network").await?;
+        GroupMember::of_owner(plan, owner, &name).map(Some)
+    }
+
+    /// Replaces `service:NAME` by a container of that service where the plan shares its processes or its shared memory.
+    ///
+    /// # Errors
+    /// No container of that service runs on this machine.
+    pub(super) async fn share_namespaces(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+        plan: &mut ContainerPlan,
+    ) -> Result<(), String> {
+        let HostConfig { ipc_mode, pid_mode, .. } = &mut plan.host;
+        for (mode, what) in [(ipc_mode, "IPC namespace"), (pid_mode, "PID namespace")] {
+            let Some(service) = mode.as_deref().and_then(|mode| mode.strip_prefix("service:")) else {
                 continue;
             };
-            // During an update, the old container can still run beside the new one. The engine writes times so that
-            // they sort as texts.
-            let started_at = state.started_at.clone();
-            if newest.as_ref().is_none_or(|(latest, ..)| *latest < started_at) {
-                newest = Some((started_at, found, name));
+            let (_, name) = self.container_of_service(client, spec, service, what).await?;
+            *mode = Some(format!("container:{name}"));
+        }
+        Ok(())
+    }
+
+    /// The container of another service whose namespace a new container uses, and the name by which it refers to that. A
+    /// container that outlives its task goes by its id, so that the plans of its users change when it is replaced.
+    async fn container_of_service(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+        service: &str,
+        what: &str,
+    ) -> Result<(ContainerInspectResponse, String), String> {
+        let mut names: Vec<String> =
+            self.containers_of_sibling(spec, service).iter().map(|id| self.engine_name(id)).collect();
+        let is_create_only = spec.kept().is_some_and(|kept| kept.is_create_only);
+        if let Some(own) = spec.service.as_ref().filter(|_| is_create_only && names.is_empty()) {
+            let found = claims::of_project(client, &own.own.project, claims::seconds(&self.clock)).await?;
+            let is_wanted = |other: &ProjectContainer| {
+                let is_instance = other.is_kept() && !other.is_one_off && other.service == service;
+                is_instance && other.is_of_framework(spec.framework_id.as_str())
+            };
+            names.extend(found.into_iter().find(is_wanted).map(|other| other.id));
+        }
+        let mut candidates = Vec::new();
+        for name in names {
+            match client.inspect_container(&name, None).await {
+                Ok(found) if is_running(&found) || is_create_only => candidates.push((found, name)),
+                Err(error) if !is_absent(&error) => return Err(explain(&error)),
+                // It has ended in the meantime.
+                _ => {}
             }
         }
-        let Some((_, owner, name)) = newest else {
-            return Err(format!(
-                "the container uses the network of the service {service:?}, of which no container runs on this machine"
-            ));
-        };
-        GroupMember::of_owner(plan, owner, &name).map(Some)
+        // During an update, the old container can still run beside the new one. Among numbered ones, the choice must be the
+        // same for each task.
+        let chosen = candidates.into_iter().max_by_key(|(found, _)| {
+            let labels = found.config.as_ref().and_then(|config| config.labels.as_ref());
+            let number = labels.and_then(|labels| labels.get(CONTAINER_NUMBER)?.parse::<u32>().ok());
+            (Reverse(number.unwrap_or(u32::MAX)), started_at(found))
+        });
+        chosen.ok_or_else(|| {
+            format!("the container uses the {what} of the service {service:?}, of which no container runs on this machine")
+        })
     }
 
     /// Ends the containers that use the network of an ended container of a service, if the service has another one.
@@ -102,8 +146,12 @@ impl Shared {
 
     async fn end_if_cut_off(&self, container_id: &ContainerId, owner: &str) -> Result<(), String> {
         let client = self.engine.client().await?;
+        let own_start = self.state().running.get(container_id).and_then(|running| running.started_at);
         match client.inspect_container(owner, None).await {
-            Ok(found) if found.state.as_ref().is_some_and(|state| state.running == Some(true)) => {
+            // An owner that has started again has a new network.
+            Ok(found)
+                if is_running(&found) && own_start.is_none_or(|own| started_at(&found) <= Some(own)) =>
+            {
                 return Ok(());
             }
             Err(error) if !is_absent(&error) => return Err(explain(&error)),
@@ -114,7 +162,7 @@ impl Shared {
             None => return Ok(()),
         }
         tracing::info!(container = %container_id, "ending a container whose network has ended with another service");
-        match client.stop_container(&name_of(container_id.as_str()), None).await {
+        match client.stop_container(&self.engine_name(container_id), None).await {
             Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(explain(&error)),
             _ => Ok(()),
         }

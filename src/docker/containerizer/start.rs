@@ -21,9 +21,11 @@ use super::commands::ContainerCommands;
 use super::container_plan::{self, ContainerPlan, name_of};
 use super::containers::Shared;
 use super::group_network::JoinedNetworks;
+use super::kept_start::KeptStart;
 use super::networks::NetworkUse;
+use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
-use super::{binds, logs, mesos_image, policy, ports};
+use super::{binds, hooks, kept_plan, logs, mesos_image, policy, ports};
 use crate::engine::{add_proxies, explain, sets_mac_addresses};
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
@@ -71,6 +73,7 @@ impl Shared {
         let mut services = Box::pin(self.find_services(client, &spec, &defined, &mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
         services.extend(Box::pin(self.add_name_servers(client, &spec, &mut plan)).await);
+        Box::pin(self.share_namespaces(client, &spec, &mut plan)).await.map_err(LaunchFailure::Prepare)?;
         let shared = Box::pin(self.join_service(client, &spec, &mut plan)).await;
         let group = match shared.map_err(LaunchFailure::Prepare)? {
             Some(member) => Some(member),
@@ -92,7 +95,7 @@ impl Shared {
                 *cancelled.borrow() && state.running.remove(&container_id).is_some()
             };
             if is_unwanted {
-                shared.end(&name_of(container_id.as_str())).await;
+                shared.end_run(&container_id).await;
             }
             outcome
         });
@@ -124,42 +127,57 @@ impl Shared {
     async fn start(
         self: Arc<Self>,
         prepared: Prepared,
-        mut cancelled: watch::Receiver<bool>,
+        cancelled: watch::Receiver<bool>,
     ) -> Result<Started, LaunchFailure> {
         let Prepared { spec, account, mut plan, mut networks, chosen } = prepared;
-        // A stopping agent waits for all permits and closes the semaphore, so that no other start begins.
-        let stopping = |_| LaunchFailure::Prepare("the agent is stopping".to_owned());
-        let _permit = tokio::select! {
-            permit = self.starts.acquire() => permit.map_err(stopping)?,
-            Ok(_) = cancelled.wait_for(|cancelled| *cancelled) => return Err(cancellation()),
-        };
+        let mut permit = StartPermit::acquire(&self.starts, cancelled).await?;
         let client = self.engine.client().await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
-        let (binds, mut mounts) = policy::check(&spec, &self.config).await.map_err(LaunchFailure::Start)?;
+        let (mut binds, mut mounts) =
+            policy::check(&spec, &self.config).await.map_err(LaunchFailure::Start)?;
+        let links = kept_plan::adapt_binds(&spec, &mut binds, &self.config.log_checkpoint_dir);
         let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
         binds::add(binds, &selinux, &mut plan.host).map_err(LaunchFailure::Start)?;
-        let claims = Box::pin(self.claim(client, &spec, binds::data_of(&plan.host))).await;
-        networks.services.extend(claims.map_err(LaunchFailure::Prepare)?);
-        let kept = Box::pin(creation::apply_options(client, &plan.host)).await;
-        mounts.forget(&kept.map_err(LaunchFailure::Start)?);
-        let name = name_of(spec.container_id.as_str());
-        let started = Box::pin(self.run_container(client, &spec, plan, &chosen, &cancelled)).await;
-        let check = |found: &ContainerInspectResponse| mounts.check(found).map_err(LaunchFailure::Start);
-        match started.and_then(|(found, attached)| check(&found).map(|()| (found, attached))) {
-            Ok((found, attached)) => {
-                if let Some(size) = spec.terminal {
-                    let engine_id = found.id.clone().unwrap_or_default();
-                    let container = ContainerCommands { client: client.clone(), name, engine_id };
-                    // Engines before API 1.42 do not set the size themselves. This fails if the container has ended.
-                    let _ = container.resize(size.into()).await;
+        let claim = Box::pin(self.claim(client, &spec, binds::data_of(&plan.host))).await;
+        let (guard, others) = claim.map_err(LaunchFailure::Prepare)?;
+        networks.services.extend(guard);
+        let digest = kept_plan::complete(&spec, &mut plan, &chosen);
+        let unchanged = Box::pin(creation::apply_options(client, &plan.host)).await;
+        mounts.forget(&unchanged.map_err(LaunchFailure::Start)?);
+        let turn = self.hooks.take_turn(&spec, &mut permit).await?;
+        let running = async {
+            let started = match spec.service.as_ref().zip(spec.kept()).zip(digest) {
+                Some(((service, kept), digest)) => {
+                    let (shared, spec) = (&*self, &spec);
+                    let start = KeptStart { shared, client, spec, service, kept, others, chosen, digest };
+                    Box::pin(start.run(plan, links, &mut permit)).await?
                 }
+                None => Some(Box::pin(self.run_container(client, &spec, plan, &chosen, &mut permit)).await?),
+            };
+            let Some((found, attached)) = started else { return Ok(None) };
+            mounts.check(&found).map_err(LaunchFailure::Start)?;
+            let (name, engine_id) =
+                (self.engine_name(&spec.container_id), found.id.clone().unwrap_or_default());
+            let container = ContainerCommands { client: client.clone(), name, engine_id };
+            if let Some(size) = spec.terminal {
+                // Engines before API 1.42 do not set the size themselves. This fails if the container has ended.
+                let _ = container.resize(size.into()).await;
+            }
+            hooks::run_post_start(&container, &spec, &mut permit).await?;
+            Ok::<_, LaunchFailure>(Some((found, attached)))
+        };
+        let outcome = match Box::pin(running).await {
+            Ok(Some((found, attached))) => {
                 Ok(Arc::clone(&self).track(spec, account, &found, attached, networks))
             }
+            Ok(None) => Ok(self.finish_unstarted(&spec)),
             Err(failure) => {
                 // The engine may have started the container even if it did not answer.
-                self.end(&name).await;
+                self.end_run(&spec.container_id).await;
                 Err(failure)
             }
-        }
+        };
+        drop(turn);
+        outcome
     }
 
     /// Creates a container, attaches to its output and starts it. Gives up the `chosen` addresses if they stay in use.
@@ -169,18 +187,18 @@ impl Shared {
         spec: &LaunchSpec,
         mut plan: ContainerPlan,
         chosen: &[Ipv4Addr],
-        cancelled: &watch::Receiver<bool>,
-    ) -> Result<(ContainerInspectResponse, Result<logs::Attached, String>), LaunchFailure> {
-        let refused =
-            |problem: String| LaunchFailure::Start(format!("Failed to run the container: {problem}"));
+        permit: &mut StartPermit<'_>,
+    ) -> Result<StartedContainer, LaunchFailure> {
+        let mut is_first_attempt = true;
         let name = &name_of(spec.container_id.as_str());
         let mut delays = ADDRESS_DELAYS.into_iter().filter(|_| !chosen.is_empty());
         loop {
             let more_networks = create(client, name, plan.clone()).await.map_err(refused)?;
             Box::pin(user_access::grant(client, name, spec)).await;
-            if *cancelled.borrow() {
-                return Err(cancellation());
+            if std::mem::take(&mut is_first_attempt) {
+                Box::pin(self.run_pre_start(client, spec, &plan, name, permit)).await?;
             }
+            permit.check()?;
             // Attach before the start, so that no output is missed.
             let attached = logs::attach(client, name, true, plan.body.tty == Some(true)).await;
             let problem = match start_created(client, name, more_networks).await {
@@ -202,12 +220,16 @@ impl Shared {
     }
 }
 
-fn cancellation() -> LaunchFailure {
-    LaunchFailure::Prepare("the launch was cancelled".to_owned())
+/// A container that has started, and the connection that delivers its output.
+pub(super) type StartedContainer = (ContainerInspectResponse, Result<logs::Attached, String>);
+
+/// The failure of a launch whose container the engine has refused.
+pub(super) fn refused(problem: String) -> LaunchFailure {
+    LaunchFailure::Start(format!("Failed to run the container: {problem}"))
 }
 
 /// Whether Docker or Podman says that another container has an address. A port that is taken has a lower-case "address".
-fn is_address_taken(problem: &str) -> bool {
+pub(super) fn is_address_taken(problem: &str) -> bool {
     problem.contains("Address already in use") || problem.contains("is already allocated to container")
 }
 
@@ -263,7 +285,7 @@ fn with_advice(problem: String) -> String {
 }
 
 /// The name of a network, and the engine's description of a container in it.
-fn settings(endpoint: NetworkEndpoint) -> (String, EndpointSettings) {
+pub(super) fn settings(endpoint: NetworkEndpoint) -> (String, EndpointSettings) {
     let has_address =
         endpoint.ipv4.is_some() || endpoint.ipv6.is_some() || !endpoint.link_local_ips.is_empty();
     let settings = EndpointSettings {
@@ -282,18 +304,23 @@ fn settings(endpoint: NetworkEndpoint) -> (String, EndpointSettings) {
     (endpoint.name, settings)
 }
 
+/// Connects a container to networks.
+pub(super) async fn connect(client: &bollard::Docker, name: &str, networks: Endpoints) -> Result<(), String> {
+    for (network, settings) in networks {
+        let request = NetworkConnectRequest { container: name.to_owned(), endpoint_config: Some(settings) };
+        client.connect_network(&network, request).await.map_err(|error| with_advice(explain(&error)))?;
+    }
+    Ok(())
+}
+
 /// Connects a new container to its other networks, and starts it.
 pub(super) async fn start_created(
     client: &bollard::Docker,
     name: &str,
     networks: Endpoints,
 ) -> Result<ContainerInspectResponse, String> {
+    connect(client, name, networks).await?;
     let started = async {
-        for (network, settings) in networks {
-            let request =
-                NetworkConnectRequest { container: name.to_owned(), endpoint_config: Some(settings) };
-            client.connect_network(&network, request).await?;
-        }
         client.start_container(name, None).await?;
         client.inspect_container(name, None).await
     };

@@ -19,8 +19,8 @@ use mesita_os::terminal::WindowSize;
 
 use super::commands::{ContainerCommands, DETACH_KEYS};
 use super::container_plan::name_of;
-use super::labels;
 use super::main_process::{self, AttachRequest};
+use super::{claims, labels};
 use crate::engine::{Engine, explain, is_absent};
 
 /// How long the engine may take to copy the files of one `mesita cp`.
@@ -59,6 +59,24 @@ impl TaskContainer {
         Box::pin(main_process::attach(&self.commands, request)).await
     }
 
+    /// Finds a container that outlives its tasks. Its labels name only the first one, so its process identifies a later one.
+    async fn find_kept(client: bollard::Docker, location: &TaskLocation) -> Result<Option<Self>, String> {
+        for container in claims::list(&client, &[labels::KEPT]).await? {
+            let own = container.labels.unwrap_or_default();
+            let is_of_app = labels::is_kept_for_app_of(&own, &location.task_id);
+            let Some(engine_id) = container.id.filter(|_| is_of_app) else { continue };
+            let pid = match client.inspect_container(&engine_id, None).await {
+                Ok(found) => found.state.and_then(|state| u32::try_from(state.pid?).ok()),
+                Err(error) if is_absent(&error) => continue,
+                Err(error) => return Err(explain(&error)),
+            };
+            if own.get(labels::TASK) == Some(&location.task_id) || pid.is_some() && pid == location.pid {
+                return Ok(Some(Self::with_id(client, &engine_id)));
+            }
+        }
+        Ok(None)
+    }
+
     /// Finds the container of a task; `None` if the engine does not have it.
     ///
     /// # Errors
@@ -72,7 +90,7 @@ impl TaskContainer {
         let name = name_of(&location.container_id);
         let found = match client.inspect_container(&name, None).await {
             Ok(found) => found,
-            Err(error) if is_absent(&error) => return Ok(None),
+            Err(error) if is_absent(&error) => return Self::find_kept(client, location).await,
             Err(error) => return Err(explain(&error)),
         };
         let labels = found.config.and_then(|config| config.labels).unwrap_or_default();

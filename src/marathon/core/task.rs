@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::discovery::NETWORK_SCOPE;
-use mesita_api::kept_container::CONTAINER_NUMBER;
+use mesita_api::kept_container::{CONTAINER_COUNT, CONTAINER_NUMBER};
 use mesita_api::marathon::{App, ResourceLimit, ResourceLimits};
 use mesita_api::resources::{Format, Resources};
 use mesita_api::task_labels::HEALTH;
@@ -130,10 +130,11 @@ fn labels(spec: &AppSpec, instance: &Instance) -> v1::Labels {
         let settings = settings.as_ref().filter(|_| key == HEALTH);
         v1::Label { key: key.clone(), value: Some(settings.unwrap_or(value).clone()) }
     });
-    let number = instance
-        .number
-        .map(|number| v1::Label { key: CONTAINER_NUMBER.to_owned(), value: Some(number.to_string()) });
-    v1::Labels { labels: labels.chain(number).collect() }
+    let numbers =
+        instance.number.map(|own| [(CONTAINER_NUMBER, own), (CONTAINER_COUNT, spec.definition.instances)]);
+    let label =
+        |(key, number): (&str, u32)| v1::Label { key: key.to_owned(), value: Some(number.to_string()) };
+    v1::Labels { labels: labels.chain(numbers.into_iter().flatten().map(label)).collect() }
 }
 
 /// The time between SIGTERM and SIGKILL.

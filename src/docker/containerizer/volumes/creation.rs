@@ -4,11 +4,13 @@ use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::models::{HostConfig, Mount, VolumeCreateRequest};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::task_labels::PROJECT;
 
 use super::remove_one;
-use crate::engine::explain;
+use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
+use crate::engine::{explain, is_absent, is_conflict};
 
 /// Creates the volumes of a container that have options. Replaces a volume of its project that has other options, holds no
 /// data itself, and is not in use. Returns the paths in the container whose volumes keep their earlier options.
@@ -41,7 +43,7 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
         Some(existing) if existing.settings == wanted => return Ok(true),
         Some(existing) => {
             let removed = match project.filter(|project| existing.can_be_replaced_by(project)) {
-                Some(_) => remove_one(client, name).await,
+                Some(_) => remove_with_stopped_users(client, name).await,
                 None => Err("it may hold data".to_owned()),
             };
             if let Err(reason) = removed {
@@ -65,4 +67,19 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
         created.map_err(|error| format!("the volume {name} cannot be created: {}", explain(&error)))?;
     }
     Ok(true)
+}
+
+/// Removes a volume, and before it the containers that only remain from ended tasks.
+async fn remove_with_stopped_users(client: &Docker, name: &str) -> Result<bool, String> {
+    let filters =
+        HashMap::from([("volume", vec![name]), ("label", vec![KEPT]), ("status", vec!["exited", "created"])]);
+    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+    let users = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
+    for id in users.into_iter().filter_map(|user| user.id) {
+        match client.remove_container(&id, None).await {
+            Err(error) if !is_absent(&error) && !is_conflict(&error) => return Err(explain(&error)),
+            _ => {}
+        }
+    }
+    remove_one(client, name).await
 }

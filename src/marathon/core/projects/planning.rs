@@ -188,6 +188,11 @@ impl ReleaseDraft<'_> {
             kept.hash = digest(&format!("{} {}", app.id, self.version_ns));
             kept.inputs_hash = inputs_hash;
             kept.volumes_generation += u64::from(is_recreated && service.renews_volumes && stored.is_some());
+            kept.renews_volumes = service.renews_volumes;
+            if stored.is_none() && apply.stops_first {
+                // As with Docker Compose, a new service does not find the unnamed volumes that a removed one has left.
+                kept.volumes_generation = self.version_ns.unsigned_abs() / 1_000_000;
+            }
         }
         let action = match &stored {
             None => ServiceAction::Create,

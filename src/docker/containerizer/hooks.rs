@@ -1,0 +1,321 @@
+//! Runs the lifecycle hooks of a service, in the order of its compose file.
+//!
+//! - `pre_start` hooks run in containers of their own, with the mounts and networks of the service, before the first of its
+//!   containers on this agent starts.
+//! - `post_start` hooks run in each container before its task counts as running.
+//! - `pre_stop` hooks run in it before its stop signal. Its grace period begins after them.
+//!
+//! A failure before or after the start fails the launch. A failed `pre_stop` hook does not keep the container from
+//! stopping; the next removal of its service reports it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use bollard::Docker;
+use bollard::models::{ContainerCreateBody, HostConfig};
+use bollard::query_parameters::LogsOptionsBuilder;
+use futures_util::StreamExt as _;
+use mesita_agent::containerizer::{ExecCommand, ExecError, Output};
+use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec};
+use mesita_api::discovery::ProjectService;
+use mesita_api::docker::{DROPPED_CAPABILITIES, check_image};
+use mesita_api::kept_container::Hook;
+use mesita_api::projects::Prune;
+use mesita_base::time::Clock as _;
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::OwnedMutexGuard;
+
+use super::commands::ContainerCommands;
+use super::container_plan::{ContainerPlan, name_of};
+use super::containers::{Running, Shared};
+use super::start_permit::StartPermit;
+use super::{labels, logs, start};
+use crate::engine::{RegistryLogins, find_image, pull_for};
+
+/// How much of the end of a hook's output the message about its failure has, in bytes.
+const MAX_OUTPUT_BYTES: usize = 500;
+/// How long SIGKILL waits for `pre_stop` hooks that are still running when the grace period is over.
+const PRE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What an agent remembers about the hooks of its services.
+#[derive(Default)]
+pub(super) struct HookState {
+    turns: Mutex<BTreeMap<ProjectService, Weak<tokio::sync::Mutex<()>>>>,
+    /// The last failure of a `pre_stop` hook of each service, until the service starts again or is removed.
+    failures: Mutex<BTreeMap<ProjectService, String>>,
+}
+
+/// How long the `pre_stop` hooks of a container took. Locked while they run.
+pub(super) type PreStop = Arc<tokio::sync::Mutex<Option<Duration>>>;
+
+impl HookState {
+    /// Makes the containers of a service with `pre_start` hooks start one by one, so that only the first runs them.
+    pub(super) async fn take_turn(
+        &self,
+        spec: &LaunchSpec,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<Option<OwnedMutexGuard<()>>, LaunchFailure> {
+        let Some(service) = spec.service.as_ref().filter(|service| !service.is_one_off) else {
+            return Ok(None);
+        };
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).remove(&service.own);
+        if service.hooks.pre_start.is_empty() {
+            return Ok(None);
+        }
+        let turn = {
+            let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+            turns.retain(|_, turn| turn.strong_count() > 0);
+            let turn = turns.get(&service.own).and_then(Weak::upgrade).unwrap_or_default();
+            turns.insert(service.own.clone(), Arc::downgrade(&turn));
+            turn
+        };
+        permit.wait_for(turn.lock_owned()).await.map(Some)
+    }
+
+    /// The failures of the `pre_stop` hooks of services that are removed.
+    pub(super) fn take_failures(&self, request: &Prune) -> Vec<String> {
+        let mut taken = Vec::new();
+        self.failures.lock().unwrap_or_else(PoisonError::into_inner).retain(|own, failure| {
+            let is_removed = own.project == request.project && !request.kept.contains_key(&own.service);
+            taken.extend(is_removed.then(|| format!("{failure}; its container was stopped nevertheless")));
+            !is_removed
+        });
+        taken
+    }
+}
+
+impl Shared {
+    /// Runs the `pre_start` hooks for a created container, unless another one with the same definition runs.
+    pub(super) async fn run_pre_start(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+        plan: &ContainerPlan,
+        container: &str,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<(), LaunchFailure> {
+        let Some(service) = &spec.service else { return Ok(()) };
+        let hooks = &service.hooks;
+        let mut all = hooks.pre_start.iter().chain(&hooks.post_start).chain(&hooks.pre_stop);
+        if !self.config.allowed.privileged && all.any(|hook| hook.privileged) {
+            let problem = "this node allows no privileged hooks; its operator can set docker.privileged";
+            return Err(LaunchFailure::Start(problem.to_owned()));
+        }
+        if service.is_one_off || hooks.pre_start.is_empty() || self.runs_replica_of(spec) {
+            return Ok(());
+        }
+        let name = format!("{}.hook", name_of(spec.container_id.as_str()));
+        for (index, hook) in hooks.pre_start.iter().enumerate() {
+            let failed = |what: String| {
+                LaunchFailure::Start(format!("service {:?} pre_start[{index}] {what}", service.own.service))
+            };
+            let unstarted = |problem: String| failed(format!("did not start: {problem}"));
+            if let Some(image) = &hook.image {
+                permit.wait_for(Box::pin(ensure_image(client, image))).await?.map_err(unstarted)?;
+            }
+            let starting = async {
+                let networks =
+                    start::create(client, &name, self.plan_hook(spec, plan, container, hook)).await?;
+                start::start_created(client, &name, networks).await
+            };
+            let outcome = match Box::pin(starting).await {
+                Ok(_) => permit.wait_for(Box::pin(self.wait_for_hook(client, spec, &name))).await,
+                Err(problem) => Err(unstarted(problem)),
+            };
+            self.end(&name).await;
+            outcome?.map_err(failed)?;
+        }
+        Ok(())
+    }
+
+    fn runs_replica_of(&self, spec: &LaunchSpec) -> bool {
+        let definition = |spec: &LaunchSpec| {
+            let service = spec.service.as_ref().filter(|service| !service.is_one_off)?;
+            let hash = spec.kept().map(|kept| kept.hash.clone());
+            Some((spec.framework_id.clone(), service.own.clone(), service.hooks.clone(), hash))
+        };
+        let own = definition(spec);
+        self.state().running.values().any(|running| definition(&running.spec) == own)
+    }
+
+    fn plan_hook(
+        &self,
+        spec: &LaunchSpec,
+        service: &ContainerPlan,
+        container: &str,
+        hook: &Hook,
+    ) -> ContainerPlan {
+        let own = hook.environment.iter().map(|(name, value)| format!("{name}={value}"));
+        let is_own = |variable: &&String| {
+            variable.split_once('=').is_some_and(|(name, _)| hook.environment.contains_key(name))
+        };
+        let inherited = service.body.env.iter().flatten().filter(|variable| !is_own(variable)).cloned();
+        let body = ContainerCreateBody {
+            image: hook.image.clone().or_else(|| service.body.image.clone()),
+            cmd: Some(hook.command.clone()).filter(|words| !words.is_empty()),
+            user: hook.user.clone(),
+            working_dir: hook.working_dir.clone(),
+            env: Some(inherited.chain(own).collect()),
+            labels: Some(labels::of_group(spec, &self.config.owner, self.config.run_id.as_deref())),
+            ..ContainerCreateBody::default()
+        };
+        let host = HostConfig {
+            volumes_from: Some(vec![container.to_owned()]),
+            network_mode: service.host.network_mode.clone(),
+            extra_hosts: service.host.extra_hosts.clone(),
+            privileged: Some(hook.privileged),
+            security_opt: service.host.security_opt.clone().filter(|_| !hook.privileged),
+            log_config: Some(logs::driver()),
+            ..HostConfig::default()
+        };
+        // The hook has the capabilities that the node gives a container by default, whatever the service drops.
+        let dropped = DROPPED_CAPABILITIES.map(str::to_owned).into_iter();
+        let dropped = dropped
+            .filter(|name| !hook.privileged && service.host.cap_drop.iter().flatten().any(|own| own == name));
+        let host = HostConfig { cap_drop: Some(dropped.collect()), ..host };
+        let platform = service.platform.clone().filter(|_| hook.image.is_none());
+        ContainerPlan {
+            body,
+            host,
+            endpoints: service.endpoints.clone(),
+            platform,
+            ..ContainerPlan::default()
+        }
+    }
+
+    /// Waits for the container of a hook. The error says how it has ended.
+    async fn wait_for_hook(&self, client: &Docker, spec: &LaunchSpec, name: &str) -> Result<(), String> {
+        let code = match self.wait_for_end(&spec.container_id, name).await.0 {
+            Exit::Code(0) => return Ok(()),
+            Exit::Code(code) => code,
+            Exit::Signal(_) | Exit::Lost => return Err("was ended from outside".to_owned()),
+        };
+        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build();
+        let (mut entries, mut output) = (Box::pin(client.logs(name, Some(options))), Vec::new());
+        while let Some(Ok(entry)) = entries.next().await {
+            keep_end(&mut output, entry.as_ref());
+        }
+        Err(with_output(format!("exited with code {code}"), &output))
+    }
+
+    /// Runs the `pre_stop` hooks of a container, once.
+    pub(super) async fn run_pre_stop(&self, running: &Running) {
+        let Some(service) = running.spec.service.as_ref().filter(|own| !own.hooks.pre_stop.is_empty()) else {
+            return;
+        };
+        let mut took = running.pre_stop.lock().await;
+        if took.is_some() {
+            return;
+        }
+        let began = self.clock.now().mono;
+        let hooks =
+            async { run_inside(&self.commands(running).await?, &service.own, &service.hooks.pre_stop).await };
+        if let Err(problem) = Box::pin(hooks).await {
+            tracing::warn!(%problem, task = %running.spec.task_id, "a pre_stop hook has failed");
+            self.hooks
+                .failures
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .insert(service.own.clone(), problem);
+        }
+        *took = Some(self.clock.now().mono.since(began));
+    }
+
+    /// Extends the grace period of a container by the time that its `pre_stop` hooks take.
+    pub(super) async fn wait_for_pre_stop(&self, running: &Running) {
+        if running.spec.service.as_ref().is_none_or(|own| own.hooks.pre_stop.is_empty()) {
+            return;
+        }
+        let began = self.clock.now().mono;
+        let waiting = async {
+            // Without a grace period, both signals are due at once.
+            self.run_pre_stop(running).await;
+            let took = running.pre_stop.lock().await.unwrap_or_default();
+            tokio::time::sleep(took.saturating_sub(self.clock.now().mono.since(began))).await;
+        };
+        if tokio::time::timeout(PRE_STOP_TIMEOUT, Box::pin(waiting)).await.is_err() {
+            tracing::warn!(task = %running.spec.task_id, "killing a container whose pre_stop hook takes too long");
+        }
+    }
+}
+
+/// Runs the `post_start` hooks of a container that has just started.
+pub(super) async fn run_post_start(
+    container: &ContainerCommands,
+    spec: &LaunchSpec,
+    permit: &mut StartPermit<'_>,
+) -> Result<(), LaunchFailure> {
+    let Some(service) = spec.service.as_ref().filter(|own| !own.hooks.post_start.is_empty()) else {
+        return Ok(());
+    };
+    let hooks = Box::pin(run_inside(container, &service.own, &service.hooks.post_start));
+    permit.wait_for(hooks).await?.map_err(LaunchFailure::Start)
+}
+
+/// Runs hooks in a container, until one fails.
+async fn run_inside(
+    container: &ContainerCommands,
+    service: &ProjectService,
+    hooks: &[Hook],
+) -> Result<(), String> {
+    let service = &service.service;
+    for hook in hooks {
+        let command = ExecCommand {
+            argv: hook.command.clone(),
+            environment: hook.environment.clone().into_iter().collect(),
+            user: hook.user.clone(),
+            directory: hook.working_dir.clone(),
+            is_privileged: hook.privileged,
+            terminal: None,
+        };
+        let mut output = Vec::new();
+        let code = match run_command(container, command, &mut output).await {
+            Ok(0) => continue,
+            Ok(code) => code,
+            Err(ExecError::NotFound(text)) => {
+                return Err(format!("{service} hook exited with status 127: {text}"));
+            }
+            Err(ExecError::NotExecutable(text)) => {
+                return Err(format!("{service} hook exited with status 126: {text}"));
+            }
+            Err(error) => return Err(format!("{service} hook did not run: {error}")),
+        };
+        return Err(with_output(format!("{service} hook exited with status {code}"), &output));
+    }
+    Ok(())
+}
+
+async fn run_command(
+    container: &ContainerCommands,
+    command: ExecCommand,
+    output: &mut Vec<u8>,
+) -> Result<u8, ExecError> {
+    let mut session = container.exec(command).await?;
+    // A hook has no input. This fails if it has ended already.
+    let _ = session.input.shutdown().await;
+    while let Some(part) = session.output.next().await {
+        let (Output::Stdout(bytes) | Output::Stderr(bytes)) = part?;
+        keep_end(output, &bytes);
+    }
+    session.control.exit_code().await.map_err(|error| ExecError::Failed(error.to_string()))
+}
+
+async fn ensure_image(client: &Docker, image: &str) -> Result<(), String> {
+    check_image(image)?;
+    if find_image(client, image).await?.is_some() {
+        return Ok(());
+    }
+    let pulled = pull_for(client, image, None, &RegistryLogins::of_user(), |_| {}).await;
+    pulled.map_err(|error| format!("{error}. {}", error.remedy))
+}
+
+fn keep_end(output: &mut Vec<u8>, more: &[u8]) {
+    output.extend_from_slice(more);
+    output.drain(..output.len().saturating_sub(MAX_OUTPUT_BYTES));
+}
+
+fn with_output(message: String, output: &[u8]) -> String {
+    let words = String::from_utf8_lossy(output).split_whitespace().collect::<Vec<_>>().join(" ");
+    if words.is_empty() { message } else { format!("{message}: {words}") }
+}

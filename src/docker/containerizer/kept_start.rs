@@ -1,0 +1,180 @@
+//! Starts a task in a container that outlives it.
+//!
+//! [`KeptStart::run`] looks among the containers of the project for one with the same number and the same plan
+//! (`kept_plan::digest`). If there is none, it creates one in the place of the predecessor (`replacement`). It records
+//! which container the task has (`kept_runs`), runs the `pre_start` hooks, and starts the container. A start that fails
+//! leaves the container, as Docker Compose does.
+
+use std::net::Ipv4Addr;
+
+use bollard::Docker;
+use bollard::models::{ContainerInspectResponse, NetworkDisconnectRequest};
+use mesita_agent::core::container::{LaunchFailure, LaunchSpec};
+use mesita_api::kept_container::KeptContainer;
+use mesita_api::kept_container::compose_labels::CONFIG_HASH;
+use mesita_api::task_labels::TaskService;
+use mesita_base::time::Timestamp;
+
+use super::container_plan::ContainerPlan;
+use super::containers::{Shared, is_running};
+use super::ends::end_of;
+use super::kept_runs::{KeptRun, MountLink, finished_at};
+use super::logs::earlier_runs;
+use super::ownership::ProjectContainer;
+use super::replacement::is_set_aside;
+use super::start::{self, StartedContainer, refused};
+use super::start_permit::StartPermit;
+use super::volumes::user_access;
+use super::{kept_plan, labels, logs};
+use crate::engine::{explain, is_absent};
+
+/// The start of one task.
+pub(super) struct KeptStart<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) client: &'a Docker,
+    pub(super) spec: &'a LaunchSpec,
+    pub(super) service: &'a TaskService,
+    pub(super) kept: &'a KeptContainer,
+    /// The containers of the project at the beginning of the start.
+    pub(super) others: Vec<ProjectContainer>,
+    /// The addresses in the plan that the agent has chosen.
+    pub(super) chosen: Vec<Ipv4Addr>,
+    /// The digest of the plan.
+    pub(super) digest: String,
+}
+
+impl KeptStart<'_> {
+    /// Finds or creates the container, and starts it. Returns `None` if the task only creates it.
+    pub(super) async fn run(
+        self,
+        plan: ContainerPlan,
+        links: Vec<MountLink>,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<Option<StartedContainer>, LaunchFailure> {
+        let Self { shared, client, spec, kept, .. } = self;
+        shared.place_links(&links).map_err(LaunchFailure::Prepare)?;
+        let (found, is_new) = match Box::pin(self.find_or_create(&plan, permit)).await {
+            Ok(container) => container,
+            Err(failure) => {
+                if let Err(error) = shared.remove_links(&links) {
+                    tracing::warn!(%error, task = %spec.task_id, "cannot remove the links of a task");
+                }
+                return Err(failure);
+            }
+        };
+        let (id, has_links) = (found.id.clone().unwrap_or_default(), !links.is_empty());
+        let run = KeptRun {
+            engine_id: id.clone(),
+            finished_before: finished_at(&found),
+            earlier_output_nanos: last_output(client, &id, &found).await.map(Timestamp::nanos),
+            removes_container: !kept.is_create_only && kept.one_off.iter().any(|own| own.removes_container),
+            links,
+            has_ended: false,
+        };
+        shared.begin_run(&spec.container_id, run).map_err(LaunchFailure::Prepare)?;
+        if is_new || has_links {
+            Box::pin(user_access::grant(client, &id, spec)).await;
+        }
+        if kept.is_create_only {
+            return Ok(None);
+        }
+        // A user may have started the container through the engine. Then the task adopts it.
+        let is_stopped = !is_running(&found);
+        if is_stopped {
+            Box::pin(shared.run_pre_start(client, spec, &plan, &id, permit)).await?;
+        }
+        permit.check()?;
+        Box::pin(self.start(&id, plan, is_stopped)).await.map(Some).map_err(refused)
+    }
+
+    /// The container of the task, and whether it is new.
+    async fn find_or_create(
+        &self,
+        plan: &ContainerPlan,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<(ContainerInspectResponse, bool), LaunchFailure> {
+        if let Some(earlier) = self.others.iter().find(|other| self.can_start_again(other)) {
+            match self.client.inspect_container(&earlier.id, None).await {
+                Ok(found) => return Ok((found, false)),
+                Err(error) if is_absent(&error) => {}
+                Err(error) => return Err(refused(explain(&error))),
+            }
+        }
+        Ok((Box::pin(self.replace(plan.clone(), permit)).await?, true))
+    }
+
+    /// Whether a container has the place that the task needs: its number, or the name of the one-off task.
+    pub(super) fn is_in_place(&self, other: &ProjectContainer) -> bool {
+        let has_place = match self.kept.one_off {
+            Some(_) => other.is_one_off && other.name.starts_with(&kept_plan::name(self.service, self.kept)),
+            None => !other.is_one_off && other.number() == Some(self.service.number),
+        };
+        has_place && other.service == self.service.own.service
+    }
+
+    fn can_start_again(&self, other: &ProjectContainer) -> bool {
+        let has = |label: &str, value: &str| other.labels.get(label).is_some_and(|own| own == value);
+        // The client of a one-off task is attached to this very container.
+        let is_awaited = self.kept.one_off.is_some() && has(CONFIG_HASH, &self.kept.hash);
+        self.is_in_place(other)
+            && (has(labels::KEPT, &self.digest) || is_awaited)
+            && has(labels::AGENT, self.spec.agent_id.as_str())
+            && other.is_of_framework(self.spec.framework_id.as_str())
+            && !is_set_aside(&other.name, &other.id)
+            && !self.shared.is_held(&other.id)
+    }
+
+    /// Attaches to the container and starts it. Connects it anew if its networks were replaced or its address was taken
+    /// while it was stopped.
+    async fn start(
+        &self,
+        id: &str,
+        mut plan: ContainerPlan,
+        is_stopped: bool,
+    ) -> Result<StartedContainer, String> {
+        let (client, has_terminal) = (self.client, plan.body.tty == Some(true));
+        let mut gives_up_addresses = [false, true].into_iter();
+        loop {
+            // Attach before the start, so that no output is missed.
+            let attached = logs::attach(client, id, is_stopped, has_terminal).await;
+            let problem = match start::start_created(client, id, Vec::new()).await {
+                Ok(found) => return Ok((found, attached)),
+                Err(problem) => problem,
+            };
+            let is_of_network = start::is_address_taken(&problem) || is_network_replaced(&problem);
+            let Some(gives_up) =
+                gives_up_addresses.next().filter(|_| is_of_network && !plan.endpoints.is_empty())
+            else {
+                return Err(problem);
+            };
+            if gives_up {
+                tracing::warn!(%problem, container = %id, "a service gets another address");
+                for endpoint in &mut plan.endpoints {
+                    endpoint.ipv4.take_if(|address| self.chosen.contains(address));
+                }
+            }
+            for endpoint in &plan.endpoints {
+                let request = NetworkDisconnectRequest { container: id.to_owned(), force: Some(true) };
+                // If the container is still connected, the next step fails.
+                if let Err(error) = client.disconnect_network(&endpoint.name, request).await {
+                    tracing::debug!(problem = %explain(&error), container = %id, "cannot disconnect a container");
+                }
+            }
+            start::connect(client, id, plan.endpoints.iter().cloned().map(start::settings).collect()).await?;
+        }
+    }
+}
+
+/// The time of the last output of a container that has run before and is stopped.
+async fn last_output(client: &Docker, id: &str, found: &ContainerInspectResponse) -> Option<Timestamp> {
+    let finished = Timestamp::parse_rfc3339(&finished_at(found)?).ok().filter(|time| time.nanos() > 0)?;
+    // For a container that runs again, only the end of its last run is known.
+    let last = if end_of(found).is_some() { earlier_runs::last_entry(client, id).await } else { None };
+    last.or(Some(finished))
+}
+
+/// Whether the engine says that a network of a container is gone, or no longer has its address.
+fn is_network_replaced(problem: &str) -> bool {
+    let phrases = ["not found", "Invalid address", "no configured subnet", "user specified IP address"];
+    problem.contains("network") && phrases.iter().any(|phrase| problem.contains(phrase))
+}

@@ -1,0 +1,181 @@
+//! Removes what a project no longer needs: first its containers, then its networks and volumes, each all at once.
+
+use std::collections::BTreeSet;
+
+use bollard::Docker;
+use bollard::models::{Network, Volume};
+use bollard::query_parameters::{ListVolumesOptions, RemoveVolumeOptionsBuilder};
+use futures_util::future::join_all;
+use mesita_api::kept_container::compose_labels;
+use mesita_api::projects::{Prune, Pruned};
+use mesita_api::task_labels::{PROJECT, SERVICE};
+use mesita_base::clock::SystemClock;
+use mesita_os::owner::Owner;
+
+use super::containers::Shared;
+use super::labels::{self, DataOwner};
+use super::ownership::{ContainerOwner, ProjectContainer, is_anonymous, state_of};
+use super::reap::Reaper;
+use super::replacement::{self, is_set_aside};
+use super::{claims, networks, project_networks};
+use crate::engine::{EngineError, explain, is_absent, is_conflict};
+
+impl Shared {
+    /// Removes what this cluster has left of a project. Containers of Docker Compose stay: the cluster may not have
+    /// taken over all services.
+    pub(super) async fn prune(&self, request: &Prune) -> Result<Pruned, String> {
+        let client = self.engine.client().await?;
+        let agent_id = self.state().agent_id.as_ref().map(ToString::to_string);
+        let mut containers =
+            claims::of_project(client, &request.project, claims::seconds(&self.clock)).await?;
+        containers.retain(|found| {
+            // A container runs without a task if a user has started it through the engine.
+            let is_own_stray = found.is_kept() && found.labels.get(labels::AGENT) == agent_id.as_ref();
+            let has_task = self.is_held(&found.id) || found.is_running && !is_own_stray;
+            found.is_of_framework(&request.framework_id) && !has_task && is_obsolete(found, request)
+        });
+        let mut pruned = Box::pin(prune(client, request, &containers, Some(&self.config.owner))).await?;
+        pruned.problems.extend(self.hooks.take_failures(request));
+        Ok(pruned)
+    }
+}
+
+impl Reaper {
+    /// Does what an agent does for a [`Prune`], but for a project that no cluster runs: it stops and removes the containers
+    /// of Docker Compose and of nodes that have ended. The framework in the request may be empty.
+    ///
+    /// # Errors
+    /// The engine does not list what it has.
+    pub async fn prune(&self, request: &Prune) -> Result<Pruned, EngineError> {
+        let client = self.engine.client().await?;
+        let listed = claims::of_project(client, &request.project, claims::seconds(&SystemClock::new())).await;
+        let mut containers = listed.map_err(EngineError::Request)?;
+        containers.retain(|found| {
+            let is_abandoned = match &found.owner {
+                ContainerOwner::Compose { .. } => true,
+                ContainerOwner::Mesita { node, place, .. } => state_of(node, place) == Owner::Gone,
+            };
+            is_abandoned && is_obsolete(found, request)
+        });
+        Box::pin(prune(client, request, &containers, None)).await.map_err(EngineError::Request)
+    }
+}
+
+/// Whether a container without a task goes.
+fn is_obsolete(found: &ProjectContainer, request: &Prune) -> bool {
+    if found.is_one_off {
+        return request.leftovers.one_offs;
+    }
+    let Some(highest) = request.kept.get(&found.service) else { return true };
+    found.number().is_some_and(|number| number > *highest)
+        || found.is_kept() && is_set_aside(&found.name, &found.id)
+}
+
+/// Removes these containers, and then the networks and volumes. `node` is the one that asks.
+async fn prune(
+    client: &Docker,
+    request: &Prune,
+    containers: &[ProjectContainer],
+    node: Option<&DataOwner>,
+) -> Result<Pruned, String> {
+    let removals = containers.iter().map(|found| async move {
+        let removed = match found.is_running {
+            true => replacement::stop_and_remove(client, &found.id).await,
+            false => replacement::remove(client, &found.id, true).await,
+        };
+        removed.err().map(|problem| format!("the container {} stays: {problem}", found.name))
+    });
+    let mut problems: Vec<String> = join_all(removals).await.into_iter().flatten().collect();
+    let (of_networks, mut pruned) = tokio::try_join!(
+        remove_networks(client, request, node),
+        remove_volumes(client, request, containers)
+    )?;
+    problems.extend(of_networks);
+    problems.append(&mut pruned.problems);
+    Ok(Pruned { problems, ..pruned })
+}
+
+/// Returns why networks stay that no container uses.
+async fn remove_networks(
+    client: &Docker,
+    request: &Prune,
+    node: Option<&DataOwner>,
+) -> Result<Vec<String>, String> {
+    if !request.networks {
+        return Ok(Vec::new());
+    }
+    let all = client.list_networks(None).await.map_err(|error| explain(&error))?;
+    let removals =
+        all.iter().filter(|network| is_of_project(network, request, node)).map(|network| async move {
+            let name = network.name.as_deref()?;
+            let problem = networks::remove(client, network.id.as_deref()?).await.err()?;
+            let is_in_use = problem.contains("active endpoints") || problem.contains("is being used");
+            (!is_in_use).then(|| format!("the network {name} stays: {problem}"))
+        });
+    Ok(join_all(removals).await.into_iter().flatten().collect())
+}
+
+fn is_of_project(network: &Network, request: &Prune, node: Option<&DataOwner>) -> bool {
+    let label = |name: &str| network.labels.as_ref()?.get(name).map(String::as_str);
+    let is_own = label(labels::FRAMEWORK) == Some(request.framework_id.as_str());
+    match label(labels::PROJECT).or_else(|| label(compose_labels::PROJECT)) {
+        Some(project) => {
+            project == request.project && (is_own || project_networks::is_abandoned(network, node))
+        }
+        // Networks for containers that end with their tasks do not name their project.
+        None => {
+            is_own
+                && label(labels::NETWORK)
+                    .is_some_and(|name| name.starts_with(&format!("{}_", request.project)))
+        }
+    }
+}
+
+async fn remove_volumes(
+    client: &Docker,
+    request: &Prune,
+    removed: &[ProjectContainer],
+) -> Result<Pruned, String> {
+    let (mut pruned, leftovers) = (Pruned::default(), &request.leftovers);
+    if !leftovers.unnamed_volumes && !leftovers.all_volumes && leftovers.volumes.is_empty() {
+        return Ok(pruned);
+    }
+    let listed = client.list_volumes(None::<ListVolumesOptions>).await.map_err(|error| explain(&error))?;
+    let volumes = listed.volumes.unwrap_or_default();
+    let removals =
+        volumes.iter().filter(|volume| is_unwanted(volume, request, removed)).map(|volume| async move {
+            (
+                &volume.name,
+                client.remove_volume(&volume.name, Some(RemoveVolumeOptionsBuilder::new().build())).await,
+            )
+        });
+    for (name, outcome) in join_all(removals).await {
+        match outcome {
+            Ok(()) => pruned.volumes.push(name.clone()),
+            Err(error) if is_absent(&error) || is_conflict(&error) => {}
+            Err(error) => pruned.problems.push(format!("the volume {name} stays: {}", explain(&error))),
+        }
+    }
+    Ok(pruned)
+}
+
+/// Whether a volume goes. `removed` are the containers that have just gone.
+fn is_unwanted(volume: &Volume, request: &Prune, removed: &[ProjectContainer]) -> bool {
+    let Prune { project, kept, leftovers, .. } = request;
+    let is_of_project =
+        [PROJECT, compose_labels::PROJECT].iter().any(|name| volume.labels.get(*name) == Some(project));
+    if leftovers.volumes.contains(&volume.name) || leftovers.all_volumes && is_of_project {
+        return true;
+    }
+    let was_mounted =
+        removed.iter().flat_map(|found| found.volumes.values()).any(|name| *name == volume.name);
+    let services: BTreeSet<&String> = removed.iter().map(|found| &found.service).collect();
+    let is_unnamed = match volume.labels.get(SERVICE).filter(|_| is_of_project) {
+        // This includes the volumes that the service had before they were renewed.
+        Some(service) => {
+            was_mounted || kept.is_empty() || !kept.contains_key(service) && services.contains(service)
+        }
+        None => was_mounted && is_anonymous(&volume.name),
+    };
+    is_unnamed && (leftovers.unnamed_volumes || leftovers.all_volumes)
+}

@@ -1,0 +1,256 @@
+//! Creates a container that outlives its task, in the place of its predecessor.
+//!
+//! The predecessor first only gives up its name, so that it stays if the engine refuses the new container. Then it is
+//! removed, one of Docker Compose after its stop. A predecessor whose task still runs is removed when that ends
+//! (`kept_runs`).
+
+use std::time::Duration;
+
+use bollard::Docker;
+use bollard::models::ContainerInspectResponse;
+use bollard::query_parameters::{RemoveContainerOptionsBuilder, RenameContainerOptionsBuilder};
+use futures_util::future::try_join_all;
+use mesita_agent::core::container::LaunchFailure;
+use mesita_api::kept_container::compose_labels;
+
+use super::container_plan::ContainerPlan;
+use super::containers::is_running;
+use super::kept_start::KeptStart;
+use super::ownership::{ContainerOwner, ProjectContainer, Role};
+use super::start::{self, refused};
+use super::start_permit::StartPermit;
+use super::{binds, kept_plan, labels, networks};
+use crate::engine::{explain, find_image, is_absent, is_conflict};
+
+/// Attempts to create a container whose name is taken. The engine reserves a name before it knows the container, and frees
+/// it after it has forgotten the container.
+const MAX_NAME_ATTEMPTS: u32 = 40;
+/// Pause between two such attempts.
+const NAME_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the engine may take to stop a container, whose own timeout applies.
+const STOP_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+/// Length of the short form of a container's id.
+const SHORT_ID: usize = 12;
+
+/// The name of a container while it is replaced. Docker Compose uses the same form.
+fn name_aside(name: &str, id: &str) -> String {
+    format!("{}_{name}", id.get(..SHORT_ID).unwrap_or(id))
+}
+
+/// Whether a container has given its name to a successor.
+pub(super) fn is_set_aside(name: &str, id: &str) -> bool {
+    name.trim_start_matches('/').starts_with(&name_aside("", id))
+}
+
+/// What a new container does about another one that has its name.
+enum NameConflict {
+    /// The name is free now, or soon.
+    Retry,
+    /// It takes a name with a suffix.
+    Evade,
+    Fail,
+}
+
+impl KeptStart<'_> {
+    /// Creates the container, and removes those that it replaces.
+    pub(super) async fn replace(
+        &self,
+        mut plan: ContainerPlan,
+        permit: &mut StartPermit<'_>,
+    ) -> Result<ContainerInspectResponse, LaunchFailure> {
+        let (client, name) = (self.client, kept_plan::name(self.service, self.kept));
+        let image = find_image(client, plan.body.image.as_deref().unwrap_or_default()).await;
+        let image = image.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
+        plan.body
+            .labels
+            .get_or_insert_default()
+            .extend(image.id.map(|id| (compose_labels::IMAGE.to_owned(), id)));
+        if let Some(predecessor) = self.predecessor_with_volumes() {
+            let declared = image.config.and_then(|config| config.volumes).unwrap_or_default();
+            kept_plan::inherit_volumes(&mut plan.host, &predecessor.volumes, &declared);
+        }
+        let replaced: Vec<&ProjectContainer> =
+            self.others.iter().filter(|other| self.replaces(other)).collect();
+        let holder = replaced.iter().find(|other| other.name == name);
+        if let Some(holder) = holder {
+            rename(client, &holder.id, &name_aside(&name, &holder.id)).await.map_err(refused)?;
+        }
+        let created = match Box::pin(self.create(name.clone(), plan)).await {
+            Ok(created) => created,
+            Err(problem) => {
+                if let Some(holder) = holder
+                    && let Err(problem) = rename(client, &holder.id, &name).await
+                {
+                    tracing::warn!(%problem, container = %name, "a container does not get its name back");
+                }
+                return Err(refused(problem));
+            }
+        };
+        let removals = try_join_all(replaced.iter().map(|other| self.remove_replaced(other)));
+        let removed = if replaced.iter().any(|other| other.is_running) {
+            permit.wait_for(removals).await
+        } else {
+            Ok(removals.await)
+        };
+        if let Err(failure) = removed.and_then(|removed| removed.map_err(LaunchFailure::Prepare)) {
+            // The next task must not start this container beside its predecessor.
+            self.shared.end(created.id.as_deref().unwrap_or_default()).await;
+            return Err(failure);
+        }
+        Ok(created)
+    }
+
+    fn is_own(&self, other: &ProjectContainer) -> bool {
+        other.is_of_framework(self.spec.framework_id.as_str())
+    }
+
+    /// Whether another container goes when this one is created.
+    fn replaces(&self, other: &ProjectContainer) -> bool {
+        if self.kept.one_off.is_some() || other.is_one_off || other.service != self.service.own.service {
+            return false;
+        }
+        if other.role == Role::Claim {
+            return self.is_own(other);
+        }
+        let is_taken_over = other.is_taken_over(self.kept.takes_over_before);
+        let is_surplus = other.number().zip(self.service.count).is_some_and(|(number, count)| number > count);
+        // A cluster that ends with its command leaves the stopped containers of others alone, unless they share data.
+        let is_left = other.role == Role::Stopped && !self.shared.config.owner.is_temporary;
+        self.is_in_place(other) && (self.is_own(other) || is_taken_over || is_left)
+            || is_taken_over && is_surplus && self.service.number == 1
+    }
+
+    /// The container whose unnamed volumes the new one gets.
+    fn predecessor_with_volumes(&self) -> Option<&ProjectContainer> {
+        let earlier = self.others.iter().filter(|other| self.is_in_place(other) && self.replaces(other));
+        let newest = earlier.max_by_key(|other| (!is_set_aside(&other.name, &other.id), other.created))?;
+        let keeps_volumes =
+            match newest.labels.get(labels::VOLUMES_GENERATION).filter(|_| self.is_own(newest)) {
+                Some(generation) => *generation == self.kept.volumes_generation.to_string(),
+                None => !self.kept.renews_volumes,
+            };
+        keeps_volumes.then_some(newest)
+    }
+
+    /// Creates the container with all its networks, unless another owner has just created one for the same data.
+    async fn create(
+        &self,
+        mut name: String,
+        plan: ContainerPlan,
+    ) -> Result<ContainerInspectResponse, String> {
+        let Self { shared, client, spec, service, .. } = *self;
+        let mut attempts = 0;
+        let more_networks = loop {
+            attempts += 1;
+            let problem = match start::create(client, &name, plan.clone()).await {
+                Ok(networks) => break networks,
+                Err(problem) if problem.contains("already in use") && attempts < MAX_NAME_ATTEMPTS => problem,
+                Err(problem) => return Err(problem),
+            };
+            match self.resolve_conflict(&name).await? {
+                NameConflict::Retry => tokio::time::sleep(NAME_INTERVAL).await,
+                NameConflict::Evade => {
+                    name = format!("{name}-{}", &networks::digest(spec.framework_id.as_str())[..8])
+                }
+                NameConflict::Fail => {
+                    // If the holder is another owner of the service, this names it and the remedy.
+                    shared.containers_beside(client, spec, service, &binds::data_of(&plan.host)).await?;
+                    return Err(problem);
+                }
+            }
+        };
+        let completing = async {
+            start::connect(client, &name, more_networks).await?;
+            let data = binds::data_of(&plan.host);
+            if data.iter().any(|data| data.is_written) {
+                // Of two owners that race, at least one sees the container of the other.
+                shared.containers_beside(client, spec, service, &data).await?;
+            }
+            client.inspect_container(&name, None).await.map_err(|error| explain(&error))
+        };
+        let completed = Box::pin(completing).await;
+        if completed.is_err() {
+            shared.end(&name).await;
+        }
+        completed
+    }
+
+    async fn resolve_conflict(&self, name: &str) -> Result<NameConflict, String> {
+        let holder = match self.client.inspect_container(name, None).await {
+            Ok(holder) => holder,
+            Err(error) if is_absent(&error) => return Ok(NameConflict::Retry),
+            Err(error) => return Err(explain(&error)),
+        };
+        let id = holder.id.as_deref().unwrap_or_default();
+        let label = |name: &str| holder.config.as_ref()?.labels.as_ref()?.get(name).map(String::as_str);
+        let is_own = label(labels::FRAMEWORK) == Some(self.spec.framework_id.as_str());
+        let is_of_project = label(compose_labels::PROJECT) == Some(self.service.own.project.as_str());
+        let is_stopped = !is_running(&holder) && !self.shared.is_held(id);
+        // The name has moved to this service from one that is gone. Two services with one name remain an error.
+        let is_of_instance = label(labels::ONE_OFF).is_none() && self.kept.one_off.is_none();
+        if is_own && (label(labels::CLAIM).is_some() || is_of_project && is_stopped && is_of_instance) {
+            remove(self.client, id, false).await?;
+            return Ok(NameConflict::Retry);
+        }
+        // Tests start one project many times at once, each in a temporary cluster.
+        let is_apart = label(labels::TEMPORARY) == Some("") || is_of_project && is_stopped;
+        let evades = self.shared.config.owner.is_temporary && !is_own && is_apart;
+        Ok(if evades { NameConflict::Evade } else { NameConflict::Fail })
+    }
+
+    async fn remove_replaced(&self, other: &ProjectContainer) -> Result<(), String> {
+        let client = self.client;
+        let failed = |problem: String| format!("cannot replace the container {}: {problem}", other.name);
+        if other.is_taken_over(self.kept.takes_over_before) {
+            return stop_and_remove(client, &other.id).await.map_err(failed);
+        }
+        let is_of_other_agent = matches!(&other.owner, ContainerOwner::Mesita { agent, .. } if agent != self.spec.agent_id.as_str());
+        if self.shared.is_held(&other.id) || self.is_own(other) && is_of_other_agent && other.is_running {
+            // Its task goes on. The new name tells its agent to remove it afterwards.
+            let is_renamed = other.name == kept_plan::name(self.service, self.kept)
+                || is_set_aside(&other.name, &other.id);
+            if !is_renamed {
+                rename(client, &other.id, &name_aside(&other.name, &other.id)).await.map_err(failed)?;
+            }
+            return Ok(());
+        }
+        // Without force, the engine refuses if another owner has started the container in the meantime.
+        remove(client, &other.id, self.is_own(other)).await.map_err(failed)
+    }
+}
+
+/// Renames a container. One that is gone is no error.
+async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), String> {
+    match client.rename_container(id, RenameContainerOptionsBuilder::new().name(name).build()).await {
+        Err(error) if !is_absent(&error) => Err(explain(&error)),
+        _ => Ok(()),
+    }
+}
+
+/// Stops a container with its own signal and timeout, and removes it without its volumes.
+pub(super) async fn stop_and_remove(client: &Docker, id: &str) -> Result<(), String> {
+    match client.clone().with_timeout(STOP_TIMEOUT).stop_container(id, None).await {
+        Err(error) if !is_absent(&error) => Err(explain(&error)),
+        _ => remove(client, id, true).await,
+    }
+}
+
+/// Removes a container without its volumes, and returns when it is gone.
+pub(super) async fn remove(client: &Docker, id: &str, is_forced: bool) -> Result<(), String> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let options = RemoveContainerOptionsBuilder::new().force(is_forced).build();
+        match client.remove_container(id, Some(options)).await {
+            Err(error)
+                if is_conflict(&error)
+                    && explain(&error).contains("in progress")
+                    && attempts < MAX_NAME_ATTEMPTS =>
+            {
+                tokio::time::sleep(NAME_INTERVAL).await;
+            }
+            Err(error) if !is_absent(&error) => return Err(explain(&error)),
+            _ => return Ok(()),
+        }
+    }
+}
