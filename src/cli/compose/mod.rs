@@ -14,6 +14,7 @@ mod images;
 mod inspect;
 mod lifecycle;
 mod phrases;
+mod log_lines;
 mod progress;
 mod sessions;
 mod usage;

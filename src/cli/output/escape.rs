@@ -46,7 +46,7 @@ pub(super) fn cell(text: &str) -> String {
 
 /// Escapes a text for people, and turns its colour marks into terminal codes. Further lines are indented, so that
 /// none of them looks like a message of mesita itself.
-pub(super) fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for letter in text.chars() {
         match colour_of(letter) {

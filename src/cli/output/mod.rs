@@ -25,7 +25,7 @@ mod printer;
 mod table;
 
 pub(crate) use ago::ago;
-pub(crate) use escape::plain;
+pub(crate) use escape::{plain, shown};
 pub(crate) use log_text::LogText;
 pub(crate) use paint::{Paint, Tint};
 pub(crate) use printer::{Printer, Report};

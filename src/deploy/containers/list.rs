@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use bollard::Docker;
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
+use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnum};
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
-use mesita_docker::engine::{Engine, explain};
+use mesita_docker::engine::{Engine, explain, is_absent};
 
 use crate::ClientError;
 
@@ -48,7 +48,7 @@ pub struct ServiceContainer {
 
 impl ServiceContainer {
     /// `None` for a container that has only inherited labels from its image, or that only holds a name.
-    fn read(summary: ContainerSummary) -> Option<Self> {
+    pub(super) fn read(summary: ContainerSummary) -> Option<Self> {
         let labels = summary.labels.as_ref().filter(|labels| !labels.contains_key(OWN_CLAIM))?;
         let of_compose = || labels.get(compose_labels::CONFIG_HASH).and(labels.get(compose_labels::SERVICE));
         let mut names = summary.names.iter().flatten().map(|name| name.trim_start_matches('/'));
@@ -71,6 +71,16 @@ impl ServiceContainer {
     pub fn is_running(&self) -> bool {
         use ContainerSummaryStateEnum::{PAUSED, RESTARTING, RUNNING};
         matches!(self.summary.state, Some(RUNNING | PAUSED | RESTARTING))
+    }
+
+    /// Its project.
+    pub fn project(&self) -> Option<&str> {
+        self.label(OWN_PROJECT).or_else(|| self.label(compose_labels::PROJECT))
+    }
+
+    /// Its state as the engine names it, such as `running`.
+    pub fn state(&self) -> String {
+        self.summary.state.map(|state| state.to_string()).unwrap_or_default()
     }
 
     /// The value of one of its labels.
@@ -114,6 +124,32 @@ impl ProjectContainers {
         found.sort_by_cached_key(|one| (one.service.clone(), one.is_one_off, one.number, one.name.clone()));
         found.dedup_by(|one, other| one.id == other.id);
         Ok(found)
+    }
+
+    /// The containers of all projects on the engine.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn of_all_projects(&self) -> Result<Vec<ServiceContainer>, ClientError> {
+        let options = ListContainersOptionsBuilder::new().all(true).build();
+        let listed = self.client.list_containers(Some(options)).await.map_err(engine_error)?;
+        let found = listed.into_iter().filter_map(ServiceContainer::read);
+        Ok(found.filter(|container| container.project().is_some_and(|name| !name.is_empty())).collect())
+    }
+
+    /// The details of the state of a container. `None` if it was removed.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn state_of(
+        &self,
+        container: &ServiceContainer,
+    ) -> Result<Option<ContainerState>, ClientError> {
+        match self.client.inspect_container(&container.id, None).await {
+            Ok(found) => Ok(found.state),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(engine_error(error)),
+        }
     }
 
     async fn with_label(&self, label: &str) -> Result<Vec<ContainerSummary>, ClientError> {

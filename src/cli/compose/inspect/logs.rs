@@ -1,0 +1,114 @@
+//! `mesita compose logs`: prints the output of a project's containers, also of those that have exited.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::{Activity, LogRange, Monitor, Subjects, cluster_view};
+
+use super::scope::{Scope, not_running, time};
+use crate::compose::context::Context;
+use crate::compose::log_lines::{LinePrinter, LineStyle};
+
+/// Arguments of `logs`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Logs {
+    /// Print only the output of these services [default: all, except those with `attach: false`].
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Keep printing new output, also of restarted and new containers.
+    #[arg(short, long)]
+    follow: bool,
+    /// Print only the output of the container with this number.
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "N")]
+    index: u32,
+    /// Print no colours.
+    #[arg(long)]
+    no_color: bool,
+    /// Do not print the name of the container before each line.
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Print only lines from this time on: a time such as `2026-01-31T09:00:00Z`, or a duration before now such as `10m`.
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// Print only the last N lines of each container, or `all`.
+    #[arg(short = 'n', long, default_value = "all", allow_negative_numbers = true, value_name = "N")]
+    tail: String,
+    /// Print the time before each line.
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Print only lines until this time. It has the same form as for --since.
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+/// Prints the logs. With `--follow`, the command ends as Compose's does: when it has seen each container exit for good.
+pub(super) async fn run(arguments: Logs, context: &Context) -> Result<(), ClientError> {
+    if arguments.index > 0 && arguments.services.len() != 1 {
+        return Err(ClientError::new("--index requires one service to be selected"));
+    }
+    let (since, until) = (time(arguments.since.as_deref())?, time(arguments.until.as_deref())?);
+    let range = LogRange { since, until, tail: tail(&arguments.tail)? };
+    let scope = Scope::open(context, &arguments.services).await?;
+    scope.check(&arguments.services)?;
+    let subjects = subjects(&arguments, &scope);
+    let selected: Vec<_> = scope.listed.iter().filter(|one| subjects.includes(one)).cloned().collect();
+    if arguments.index > 0 && selected.is_empty() {
+        return Err(not_running(&arguments.services[0], arguments.index));
+    }
+    scope.warn_of_other_machines(context, "logs").await;
+    let mut awaited: BTreeSet<String> = selected.iter().map(|container| container.name.clone()).collect();
+    let mut monitor = if arguments.follow {
+        Monitor::follow(&scope.containers, subjects, Some(range)).await?
+    } else {
+        Monitor::read(&scope.containers, selected, range)
+    };
+    let style = LineStyle {
+        no_color: arguments.no_color,
+        no_prefix: arguments.no_log_prefix,
+        timestamps: arguments.timestamps,
+    };
+    let mut printer = LinePrinter::new(context, style);
+    while (!awaited.is_empty() || arguments.follow && monitor.is_behind().await?)
+        && let Some((container, activity)) = monitor.next().await?
+    {
+        match activity {
+            Activity::Started(_) => drop(awaited.insert(container.name)),
+            Activity::Wrote(lines) => printer.lines(&container, &lines).await?,
+            Activity::HasNoLog(cause) => {
+                context.printer.warning(&format!("the log of {} cannot be read: {cause}", container.name));
+            }
+            Activity::Exited(code) => {
+                let cluster = if container.is_managed { scope.cluster(context).await? } else { None };
+                let restarts =
+                    cluster_view::will_run_again(&scope.containers, cluster.as_ref(), &container).await?;
+                printer.exit(&container, code, restarts).await?;
+                if !restarts {
+                    awaited.remove(&container.name);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads the value of `--tail`. As for Docker, a negative number means all lines.
+fn tail(text: &str) -> Result<Option<usize>, ClientError> {
+    match text.parse::<i64>() {
+        Ok(count) => Ok(usize::try_from(count).ok()),
+        Err(_) if text == "all" => Ok(None),
+        Err(_) => Err(ClientError::new(format!("--tail takes a number or `all`, not {text:?}"))),
+    }
+}
+
+fn subjects(arguments: &Logs, scope: &Scope) -> Subjects {
+    let services = match &scope.project.loaded {
+        _ if !arguments.services.is_empty() => Some(arguments.services.iter().cloned().collect()),
+        Some(loaded) => {
+            let shown = loaded.project.services.iter().filter(|(_, service)| service.shows_output);
+            Some(shown.map(|(name, _)| name.clone()).collect())
+        }
+        None => None,
+    };
+    Subjects { services, number: Some(arguments.index).filter(|index| *index > 0), ..Subjects::default() }
+}

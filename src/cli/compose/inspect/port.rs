@@ -1,0 +1,48 @@
+//! `mesita compose port`: prints where a port of a service is published.
+
+use clap::Args;
+use mesita_deploy::ClientError;
+
+use super::ps::ports;
+use super::scope::{Scope, not_running};
+use crate::compose::context::Context;
+
+/// Arguments of `port`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Port {
+    /// The service.
+    service: String,
+    /// The port inside its container.
+    private_port: u16,
+    /// The number of the container, if the service has several.
+    #[arg(long, default_value_t = 0, hide_default_value = true, value_name = "N")]
+    index: u32,
+    /// `tcp` or `udp`.
+    #[arg(long, default_value = "tcp")]
+    protocol: String,
+}
+
+/// Prints the address and the port on the host.
+pub(super) async fn run(arguments: Port, context: &Context) -> Result<(), ClientError> {
+    let Port { service, private_port, index, protocol } = arguments;
+    let (scope, protocol) = (Scope::open(context, &[]).await?, protocol.to_lowercase());
+    let mut running = scope.listed.iter().filter(|one| one.service == service && one.is_running());
+    let container = running.find(|one| index == 0 || one.number == index && !one.is_one_off);
+    let container = container.ok_or_else(|| not_running(&service, index))?;
+    let (ports, name) = (ports(container), &container.name);
+    match ports.iter().find(|port| port.target == private_port && port.protocol == protocol) {
+        Some(port) if port.address.is_empty() => Err(ClientError::new(format!(
+            "port {private_port}/{protocol} of container {name} is not published"
+        ))
+        .hint("list it under `ports` in the compose file")),
+        Some(port) => context.printer.data(&[format!("{}:{}", port.address, port.published)]),
+        None => {
+            let known: Vec<String> =
+                ports.iter().map(|port| format!("{}/{}", port.target, port.protocol)).collect();
+            Err(ClientError::new(format!(
+                "no port {private_port}/{protocol} for container {name}: {}",
+                known.join(", ")
+            )))
+        }
+    }
+}

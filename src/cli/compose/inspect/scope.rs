@@ -1,0 +1,109 @@
+//! What the commands of this group share: the project's containers on this engine, and the way to its cluster.
+
+use mesita_base::clock::SystemClock;
+use mesita_base::time::{Clock as _, Timestamp};
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::{ProjectContainers, ServiceContainer, cluster_view};
+use mesita_deploy::local::project::Project;
+use mesita_deploy::local::{clusters, folder};
+use mesita_deploy::logs::since;
+use mesita_deploy::project::cluster_search::{self, ProjectCluster, Search};
+use mesita_deploy::services::projects::ProjectClient;
+
+use crate::compose::context::{Context, NamedProject};
+
+/// The project that a command looks at.
+pub(super) struct Scope {
+    pub(super) project: NamedProject,
+    pub(super) containers: ProjectContainers,
+    /// All its containers, running or not.
+    pub(super) listed: Vec<ServiceContainer>,
+}
+
+impl Scope {
+    /// Finds the project and lists its containers. The profiles of `services` are enabled.
+    pub(super) async fn open(context: &Context, services: &[String]) -> Result<Self, ClientError> {
+        let project = context.project_or_name(services)?;
+        let containers = project.containers().await?;
+        Ok(Self { listed: containers.list().await?, project, containers })
+    }
+
+    /// The containers of these services, or of all if there are none, in the order of their names.
+    pub(super) fn of(&self, services: &[String]) -> Vec<&ServiceContainer> {
+        let is_wanted = |one: &&ServiceContainer| services.is_empty() || services.contains(&one.service);
+        let mut found: Vec<&ServiceContainer> = self.listed.iter().filter(is_wanted).collect();
+        found.sort_by_key(|container| &container.name);
+        found
+    }
+
+    /// Refuses services that the files do not have.
+    pub(super) fn check(&self, services: &[String]) -> Result<(), ClientError> {
+        let Some(loaded) = &self.project.loaded else { return Ok(()) };
+        let unknown = services.iter().find(|name| !loaded.project.services.contains_key(*name));
+        unknown.map_or(Ok(()), |name| Err(ClientError::new(format!("no such service: {name}"))))
+    }
+
+    fn place(&self) -> Result<Project, ClientError> {
+        let folder = match &self.project.loaded {
+            Some(loaded) => loaded.project.folder.clone(),
+            None => folder::current_directory()?,
+        };
+        Ok(Project { name: Some(self.project.name.clone()), folder })
+    }
+
+    /// The cluster that runs the project, if there is one.
+    pub(super) async fn cluster(&self, context: &Context) -> Result<Option<ProjectClient>, ClientError> {
+        let (place, options) = (self.place()?, &context.global.cluster);
+        let cluster = match &options.addr {
+            Some(address) => ProjectCluster::named(address, &place, options)?,
+            None => match Box::pin(cluster_search::search(&place, options)).await? {
+                Search::Found(cluster) => *cluster,
+                Search::Undecided(error) => return Err(error),
+                Search::OtherEngine(_) | Search::Absent => return Ok(None),
+            },
+        };
+        ProjectClient::new(&cluster.target, &self.project.name).map(Some)
+    }
+
+    /// Warns if the project also has containers on other machines. `verb` is the command of mesita that covers them.
+    pub(super) async fn warn_of_other_machines(&self, context: &Context, verb: &str) {
+        let asking = async {
+            // A cluster that was started for the project has only this machine. Without a node, an address or a container
+            // of an agent, nothing points to any other cluster.
+            let may_be_spread = context.global.cluster.addr.is_some()
+                || clusters::of_project(&self.place()?).is_none()
+                    && (self.listed.iter().any(|one| one.is_managed) || !clusters::nodes().is_empty());
+            match if may_be_spread { self.cluster(context).await? } else { None } {
+                Some(cluster) => cluster.status().await,
+                None => Ok(None),
+            }
+        };
+        match Box::pin(asking).await {
+            Ok(status) => {
+                let found =
+                    Vec::from_iter(cluster_view::elsewhere(&status.unwrap_or_default(), &self.listed));
+                if !found.is_empty() {
+                    let found = found.join(", ");
+                    context.printer.warning(&format!(
+                        "this leaves out containers of other engines ({found}); `mesita {verb}` covers all machines"
+                    ));
+                }
+            }
+            Err(error) => {
+                context.printer.warning(&format!("containers on other machines may be missing: {error}"))
+            }
+        }
+    }
+}
+
+/// Reads the value of `--since` or `--until`.
+pub(super) fn time(text: Option<&str>) -> Result<Option<Timestamp>, ClientError> {
+    let now = SystemClock::new().now().wall;
+    text.filter(|text| !text.is_empty()).map(|text| since::parse(text, now)).transpose()
+}
+
+/// The error for a service without the wanted container. 0 stands for any container.
+pub(super) fn not_running(service: &str, index: u32) -> ClientError {
+    let which = if index == 0 { String::new() } else { format!(" container #{index}") };
+    ClientError::new(format!("service {service:?} is not running{which}"))
+}

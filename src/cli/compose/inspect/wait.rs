@@ -1,0 +1,57 @@
+//! `mesita compose wait`: waits until the containers of services have exited.
+
+use bollard::errors::Error;
+use clap::Args;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use mesita_deploy::containers::{ProjectContainers, ServiceContainer, engine_error};
+use mesita_deploy::{ClientError, Exit};
+
+use super::scope::Scope;
+use crate::compose::context::Context;
+
+/// Arguments of `wait`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Wait {
+    /// The services.
+    #[arg(required = true, value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Then remove the project, as `down --remove-orphans` does.
+    #[arg(long)]
+    down_project: bool,
+}
+
+/// Waits for the containers that run now, and returns the exit code of the last one to exit.
+pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit, ClientError> {
+    let scope = Scope::open(context, &[]).await?;
+    let running = scope.of(&arguments.services).into_iter().filter(|container| container.is_running());
+    let mut exits: FuturesUnordered<_> =
+        running.map(|container| exit_of(&scope.containers, container)).collect();
+    scope.warn_of_other_machines(context, "wait").await;
+    let mut last = None;
+    while let Some((container, code)) = exits.next().await.transpose()? {
+        context.printer.data(&[format!("container {:?} exited with status code {code}", container.id)])?;
+        last = Some(code);
+    }
+    let code =
+        last.ok_or_else(|| ClientError::new(format!("no containers for project {:?}", scope.project.name)))?;
+    if arguments.down_project {
+        return Err(ClientError::new("--down-project is not supported").hint("run `down` after `wait`"));
+    }
+    Ok(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)))
+}
+
+async fn exit_of<'a>(
+    containers: &ProjectContainers,
+    container: &'a ServiceContainer,
+) -> Result<(&'a ServiceContainer, i64), ClientError> {
+    match containers.client.wait_container(&container.id, None).boxed().next().await {
+        Some(Ok(exit)) => Ok((container, exit.status_code)),
+        // The client library reports every code but 0 as an error.
+        Some(Err(Error::DockerContainerWaitError { code, .. })) => Ok((container, code)),
+        Some(Err(error)) => Err(engine_error(error)),
+        None => {
+            Err(ClientError::new(format!("the Docker engine did not say how {} has exited", container.name)))
+        }
+    }
+}
