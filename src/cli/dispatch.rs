@@ -108,10 +108,12 @@ async fn dispatch(
             Box::pin(plan::plan(arguments, global)).await.and_then(|plan| show(printer, &plan.report()))
         }
         Command::Ps(arguments) if arguments.watch => {
-            ps::watch(&arguments, global, &target().await?, printer).await
+            let global = arguments.options(global);
+            ps::watch(&arguments, &global, &target().await?, global.printer()).await
         }
         Command::Ps(arguments) => {
-            ps::ps(&arguments, global, &target().await?).await.and_then(|report| show(printer, &report))
+            let global = arguments.options(global);
+            ps::ps(&arguments, &global, &target().await?).await.and_then(|report| show(global.printer(), &report))
         }
         Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
         Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target().await?, printer)).await,

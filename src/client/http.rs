@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
@@ -43,6 +44,9 @@ const JSON: &str = "application/json";
 /// The content type of other data.
 const BYTES: &str = "application/octet-stream";
 
+/// The content type of server-sent events.
+const EVENT_STREAM: &str = "text/event-stream";
+
 /// The body of a request, after its content type.
 type Content = (&'static str, Bytes);
 
@@ -53,6 +57,8 @@ pub struct HttpClient {
     timeout: Duration,
     client: Client<Connector<HttpConnector>, Full<Bytes>>,
     pub(super) token: Token,
+    /// The content type that requests ask for.
+    accepted: &'static str,
 }
 
 /// The API token or the login of a client, or a way to find the token.
@@ -184,7 +190,7 @@ impl HttpClient {
         let client = client.build(
             tls_client::connector(tcp, &uri).map_err(|error| ApiError::Unreachable(error.to_string()))?,
         );
-        Ok(Self { base, timeout, client, token: Token::default() })
+        Ok(Self { base, timeout, client, token: Token::default(), accepted: JSON })
     }
 
     /// The base URL for messages.
@@ -244,6 +250,17 @@ impl HttpClient {
     /// The server does not answer.
     pub async fn delete(&self, path: &str) -> Result<Reply, ApiError> {
         self.send(Method::DELETE, path, None).await
+    }
+
+    /// GET of server-sent events. The stream has their bytes as they arrive, and ends with the connection.
+    ///
+    /// # Errors
+    /// The server does not answer, or refuses.
+    pub async fn get_events(&self, path: &str) -> Result<BoxStream<'static, Bytes>, ApiError> {
+        let client = Self { accepted: EVENT_STREAM, ..self.clone() };
+        let response = tokio::time::timeout(self.timeout, client.request(Method::GET, path, None, None)).await;
+        let body = self.checked_stream(response.map_err(|late| self.unreachable(&late))??).await?.into_body();
+        Ok(body.into_data_stream().scan((), |_, piece| std::future::ready(piece.ok())).boxed())
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<Content>) -> Result<Reply, ApiError> {
@@ -310,7 +327,7 @@ impl HttpClient {
         stream_id: Option<&str>,
     ) -> Result<Response<Incoming>, ApiError> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
-        request = request.header("Accept", "application/json").header(FORWARD, "yes");
+        request = request.header("Accept", self.accepted).header(FORWARD, "yes");
         if let Some(authorization) = self.token.authorization.get() {
             request = request.header("Authorization", authorization);
         }
@@ -340,7 +357,11 @@ impl HttpClient {
 
     /// Sends a POST request whose response is a stream. Only the head of the response must arrive now.
     async fn open_stream<M: Json>(&self, path: &str, message: &M) -> Result<Response<Incoming>, ApiError> {
-        let response = self.request(Method::POST, path, Some(json::to_string(message)), None).await?;
+        self.checked_stream(self.request(Method::POST, path, Some(json::to_string(message)), None).await?).await
+    }
+
+    /// Passes on the response that begins a stream, or reads the error that came instead.
+    async fn checked_stream(&self, response: Response<Incoming>) -> Result<Response<Incoming>, ApiError> {
         let status = response.status().as_u16();
         if status == 200 {
             return Ok(response);

@@ -1,9 +1,9 @@
 //! `mesita events`: prints what happens to services, as it happens.
 //!
-//! The command asks the cluster for its state again and again, and prints the differences ([`Snapshot::changes`]).
+//! Whenever the cluster's stream reports something, the command reads the state and prints the differences
+//! ([`Snapshot::changes`]).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use clap::Args;
 use mesita_api::task_exit::TaskExit;
@@ -11,6 +11,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::logs::reader::LogReader;
+use mesita_deploy::services::change_signal::ChangeSignal;
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::followed_cluster::FollowedCluster;
 use mesita_deploy::services::lookup::{self, Purpose};
@@ -21,9 +22,6 @@ use serde_json::{Value, json};
 
 use crate::interaction::signals::Interrupt;
 use crate::output::{Printer, plain};
-
-/// Interval between two requests for the state of the cluster.
-const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Arguments of `events`.
 #[derive(Debug, Args)]
@@ -61,6 +59,7 @@ async fn watch(
     let clock = SystemClock::new();
     let mut cluster = FollowedCluster::connect(services).await;
     let mut before: Option<Snapshot> = None;
+    let mut changes = ChangeSignal::default();
     loop {
         match Snapshot::take(cluster.services(), only).await {
             Ok(mut after) => {
@@ -75,9 +74,12 @@ async fn watch(
                 before = Some(after);
                 cluster.on_answer().await;
             }
-            Err(error) => cluster.on_error(error)?,
+            Err(error) => {
+ changes.reset();
+ cluster.on_error(error)?;
+ }
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        changes.wait(cluster.services().target()).await;
     }
 }
 

@@ -12,10 +12,12 @@ use mesita_deploy::services::client::{MarathonClient, absolute};
 use mesita_deploy::services::followed_cluster::FollowedCluster;
 use mesita_deploy::services::lookup::{self, Purpose, names_task};
 use mesita_deploy::services::names::service_of;
+use mesita_deploy::services::projects::ProjectClient;
 use mesita_deploy::{ClientError, Exit};
 
 use crate::interaction::signals;
 use crate::options::global::Global;
+use crate::output::formats::Color;
 use crate::output::{Paint, Printer};
 use crate::service_logs::{LogPrinter, NewServices, Selection, every_service, follow, hidden_tasks};
 
@@ -50,8 +52,14 @@ pub(crate) struct Logs {
     #[arg(long, value_name = "NAME", value_parser = ["stdout", "stderr"])]
     stream: Option<String>,
     /// Do not print the name of the instance before each line.
-    #[arg(long)]
+    #[arg(long, visible_alias = "no-log-prefix")]
     no_prefix: bool,
+    /// Print no colours. Short for `--color never`.
+    #[arg(long)]
+    no_color: bool,
+    /// Print only the output of the container with this number, of one service of a compose project.
+    #[arg(long, value_name = "N", requires = "services")]
+    index: Option<u32>,
 }
 
 /// Reads the value of `--tail`.
@@ -62,7 +70,7 @@ fn parse_tail(text: &str) -> Result<usize, String> {
 
 /// Prints the logs of services or of single instances.
 pub(crate) async fn logs(
-    arguments: Logs,
+    mut arguments: Logs,
     global: &Global,
     target: &Target,
     printer: Printer,
@@ -71,6 +79,9 @@ pub(crate) async fn logs(
     let time = |text: &Option<String>| text.as_deref().map(|text| since::parse(text, now)).transpose();
     let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
     let services = MarathonClient::new(target)?;
+    if let Some(number) = arguments.index {
+        arguments.services = vec![task_with_number(&services, &arguments.services, number).await?];
+    }
     let framework_id = services.framework_id().await?;
     let mut reader = LogReader::new(target, framework_id.unwrap_or_default());
     let selection = select(&services, &mut reader, &arguments).await?;
@@ -84,7 +95,8 @@ pub(crate) async fn logs(
         hidden_tasks(&services, &reader, &selection.services).await?
     };
     reader.since = since;
-    let mut log_printer = LogPrinter::new(reader, services.project(), Paint::stdout(global.color), printer);
+    let paint = Paint::stdout(if arguments.no_color { Color::Never } else { global.color });
+    let mut log_printer = LogPrinter::new(reader, services.project(), paint, printer);
     log_printer.skip_tasks(hidden);
     log_printer.prefix = !arguments.no_prefix;
     log_printer.tail = arguments.tail.filter(|count| *count != usize::MAX);
@@ -111,6 +123,27 @@ pub(crate) async fn logs(
         () = interrupt.wait() => Ok(Exit::Ok),
         failed = Box::pin(following) => failed.map(|()| Exit::Ok),
     }
+}
+
+/// The ID of the task that runs the container with this number.
+async fn task_with_number(services: &MarathonClient, names: &[String], number: u32) -> Result<String, ClientError> {
+    let [name] = names else {
+        return Err(ClientError::with(Exit::Usage, "--index requires one service to be selected"));
+    };
+    let service = lookup::find(services, name, Purpose::Show).await?.service;
+    let status = match &service.project {
+        Some(project) => ProjectClient::new(services.target(), project)?.status().await?,
+        None => None,
+    };
+    let status = status.and_then(|mut status| status.services.remove(&service.name)).unwrap_or_default();
+    // The only container of a service can have a name without a number.
+    let is_only_one = number == 1 && status.scale == 1;
+    let has_number = |container: &String| is_only_one || container.ends_with(&format!("-{number}"));
+    let task = status.tasks.into_iter().find(|task| task.container.as_ref().is_some_and(has_number));
+    task.map(|task| task.task_id).ok_or_else(|| {
+        ClientError::with(Exit::NotFound, format!("{name} has no container with the number {number}"))
+            .hint(format!("`mesita ps {name}` lists its instances, and `mesita logs` accepts their IDs"))
+    })
 }
 
 /// Finds the services and instances that the user named, or all if there are no names.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_deploy::cluster::target::Target;
@@ -36,50 +36,128 @@ const WIDTH_WITH_AGENTS: usize = 96;
 /// Arguments of `ps`.
 #[derive(Debug, Args)]
 pub(crate) struct Ps {
-    /// Show the instances of this service. `/` lists the services of all projects.
-    service: Option<String>,
+    /// Show the instances of these services. `/` lists the services of all projects.
+    #[arg(value_name = "SERVICE")]
+    names: Vec<String>,
     /// Show every instance of every service.
     #[arg(short, long)]
     all: bool,
     /// Refresh the list every two seconds until Ctrl-C.
     #[arg(short, long)]
     pub(crate) watch: bool,
+    /// The same as --output. `mesita compose ps` has Compose's columns, its JSON and Go templates.
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Print only the names of the services.
+    #[arg(long)]
+    services: bool,
+    /// Show only what is in this state. Can be repeated.
+    #[arg(long, value_enum, value_name = "STATE")]
+    status: Vec<State>,
+    /// The same as --status STATE.
+    #[arg(long, value_name = "status=STATE", value_parser = parse_filter)]
+    filter: Vec<State>,
+    /// Do not shorten the cells of the table.
+    #[arg(long)]
+    no_trunc: bool,
 }
 
-/// Lists services, the instances of one, or all instances.
+/// The states that `--status` selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum State {
+    /// An instance is starting.
+    Created,
+    /// An instance runs.
+    Running,
+    /// An instance has ended, or the service is stopped.
+    Exited,
+}
+
+fn parse_filter(text: &str) -> Result<State, String> {
+    let state = text.strip_prefix("status=").and_then(|state| State::from_str(state, false).ok());
+    state.ok_or_else(|| "write status=created, status=running or status=exited".to_owned())
+}
+
+impl Ps {
+    /// The options with the format that `--format` chooses.
+    pub(crate) fn options(&self, global: &Global) -> Global {
+        Global { output: self.format.unwrap_or(global.output), ..global.clone() }
+    }
+
+    fn shows(&self, state: State) -> bool {
+        let mut wanted = self.status.iter().chain(&self.filter).peekable();
+        wanted.peek().is_none() || wanted.any(|wanted| *wanted == state)
+    }
+
+    fn shows_instance(&self, instance: &Instance) -> bool {
+        self.shows(if instance.is_running() { State::Running } else { State::Created })
+    }
+
+    /// Lists the services that have something in the wanted states, or with `has_instances` those instances themselves.
+    async fn report(&self, mut list: Vec<(Service, Vec<Instance>)>, has_instances: bool, target: &Target, paint: Paint) -> Report {
+        list.retain(|(service, instances)| {
+            let has_exited = !service.ended.is_empty() || instances.is_empty();
+            let is_pending = service.running + (service.ended.len() as u64) < service.instances;
+            instances.iter().any(|one| self.shows_instance(one))
+                || if is_pending { self.shows(State::Created) } else { has_exited && self.shows(State::Exited) }
+        });
+        let (project, fits) = (target.project(), !self.no_trunc);
+        if self.services {
+            let names: Vec<String> = list.iter().map(|(service, _)| service.short_name(project).to_owned()).collect();
+            let json = json!({ "schema": 1, "services": names });
+            return Report { json, items: Some("services"), lines: names.clone(), ids: names };
+        }
+        if !has_instances {
+            return overview(&list, project, paint, fits);
+        }
+        for (service, instances) in &mut list {
+            instances.retain(|instance| self.shows_instance(instance));
+            service.ended.retain(|_| self.shows(State::Exited));
+        }
+        let agents = NamesOfAgents::for_table(target, list.iter().flat_map(|(_, instances)| instances)).await;
+        instances(&list, project, paint, agents.as_ref(), fits)
+    }
+}
+
+/// The named services with their instances, or with only the named instance.
+async fn find_named(services: &MarathonClient, names: &[String]) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+    let mut list = Vec::new();
+    for (_, name) in names.iter().enumerate().filter(|(position, name)| !names[..*position].contains(name)) {
+        let named = lookup::find(services, name, Purpose::Show).await?;
+        let mut service = named.service;
+        let instances = match named.instance {
+            Some(instance) => {
+                service.ended.clear();
+                vec![instance]
+            }
+            None => services.instances(&service.id).await?,
+        };
+        list.push((service, instances));
+    }
+    Ok(list)
+}
+
+/// Lists services, the instances of some, or all instances.
 pub(crate) async fn ps(arguments: &Ps, global: &Global, target: &Target) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     let project = services.project();
     let paint = Paint::stdout(global.color);
-    let is_for_people = global.output == Format::Table && !global.quiet;
-    let lists_all = arguments.all || arguments.service.as_deref() == Some("/");
-    if let Some(name) = arguments.service.as_ref().filter(|_| !lists_all) {
-        let named = lookup::find(&services, name, Purpose::Show).await?;
+    let is_for_people = global.output == Format::Table && !global.quiet && !arguments.services;
+    let lists_all = arguments.all || arguments.names.iter().any(|name| name == "/");
+    if !arguments.names.is_empty() && !lists_all {
+        let list = find_named(&services, &arguments.names).await?;
         if is_for_people {
-            note_remedies(&services, &[&named.service], global.printer()).await?;
+            let shown: Vec<&Service> = list.iter().map(|(service, _)| service).collect();
+            note_remedies(&services, &shown, global.printer()).await?;
         }
-        let shown = match named.instance {
-            Some(instance) => {
-                let mut service = named.service;
-                service.ended.clear();
-                (service, vec![instance])
-            }
-            None => {
-                let list = services.instances(&named.service.id).await?;
-                (named.service, list)
-            }
-        };
-        let agents = NamesOfAgents::for_table(target, shown.1.iter()).await;
-        return Ok(instances(&[shown], project, paint, agents.as_ref()));
+        return Ok(arguments.report(list, true, target, paint).await);
     }
     let mut list = services.with_instances().await?;
     if list.is_empty() && is_for_people {
         global.printer().note("no service is deployed; `mesita deploy FILE` adds one");
     }
     if arguments.all {
-        let shown = list.iter().flat_map(|(_, instances)| instances);
-        let agents = NamesOfAgents::for_table(target, shown).await;
-        return Ok(instances(&list, project, paint, agents.as_ref()));
+        return Ok(arguments.report(list, true, target, paint).await);
     }
     if let Some(name) = project.filter(|_| !lists_all && !list.is_empty()) {
         let total = list.len();
@@ -104,7 +182,7 @@ pub(crate) async fn ps(arguments: &Ps, global: &Global, target: &Target) -> Resu
         let shown: Vec<&Service> = list.iter().map(|(service, _)| service).collect();
         note_remedies(&services, &shown, global.printer()).await?;
     }
-    Ok(overview(&list, project, paint))
+    Ok(arguments.report(list, false, target, paint).await)
 }
 
 /// Says what the user must do so that services can start.
@@ -185,7 +263,7 @@ fn machines(instances: &[Instance]) -> String {
     }
 }
 
-fn overview(list: &[(Service, Vec<Instance>)], project: Option<&str>, paint: Paint) -> Report {
+fn overview(list: &[(Service, Vec<Instance>)], project: Option<&str>, paint: Paint, fits: bool) -> Report {
     let mut table = Table::new(&["SERVICE", "INSTANCES", "HEALTHY", "RESTARTS", "STATUS", "ADDRESS"]);
     let mut rows = Vec::new();
     for (service, instances) in list {
@@ -218,7 +296,7 @@ fn overview(list: &[(Service, Vec<Instance>)], project: Option<&str>, paint: Pai
         }));
     }
     let ids = list.iter().map(|(service, _)| service.id.clone()).collect();
-    Report::table("services", rows, &table.fitted(), ids)
+    Report::table("services", rows, &if fits { table.fitted() } else { table }, ids)
 }
 
 /// Lists the instances of services, and the tasks that ended and are not started again. `agents` is `None` if the table
@@ -228,6 +306,7 @@ fn instances(
     project: Option<&str>,
     paint: Paint,
     agents: Option<&NamesOfAgents>,
+    fits: bool,
 ) -> Report {
     let now = SystemClock::new().now().wall;
     let mut headings = vec!["INSTANCE", "SERVICE", "STATE", "HEALTH", "RESTARTS", "ADDRESS", "SINCE"];
@@ -257,7 +336,11 @@ fn instances(
             ids.push(task.task_id.clone());
         }
     }
-    let table = if agents.is_some() { table.fitted_to(WIDTH_WITH_AGENTS) } else { table.fitted() };
+    let table = match agents {
+ _ if !fits => table,
+ Some(_) => table.fitted_to(WIDTH_WITH_AGENTS),
+ None => table.fitted(),
+ };
     Report::table("instances", rows, &table, ids)
 }
 
@@ -362,13 +445,13 @@ mod tests {
                           "deployments": [{}], "healthChecks": [{}] });
         let list = [Instance::of_app(&app)];
         let paint = Paint::new(crate::output::formats::Color::Never, false);
-        let named = instances(&list, None, paint, Some(&NamesOfAgents::default())).lines;
+        let named = instances(&list, None, paint, Some(&NamesOfAgents::default()), true).lines;
         assert!(
             named[0].contains("AGENT") && named.iter().all(|line| line.chars().count() <= 96),
             "{named:#?}"
         );
         for project in [None, Some("shop")] {
-            for report in [overview(&list, project, paint), instances(&list, project, paint, None)] {
+            for report in [overview(&list, project, paint, true), instances(&list, project, paint, None, true)] {
                 for line in report.lines {
                     assert!(line.chars().count() <= 80, "{line}");
                 }

@@ -1,6 +1,7 @@
 //! Services and their instances, through the `/v2` API.
 
 pub mod agent_names;
+pub mod change_signal;
 pub mod client;
 pub mod followed_cluster;
 pub mod groups;
