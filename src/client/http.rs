@@ -258,7 +258,8 @@ impl HttpClient {
     /// The server does not answer, or refuses.
     pub async fn get_events(&self, path: &str) -> Result<BoxStream<'static, Bytes>, ApiError> {
         let client = Self { accepted: EVENT_STREAM, ..self.clone() };
-        let response = tokio::time::timeout(self.timeout, client.request(Method::GET, path, None, None)).await;
+        let response =
+            tokio::time::timeout(self.timeout, client.request(Method::GET, path, None, None)).await;
         let body = self.checked_stream(response.map_err(|late| self.unreachable(&late))??).await?.into_body();
         Ok(body.into_data_stream().scan((), |_, piece| std::future::ready(piece.ok())).boxed())
     }
@@ -357,7 +358,8 @@ impl HttpClient {
 
     /// Sends a POST request whose response is a stream. Only the head of the response must arrive now.
     async fn open_stream<M: Json>(&self, path: &str, message: &M) -> Result<Response<Incoming>, ApiError> {
-        self.checked_stream(self.request(Method::POST, path, Some(json::to_string(message)), None).await?).await
+        self.checked_stream(self.request(Method::POST, path, Some(json::to_string(message)), None).await?)
+            .await
     }
 
     /// Passes on the response that begins a stream, or reads the error that came instead.

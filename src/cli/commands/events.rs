@@ -75,9 +75,9 @@ async fn watch(
                 cluster.on_answer().await;
             }
             Err(error) => {
- changes.reset();
- cluster.on_error(error)?;
- }
+                changes.reset();
+                cluster.on_error(error)?;
+            }
         }
         changes.wait(cluster.services().target()).await;
     }

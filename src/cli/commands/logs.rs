@@ -126,7 +126,11 @@ pub(crate) async fn logs(
 }
 
 /// The ID of the task that runs the container with this number.
-async fn task_with_number(services: &MarathonClient, names: &[String], number: u32) -> Result<String, ClientError> {
+async fn task_with_number(
+    services: &MarathonClient,
+    names: &[String],
+    number: u32,
+) -> Result<String, ClientError> {
     let [name] = names else {
         return Err(ClientError::with(Exit::Usage, "--index requires one service to be selected"));
     };

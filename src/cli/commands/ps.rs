@@ -94,16 +94,27 @@ impl Ps {
     }
 
     /// Lists the services that have something in the wanted states, or with `has_instances` those instances themselves.
-    async fn report(&self, mut list: Vec<(Service, Vec<Instance>)>, has_instances: bool, target: &Target, paint: Paint) -> Report {
+    async fn report(
+        &self,
+        mut list: Vec<(Service, Vec<Instance>)>,
+        has_instances: bool,
+        target: &Target,
+        paint: Paint,
+    ) -> Report {
         list.retain(|(service, instances)| {
             let has_exited = !service.ended.is_empty() || instances.is_empty();
             let is_pending = service.running + (service.ended.len() as u64) < service.instances;
             instances.iter().any(|one| self.shows_instance(one))
-                || if is_pending { self.shows(State::Created) } else { has_exited && self.shows(State::Exited) }
+                || if is_pending {
+                    self.shows(State::Created)
+                } else {
+                    has_exited && self.shows(State::Exited)
+                }
         });
         let (project, fits) = (target.project(), !self.no_trunc);
         if self.services {
-            let names: Vec<String> = list.iter().map(|(service, _)| service.short_name(project).to_owned()).collect();
+            let names: Vec<String> =
+                list.iter().map(|(service, _)| service.short_name(project).to_owned()).collect();
             let json = json!({ "schema": 1, "services": names });
             return Report { json, items: Some("services"), lines: names.clone(), ids: names };
         }
@@ -120,7 +131,10 @@ impl Ps {
 }
 
 /// The named services with their instances, or with only the named instance.
-async fn find_named(services: &MarathonClient, names: &[String]) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+async fn find_named(
+    services: &MarathonClient,
+    names: &[String],
+) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
     let mut list = Vec::new();
     for (_, name) in names.iter().enumerate().filter(|(position, name)| !names[..*position].contains(name)) {
         let named = lookup::find(services, name, Purpose::Show).await?;
@@ -337,10 +351,10 @@ fn instances(
         }
     }
     let table = match agents {
- _ if !fits => table,
- Some(_) => table.fitted_to(WIDTH_WITH_AGENTS),
- None => table.fitted(),
- };
+        _ if !fits => table,
+        Some(_) => table.fitted_to(WIDTH_WITH_AGENTS),
+        None => table.fitted(),
+    };
     Report::table("instances", rows, &table, ids)
 }
 
@@ -451,7 +465,9 @@ mod tests {
             "{named:#?}"
         );
         for project in [None, Some("shop")] {
-            for report in [overview(&list, project, paint, true), instances(&list, project, paint, None, true)] {
+            for report in
+                [overview(&list, project, paint, true), instances(&list, project, paint, None, true)]
+            {
                 for line in report.lines {
                     assert!(line.chars().count() <= 80, "{line}");
                 }

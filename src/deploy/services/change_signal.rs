@@ -35,7 +35,8 @@ impl ChangeSignal {
                 let opened = tokio::time::timeout(POLL_INTERVAL, client.get_events("/v2/events")).await;
                 self.stream = opened.ok().and_then(Result::ok);
             }
-            return tokio::time::sleep(if self.stream.is_some() { COLLECTION_TIME } else { POLL_INTERVAL }).await;
+            return tokio::time::sleep(if self.stream.is_some() { COLLECTION_TIME } else { POLL_INTERVAL })
+                .await;
         };
         let followed_event = std::mem::take(&mut self.follows_event);
         let patience = if followed_event { POLL_INTERVAL } else { SILENCE_TIMEOUT };

@@ -1,0 +1,171 @@
+//! The flags of `up` for the foreground, and the services that they mean.
+
+use std::collections::BTreeSet;
+
+use clap::Args;
+use mesita_compose::reader::Project;
+use mesita_deploy::ClientError;
+
+use super::outcome::{Abort, Outcome};
+use crate::compose::log_lines::LineStyle;
+
+/// The flags of `up` that concern the foreground.
+#[derive(Clone, Debug, Default, Args)]
+pub(in crate::compose) struct AttachFlags {
+    /// Stop the services when a container exits.
+    #[arg(long)]
+    abort_on_container_exit: bool,
+    /// Stop the services when a container exits with another code than 0.
+    #[arg(long)]
+    abort_on_container_failure: bool,
+    /// Print only the output of this service. Can be repeated.
+    #[arg(long, value_name = "SERVICE")]
+    attach: Vec<String>,
+    /// Also print the output of the services that the named ones depend on.
+    #[arg(long)]
+    attach_dependencies: bool,
+    /// Exit with the code of this service. Implies --abort-on-container-exit.
+    #[arg(long, value_name = "SERVICE")]
+    exit_code_from: Option<String>,
+    /// Do not print the output of this service. Can be repeated.
+    #[arg(long, value_name = "SERVICE")]
+    no_attach: Vec<String>,
+    /// Print no colours.
+    #[arg(long)]
+    no_color: bool,
+    /// Do not print the name of the container before each line.
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Print the time before each line.
+    #[arg(long)]
+    timestamps: bool,
+}
+
+impl AttachFlags {
+    /// Refuses flags that contradict each other. `detaching` is the flag that leaves the foreground, if the user gave one.
+    pub(in crate::compose) fn check(&self, detaching: Option<&str>) -> Result<(), ClientError> {
+        let needs_foreground =
+            self.abort() != Abort::Never || self.attach_dependencies || !self.attach.is_empty();
+        let problem = match detaching {
+            _ if self.abort_on_container_exit && self.abort_on_container_failure => {
+                "--abort-on-container-failure cannot be combined with --abort-on-container-exit".to_owned()
+            }
+            Some(flag) if needs_foreground => format!(
+                "{flag} cannot be combined with --abort-on-container-exit, --abort-on-container-failure, --attach, --attach-dependencies or --exit-code-from"
+            ),
+            _ if self.attach_dependencies && !self.attach.is_empty() => {
+                "cannot combine --attach and --attach-dependencies".to_owned()
+            }
+            _ => return Ok(()),
+        };
+        Err(ClientError::new(problem))
+    }
+
+    fn abort(&self) -> Abort {
+        if self.abort_on_container_failure {
+            Abort::OnFailure
+        } else if self.abort_on_container_exit || self.exit_code_from.is_some() {
+            Abort::OnExit
+        } else {
+            Abort::Never
+        }
+    }
+}
+
+/// What the foreground does with each service.
+#[derive(Debug)]
+pub(in crate::compose) struct Plan {
+    /// The services whose output is printed.
+    pub(super) attached: BTreeSet<String>,
+    /// The names of their containers, without the project.
+    pub(super) attached_names: Vec<String>,
+    /// The services whose exits count.
+    pub(super) watched: BTreeSet<String>,
+    /// The services that stop at Ctrl-C or an abort. Dependencies of named services keep running.
+    pub(in crate::compose) stopped: BTreeSet<String>,
+    pub(super) outcome: Outcome,
+    pub(super) style: LineStyle,
+}
+
+impl Plan {
+    /// `project` has only the services that `up` starts, and `named` those that the user names.
+    pub(in crate::compose) fn new(
+        flags: &AttachFlags,
+        project: &Project,
+        named: &[String],
+    ) -> Result<Self, ClientError> {
+        let is_unknown = |name: &&String| !project.services.contains_key(*name);
+        if let Some(name) = flags.exit_code_from.iter().find(is_unknown) {
+            return Err(ClientError::new(format!("no such service: {name}")));
+        }
+        let unknown: Vec<&str> = flags.attach.iter().filter(is_unknown).map(String::as_str).collect();
+        if !unknown.is_empty() {
+            return Err(ClientError::new(format!(
+                "cannot attach to services not included in up: {}",
+                unknown.join(", ")
+            )));
+        }
+        let is_named = |name: &String| named.is_empty() || named.contains(name);
+        let (mut attached, mut attached_names) = (BTreeSet::new(), Vec::new());
+        for (name, service) in project.services.iter().filter(|(name, _)| !flags.no_attach.contains(name)) {
+            let by_default = service.shows_output && (flags.attach_dependencies || is_named(name));
+            if flags.attach.contains(name) || flags.attach.is_empty() && by_default {
+                attached.insert(name.clone());
+                let name_of =
+                    |number| service.container_name.clone().unwrap_or_else(|| format!("{name}-{number}"));
+                attached_names.extend((1..=service.replicas).map(name_of));
+            }
+        }
+        let stopped: BTreeSet<String> =
+            project.services.keys().filter(|name| is_named(name)).cloned().collect();
+        let mut watched =
+            if named.is_empty() && !attached.is_empty() { attached.clone() } else { stopped.clone() };
+        watched.extend(flags.exit_code_from.clone());
+        Ok(Self {
+            attached,
+            attached_names,
+            watched,
+            stopped: stopped.into_iter().chain(flags.exit_code_from.clone()).collect(),
+            outcome: Outcome::new(flags.abort(), flags.exit_code_from.clone()),
+            style: LineStyle {
+                no_color: flags.no_color,
+                no_prefix: flags.no_log_prefix,
+                timestamps: flags.timestamps,
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_compose::reader::Request;
+    use mesita_deploy::local::folder;
+
+    use super::*;
+
+    /// The attached containers, the watched services and the stopped ones.
+    fn plan(flags: &AttachFlags, named: &[String]) -> String {
+        let directory = tempfile::tempdir().unwrap();
+        let services = "{db: {image: a, container_name: store}, quiet: {image: a, attach: false}, web: {image: a, scale: 2}}";
+        std::fs::write(directory.path().join("compose.yaml"), format!("name: shop\nservices: {services}"))
+            .unwrap();
+        let request = Request { current_directory: directory.path().to_owned(), ..Request::default() };
+        let plan = Plan::new(flags, &folder::load(&request).unwrap().project, named).unwrap();
+        let lists = [plan.attached_names, Vec::from_iter(plan.watched), Vec::from_iter(plan.stopped)];
+        lists.map(|list| list.join(" ")).join(" / ")
+    }
+
+    #[test]
+    fn flags_and_names_choose_the_services() {
+        let (none, web) = (AttachFlags::default, || vec!["web".to_owned()]);
+        assert_eq!(plan(&none(), &[]), "store web-1 web-2 / db web / db quiet web");
+        assert_eq!(plan(&none(), &web()), "web-1 web-2 / web / web");
+        assert_eq!(
+            plan(&AttachFlags { attach_dependencies: true, ..none() }, &web()),
+            "store web-1 web-2 / web / web"
+        );
+        assert_eq!(plan(&AttachFlags { no_attach: web(), ..none() }, &[]), "store / db / db quiet web");
+        let quiet = AttachFlags { attach: vec!["quiet".to_owned()], ..none() };
+        assert_eq!(plan(&quiet, &[]), "quiet-1 / quiet / db quiet web");
+    }
+}
