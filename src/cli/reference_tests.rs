@@ -20,7 +20,8 @@ fn the_page_of_commands_is_current() {
     );
     page += &options(program.get_arguments().filter(|argument| argument.is_global_set()));
     page += "Commands act on the project of the current folder. These options choose another one, before the command, or \
-             after it if the command does not use the letter for something else:\n\n";
+             after it if the command does not use the letter for something else. With `run` and `exec`, \
+             they must stand before the service.\n\n";
     let mut project_flags = project::add_flags(Command::new("project"));
     project_flags.build();
     page += &options(project_flags.get_arguments());

@@ -35,13 +35,13 @@ const PASSED_ON: [(&str, &str); 14] = [
 const READING_COMMANDS: [&str; 5] = ["dev", "up", "deploy", "plan", "down"];
 
 /// The commands that act on the project of the current folder, unless flags choose another one.
-const PROJECT_COMMANDS: [&str; 16] = [
-    "down", "ps", "logs", "wait", "events", "scale", "restart", "stop", "exec", "cp", "top", "ui", "run",
-    "explain", "export", "volume",
+const PROJECT_COMMANDS: [&str; 14] = [
+    "down", "ps", "logs", "wait", "events", "scale", "restart", "stop", "cp", "top", "ui", "explain",
+    "export", "volume",
 ];
 
-/// The place of `compose` in the list of commands: after `down`.
-const COMPOSE_DISPLAY_ORDER: usize = 3;
+/// The commands whose words after the service belong to another program. Only flags before the service choose the project.
+const RUNNING_COMMANDS: [&str; 2] = ["exec", "run"];
 
 /// What the user has called.
 #[derive(Debug)]
@@ -85,10 +85,7 @@ fn listing(compose: Command) -> Command {
     let with_flags = |command: Command| {
         if PROJECT_COMMANDS.contains(&command.get_name()) { project::add_flags(command) } else { command }
     };
-    Cli::command()
-        .mut_subcommands(with_flags)
-        .subcommand(compose.display_order(COMPOSE_DISPLAY_ORDER))
-        .subcommands(passed_on)
+    Cli::command().mut_subcommands(with_flags).subcommand(compose).subcommands(passed_on)
 }
 
 /// Sorts the words of a call, the first of which is the name of the program.
@@ -97,18 +94,9 @@ pub(crate) fn route(program: &Command, words: Vec<OsString>) -> Route {
         return Route::Compose(call);
     }
     let project_flags = project::add_flags(Command::new("project"));
-    let (mut own, mut chosen, mut rest) = (Vec::new(), Vec::new(), words.get(1..).unwrap_or_default());
-    loop {
-        if let Some((flag, after)) = split_flag(rest, &[program]) {
-            own.extend_from_slice(flag);
-            rest = after;
-        } else if let Some((flag, after)) = split_flag(rest, &[&project_flags]) {
-            chosen.extend_from_slice(flag);
-            rest = after;
-        } else {
-            break;
-        }
-    }
+    let mut chosen = Vec::new();
+    let (own, rest) =
+        leading_flags(words.get(1..).unwrap_or_default(), &[program], &project_flags, &mut chosen);
     let name = rest.first().and_then(|word| word.to_str()).unwrap_or_default();
     let after = rest.get(1..).unwrap_or_default();
     if name == "compose" {
@@ -117,6 +105,11 @@ pub(crate) fn route(program: &Command, words: Vec<OsString>) -> Route {
     if is_passed_on(name) || name == "up" && has_flag_of_compose(program, after) {
         return Route::Compose(pass_on(name, after, [(program, own), (&project_flags, chosen)]));
     }
+    let running = program.find_subcommand(name).filter(|_| RUNNING_COMMANDS.contains(&name));
+    let (of_command, after) = match running {
+        Some(command) => leading_flags(after, &[command, program], &project_flags, &mut chosen),
+        None => (Vec::new(), after),
+    };
     let is_reading = READING_COMMANDS.contains(&name);
     let choice =
         project_flags.no_binary_name(true).try_get_matches_from(&chosen).map(|found| project::choice(&found));
@@ -125,11 +118,33 @@ pub(crate) fn route(program: &Command, words: Vec<OsString>) -> Route {
             words: [&words[..1], &own, &rest[..1], &chosen, after].concat(),
             choice: ProjectChoice::default(),
         },
-        Ok(choice) if PROJECT_COMMANDS.contains(&name) => {
-            Route::Own { words: [&words[..1], &own, rest].concat(), choice }
+        Ok(choice) if PROJECT_COMMANDS.contains(&name) || running.is_some() => {
+            Route::Own { words: [&words[..1], &own, &rest[..1], &of_command, after].concat(), choice }
         }
         // clap reports the flags that do not belong here.
         _ => Route::Own { words, choice: ProjectChoice::default() },
+    }
+}
+
+/// Splits off the flags at the start of `words`. Returns those of the `commands` and the remaining words, and adds the
+/// `project_flags` to `chosen`.
+fn leading_flags<'w>(
+    mut words: &'w [OsString],
+    commands: &[&Command],
+    project_flags: &Command,
+    chosen: &mut Vec<OsString>,
+) -> (Vec<OsString>, &'w [OsString]) {
+    let mut known = Vec::new();
+    loop {
+        if let Some((flag, after)) = split_flag(words, commands) {
+            known.extend_from_slice(flag);
+            words = after;
+        } else if let Some((flag, after)) = split_flag(words, &[project_flags]) {
+            chosen.extend_from_slice(flag);
+            words = after;
+        } else {
+            return (known, words);
+        }
     }
 }
 
@@ -220,6 +235,7 @@ mod tests {
         for (line, expected) in [
             ("mesita -p shop --json logs -f", "mesita --json logs -f Some(\"shop\")"),
             ("mesita -f a.yml up -d -f b.yml", "mesita up -f a.yml -d -f b.yml None"),
+            ("mesita exec -T -p shop web -p 1", "mesita exec -T web -p 1 Some(\"shop\")"),
             ("mesita -p shop node", "mesita -p shop node None"),
             ("mesita --addr a:1 -pshop compose ps -q", "[--addr a:1] -pshop ps -q"),
             ("mesita build -q -f a.yml web --addr=a:1", "[--addr=a:1] -f a.yml build -q web"),

@@ -12,6 +12,7 @@ mod chaos;
 mod checks;
 mod cli;
 mod clients;
+mod compose_config;
 mod compose_folder;
 mod compose_images;
 mod compose_stacks;

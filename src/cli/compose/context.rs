@@ -41,7 +41,7 @@ impl Context {
     pub(super) fn request(&self, services: &[String]) -> Result<Request, ClientError> {
         Ok(Request {
             services: services.to_vec(),
-            allows_missing_env_files: !self.creates_containers,
+            creates_no_containers: !self.creates_containers,
             ..self.flags.request()?
         })
     }

@@ -80,9 +80,9 @@ pub struct Request {
     pub env_files: Vec<PathBuf>,
     /// The environment of the shell.
     pub environment: BTreeMap<String, String>,
-    /// The caller creates no container, so the files in `env_file` may be missing. Those of services that `services` do
-    /// not need may always be missing.
-    pub allows_missing_env_files: bool,
+    /// Whether the caller creates no containers. Then what only containers need may be missing: the files in `env_file`, and
+    /// the variables of secrets and configs. That always holds for the services that `services` do not need.
+    pub creates_no_containers: bool,
 }
 
 /// A project, and what the user should know about it.
@@ -195,7 +195,7 @@ pub fn describe(
     let merged = merge_files(request, &assembler);
     let mut project = None;
     if let Some(merged) = merged.as_ref().filter(|_| !skipped.interpolation && !diagnostics.has_problems()) {
-        let request = Request { allows_missing_env_files: skipped.env_files, ..request.clone() };
+        let request = Request { creates_no_containers: skipped.env_files, ..request.clone() };
         project = typed_project(&request, merged, &texts, &diagnostics);
         diagnostics.forget(|problem| {
             is_limit_of_mesita(problem, &merged.document) || skipped.consistency && is_inconsistency(problem)
@@ -271,14 +271,24 @@ fn typed_project(
     }
     let needed = needed_services(&project.services, &request.services);
     for name in
-        project.services.keys().filter(|name| request.allows_missing_env_files || !needed.contains(*name))
+        project.services.keys().filter(|name| request.creates_no_containers || !needed.contains(*name))
     {
-        let path = format!("services.{name}.env_file");
+        let service = format!("services.{name}.");
         diagnostics.forget(|problem| {
-            matches!(problem.kind, ProblemKind::Unreadable { .. }) && problem.path.starts_with(&path)
+            problem.path.strip_prefix(&service).is_some_and(|key| only_stops_container(&problem.kind, key))
         });
     }
     Some(project)
+}
+
+/// Whether a problem at `key` of a service matters only when the service gets a container.
+fn only_stops_container(problem: &ProblemKind, key: &str) -> bool {
+    match problem {
+        ProblemKind::Unreadable { .. } => key.starts_with("env_file"),
+        ProblemKind::MissingVariable { .. } => key.starts_with("secrets") || key.starts_with("configs"),
+        ProblemKind::Unsupported { .. } => !key.starts_with("build"),
+        _ => false,
+    }
 }
 
 /// Whether the file is valid, and only mesita cannot run it.
@@ -287,6 +297,8 @@ fn is_limit_of_mesita(problem: &Problem, document: &Node) -> bool {
     match problem.kind {
         ProblemKind::Unsupported { .. }
         | ProblemKind::Refused { .. }
+        // The interpolation has succeeded, so this is the variable of a secret or a config.
+        | ProblemKind::MissingVariable { .. }
         | ProblemKind::Missing { key: "services" } => true,
         ProblemKind::Missing { .. } => service().is_some_and(|service| service.get("provider").is_some()),
         _ => false,

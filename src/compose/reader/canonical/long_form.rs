@@ -272,9 +272,6 @@ fn short_mount(written: &str) -> Option<Value> {
             _ => {}
         }
     }
-    if !is_bind && mount["bind"].is_object() {
-        mount["bind"]["create_host_path"] = json!(false);
-    }
     Some(mount)
 }
 

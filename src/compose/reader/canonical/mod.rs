@@ -76,7 +76,8 @@ impl Canonical {
     /// labels of the files that they name.
     pub(super) fn select(&mut self, project: &Project, chosen: &[String], skipped: SkippedSteps) {
         let needed = super::needed_services(&project.services, chosen);
-        let Some(services) = self.document.get_mut("services").and_then(Value::as_object_mut) else { return };
+        let mut none = Map::new();
+        let services = self.document.get_mut("services").and_then(Value::as_object_mut).unwrap_or(&mut none);
         services.retain(|name, _| needed.contains(name));
         for (name, service) in services {
             let (Some(typed), Some(service)) = (project.services.get(name), service.as_object_mut()) else {

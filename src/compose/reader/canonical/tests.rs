@@ -65,7 +65,7 @@ fn yaml_has_only_the_chosen_services_and_what_they_use() {
     assert_eq!(db.profiles, ["tools".to_owned()].into());
     let web = shop(&["web"], SkippedSteps::default()).text(Notation::Yaml);
     assert!(
-        web.contains("      A9: \"1\"\n      A10: \"yes\"\n") && web.contains("    x-note: kept\n"),
+        web.contains("      A9: \"1\"\n      A10: 'yes'\n") && web.contains("    x-note: kept\n"),
         "{web}"
     );
 }
@@ -93,11 +93,11 @@ fn a_missing_env_file_matters_only_to_services_that_are_needed() {
         "compose.yaml",
         "services: {a: {image: x}, b: {image: x, env_file: absent.env}, c: {image: x, depends_on: [b]}}",
     )]);
-    for (services, allows_missing_env_files, is_valid) in
+    for (services, creates_no_containers, is_valid) in
         [("a", false, true), ("c", false, false), ("", false, false), ("", true, true)]
     {
         let services: Vec<String> = services.split_terminator(' ').map(str::to_owned).collect();
-        let request = Request { services, allows_missing_env_files, ..request() };
+        let request = Request { services, creates_no_containers, ..request() };
         assert_eq!(load(&request, &files).is_ok(), is_valid, "{:?}", request.services);
     }
 }
@@ -108,7 +108,8 @@ fn every_text_is_read_back_as_it_was() {
         "", "1", "0x1f", "no", "~", "a: b", "a #b", "- a", "*a", "it's", " a", "a\tb", "a\nb", "a\n",
         "a\n\n", " a\nb", "a \nb", "\u{1b}",
     ];
-    for text in texts {
+    let long = ["", "*", "\t"].map(|start| format!("{start}{}", "one  two three 😀".repeat(12)));
+    for text in texts.into_iter().chain(long.iter().map(String::as_str)).chain([&*"a b".repeat(60), "\n a"]) {
         let value = json!({ "list": [text, { "key": text }, [text]], "last": {} });
         let written = yaml_text(&value, 2);
         assert_eq!(read_document("a.yaml".as_ref(), &written), Ok(value), "{written}");
