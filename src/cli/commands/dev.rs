@@ -42,6 +42,9 @@ pub(crate) struct Dev {
     /// Run the cluster of this project for `mesita up -d`, without deploying anything.
     #[arg(long, value_name = "PROJECT", hide = true)]
     pub(crate) background: Option<String>,
+    /// With --background: end unless the command that starts the cluster gives it services.
+    #[arg(long, hide = true, requires = "background")]
+    pub(crate) end_if_unused: bool,
 }
 
 /// Runs the cluster until it is interrupted or fails.
@@ -52,7 +55,7 @@ pub(crate) async fn dev(
     printer: Printer,
 ) -> Result<Exit, ClientError> {
     if let Some(name) = arguments.background {
-        return Box::pin(background::serve(name, settings, printer)).await;
+        return Box::pin(background::serve(name, arguments.end_if_unused, settings, printer)).await;
     }
     let read = ReadFiles::default();
     let mut definitions = arguments.sources.to_sources().read_and_note(&read)?;

@@ -3,6 +3,9 @@
 //! `up` runs `mesita dev --background NAME` in the project's folder ([`serve`]), waits for its announcement, and then
 //! deploys the project itself, so that the user sees the progress. The process writes only warnings and errors, to the
 //! log file that is its standard error. The output of services is in their sandboxes, where `mesita logs` reads it.
+//!
+//! The process ends by itself, and removes its state, once its project is deleted and it runs nothing else
+//! ([`wait_until_unneeded`]). So a command that is killed leaves no cluster without a purpose.
 
 use std::io;
 use std::time::Duration;
@@ -10,7 +13,10 @@ use std::time::Duration;
 use mesita_api::config::HostAccess;
 use mesita_deploy::local::clusters::RunningCluster;
 use mesita_deploy::local::project::Project;
+use mesita_deploy::local::project_lock::ProjectLock;
+use mesita_deploy::local::project_state::ProjectState;
 use mesita_deploy::local::{clusters, folder};
+use mesita_deploy::services::projects::ProjectClient;
 use mesita_deploy::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::Settings;
@@ -23,9 +29,16 @@ use crate::output::{Printer, stderr_file};
 const MAX_LOG_BYTES: u64 = 10 * 1024 * 1024;
 /// Interval between two checks of that size.
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between two checks whether the cluster is still needed.
+const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the cluster of a project until it is asked to stop, or fails. `name` is empty without a compose project.
-pub(crate) async fn serve(name: String, settings: &Settings, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn serve(
+    name: String,
+    ends_if_unused: bool,
+    settings: &Settings,
+    printer: Printer,
+) -> Result<Exit, ClientError> {
     // Leave the terminal's session, so that neither Ctrl-C nor the end of the terminal reaches this process. This fails
     // only if the process already leads a session or group, as it does when a user starts it by hand.
     let _ = nix::unistd::setsid();
@@ -42,27 +55,66 @@ pub(crate) async fn serve(name: String, settings: &Settings, printer: Printer) -
     let mut interrupt = Interrupt::install()?;
     let mut node =
         Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
-    let outcome = serve_until_interrupt(&mut node, project, &mut interrupt).await;
+    let outcome = Box::pin(serve_until_interrupt(&mut node, &project, ends_if_unused, &mut interrupt)).await;
+    let data_dir = node.data_dir().canonicalize().ok();
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
-    let Err(left) = stopped else { return outcome.map(|()| Exit::Ok) };
+    let Err(left) = stopped else {
+        let Some(_lock) = outcome? else { return Ok(Exit::Ok) };
+        let state = ProjectState::of(project)?;
+        if state.data_dir().canonicalize().ok() == data_dir {
+            state.remove(false)?;
+        }
+        return Ok(Exit::Ok);
+    };
     printer.error(&ClientError::not_cleaned_up(&left));
     outcome.and(Ok(Exit::Error))
 }
 
+/// Returns the project's lock if the cluster is no longer needed.
 async fn serve_until_interrupt(
     node: &mut Node,
-    project: Project,
+    project: &Project,
+    ends_if_unused: bool,
     interrupt: &mut Interrupt,
-) -> Result<(), ClientError> {
+) -> Result<Option<ProjectLock>, ClientError> {
     if !setup::wait_for_agents(node, interrupt).await {
-        return Ok(());
+        return Ok(None);
     }
+    let own = RunningCluster::own(&ready::line(node), project.clone(), true);
+    let client = ProjectClient::new(&own.target(), project.name.as_deref().unwrap_or_default())?;
     // The announcement tells `up` that the cluster is ready.
-    let _announcement = clusters::announce(&RunningCluster::own(&ready::line(node), project, true))?;
+    let _announcement = clusters::announce(&own)?;
     tokio::select! {
-        () = interrupt.wait() => Ok(()),
+        () = interrupt.wait() => Ok(None),
         fatal = node.wait_for_failure() => Err(ClientError::new(fatal.to_string())),
-        () = keep_log_small() => Ok(()),
+        () = keep_log_small() => Ok(None),
+        lock = wait_until_unneeded(&client, project, ends_if_unused), if project.name.is_some() => Ok(Some(lock)),
+    }
+}
+
+/// Waits until the cluster has no purpose and no command uses it. The lock keeps the next command waiting until the cluster
+/// is gone; that command then starts a new one.
+async fn wait_until_unneeded(client: &ProjectClient, project: &Project, ends_if_unused: bool) -> ProjectLock {
+    // A cluster whose services came and went through `/v2` stays until `mesita down`.
+    let (mut is_unused, mut had_release) = (ends_if_unused, false);
+    loop {
+        tokio::time::sleep(NEED_CHECK_INTERVAL).await;
+        match client.status().await {
+            Ok(None) => {}
+            Ok(Some(status)) => {
+                (is_unused, had_release) = (false, !status.releases.is_empty());
+                continue;
+            }
+            Err(_) => continue,
+        }
+        // Ask again with the lock, because a command may have sent its request meanwhile.
+        if (is_unused || had_release || client.has_first_release().await == Ok(true))
+            && client.is_cluster_empty().await == Ok(true)
+            && let Some(lock) = ProjectLock::take_if_free(project)
+            && client.is_cluster_empty().await == Ok(true)
+        {
+            return lock;
+        }
     }
 }
 

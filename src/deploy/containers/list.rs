@@ -22,6 +22,9 @@ const OWN_ONE_OFF: &str = "mesita.one-off";
 /// Marks a container that only holds a name.
 const OWN_CLAIM: &str = "mesita.claim";
 
+/// The label with the data directory of the node that has created a container.
+const OWN_DATA_DIR: &str = "mesita.owner";
+
 /// The error for a request that the engine has refused.
 pub fn engine_error(error: bollard::errors::Error) -> ClientError {
     ClientError::new(explain(&error))
@@ -81,6 +84,11 @@ impl ServiceContainer {
     /// Its state as the engine names it, such as `running`.
     pub fn state(&self) -> String {
         self.summary.state.map(|state| state.to_string()).unwrap_or_default()
+    }
+
+    /// The data directory of the node that has created it.
+    pub fn data_dir(&self) -> Option<&std::path::Path> {
+        self.label(OWN_DATA_DIR).filter(|_| self.is_managed).map(std::path::Path::new)
     }
 
     /// The value of one of its labels.

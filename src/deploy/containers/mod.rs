@@ -8,9 +8,15 @@ mod inside;
 mod list;
 mod log_reader;
 mod monitor;
+mod resources;
+mod service_graph;
+mod unowned;
 
 pub use events::ContainerEvent;
 pub use inside::{Commit, choose};
 pub use list::{ProjectContainers, ServiceContainer, engine_error};
 pub use log_reader::{Activity, LogLine, LogRange};
 pub use monitor::{Monitor, Subjects};
+pub use resources::{ResourceKind, Resources};
+pub use service_graph::{Need, ServiceGraph};
+pub use unowned::ContainerChange;

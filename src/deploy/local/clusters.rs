@@ -24,7 +24,7 @@ use super::record::{EngineChoice, ProjectRecord};
 use crate::{ClientError, Exit};
 
 /// Interval between checks whether a process has ended, or has released a lock.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Directory with the announcements of clusters that were started for a project.
 const CLUSTERS: &str = "clusters";
 /// Directory with the announcements of nodes.
@@ -97,7 +97,7 @@ impl RunningCluster {
     }
 
     /// Waits for the end of its process. Returns false if that takes too long.
-    pub(crate) async fn has_ended(&self, timeout: Duration) -> bool {
+    pub async fn has_ended(&self, timeout: Duration) -> bool {
         let here = owner::place();
         let waiting = async {
             while self.process.state(&here) == Owner::Runs {
@@ -235,6 +235,13 @@ pub fn of_project(project: &Project) -> Option<RunningCluster> {
     let engine = EngineChoice::current();
     let own = list().into_iter().filter(|cluster| cluster.record().is(project, &engine));
     own.min_by_key(|cluster| cluster.record().distance(project))
+}
+
+/// The background cluster with this data directory, also if it was started with another state directory than this command has.
+pub fn of_data_dir(data_dir: &Path) -> Option<RunningCluster> {
+    // The path is `STATE/projects/NAME/data`.
+    let state = data_dir.ancestors().nth(3)?;
+    list_in(&state.join(CLUSTERS), &owner::place()).into_iter().find(|cluster| cluster.uses(data_dir))
 }
 
 /// The cluster whose project's folder contains `folder`. If there are several, the nearest one above, and of one folder

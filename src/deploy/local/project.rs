@@ -15,7 +15,7 @@ pub struct Project {
 
 impl Project {
     /// A compose project. Its folder gets the path without symbolic links, so that folders can be compared.
-    pub(crate) fn of_compose(name: String, folder: &Path) -> Self {
+    pub fn of_compose(name: String, folder: &Path) -> Self {
         Self { name: Some(name), folder: folder.canonicalize().unwrap_or_else(|_| folder.to_owned()) }
     }
 

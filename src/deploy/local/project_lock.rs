@@ -64,6 +64,11 @@ impl ProjectLock {
         })
     }
 
+    /// Takes the lock unless another command has it.
+    pub fn take_if_free(project: &Project) -> Option<Self> {
+        Self::try_take(&project_state::own_directory(project).ok()?).ok().flatten()
+    }
+
     fn try_take(directory: &Path) -> io::Result<Option<Self>> {
         passable_directory(directory)?;
         let path = directory.join(LOCK_FILE);

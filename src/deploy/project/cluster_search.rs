@@ -134,6 +134,14 @@ pub async fn search(project: &Project, options: &ClusterOptions) -> Result<Searc
     Ok(best.unwrap_or(Search::Absent))
 }
 
+/// Whether the containers of a cluster may be in the engine of this command.
+pub fn uses_this_engine(target: &Target) -> bool {
+    match target::running_at(target) {
+        Some(cluster) => !EngineChoice::current().differs_from(cluster.engine.as_deref()),
+        None => host::is_own(target.host()),
+    }
+}
+
 /// The clusters on this machine that this user can know of.
 fn candidates() -> Vec<Candidate> {
     let of = |cluster: RunningCluster, may_be_node| Candidate {

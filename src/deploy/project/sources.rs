@@ -156,8 +156,13 @@ impl Definitions {
         } else {
             services.retain(|other, _| other == name);
         }
+        Ok(Some(Self::of_compose(loaded, false)))
+    }
+
+    /// The enabled services of a project that is read already.
+    pub fn of_compose(loaded: Loaded, rebuild: bool) -> Self {
         let (marathon, marathon_files, orphans) = (Vec::new(), Vec::new(), OrphanPolicy::default());
-        Ok(Some(Self { marathon, compose: Some(loaded), rebuild: false, marathon_files, orphans }))
+        Self { marathon, compose: Some(loaded), rebuild, marathon_files, orphans }
     }
 
     /// Whether there is nothing to deploy.

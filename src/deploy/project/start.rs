@@ -72,7 +72,7 @@ impl Start<'_> {
             return Ok(Destination::Running(Box::new(cluster), None));
         }
         let lock = ProjectLock::take(&project, self.timeout, reporter).await?;
-        let Some((cluster, stay)) = self.find(&project, options, reporter).await? else {
+        let Some((cluster, stay)) = find_cluster(&project, self.is_one_off, options, reporter).await? else {
             Box::pin(leftovers::clean_up_before_start(&project, reporter)).await?;
             foreign_owner::check(self.definitions, Starter::New(self.data_dir)).await?;
             foreign_owner::announce_replacements(self.definitions, reporter).await?;
@@ -83,48 +83,52 @@ impl Start<'_> {
         foreign_owner::announce_replacements(self.definitions, reporter).await?;
         Ok(Destination::Running(cluster, stay))
     }
+}
 
-    async fn find(
-        &self,
-        project: &Project,
-        options: &ClusterOptions,
-        reporter: &dyn Reporter,
-    ) -> Result<Option<(Box<ProjectCluster>, Option<File>)>, ClientError> {
-        let mut attempts = 0;
-        loop {
-            attempts += 1;
-            let cluster = match cluster_search::search(project, options).await? {
-                Search::Found(cluster) => cluster,
-                Search::OtherEngine(_) | Search::Absent => return Ok(None),
-                // Any program may have the default port, so silence there must not keep all projects from starting.
-                Search::Undecided(error) if error.exit != Exit::NoLeader => {
-                    reporter.warning(&error.message);
-                    return Ok(None);
-                }
-                Search::Undecided(error) if attempts >= SEARCH_ATTEMPTS => return Err(error),
-                Search::Undecided(_) => {
-                    tokio::time::sleep(SEARCH_PAUSE).await;
-                    continue;
-                }
-            };
-            let Some(temporary) = cluster.own.as_ref().filter(|own| own.is_temporary) else {
-                return Ok(Some((cluster, None)));
-            };
-            let (title, pid) = (project.title(), temporary.process.pid);
-            let stay = temporary.keep_running();
-            if stay.is_none() && temporary.has_ended(TEMPORARY_END_TIMEOUT).await {
+/// The cluster that runs a project, and the file that keeps it from ending if it is that of a `run`. Only a command that
+/// `is_one_off` can use such a cluster.
+///
+/// # Errors
+/// It is unknown whether a node runs the project, or the project runs in the cluster of a `run`.
+pub async fn find_cluster(
+    project: &Project,
+    is_one_off: bool,
+    options: &ClusterOptions,
+    reporter: &dyn Reporter,
+) -> Result<Option<(Box<ProjectCluster>, Option<File>)>, ClientError> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let cluster = match cluster_search::search(project, options).await? {
+            Search::Found(cluster) => cluster,
+            Search::OtherEngine(_) | Search::Absent => return Ok(None),
+            // Any program may have the default port, so silence there must not keep all projects from starting.
+            Search::Undecided(error) if error.exit != Exit::NoLeader => {
+                reporter.warning(&error.message);
+                return Ok(None);
+            }
+            Search::Undecided(error) if attempts >= SEARCH_ATTEMPTS => return Err(error),
+            Search::Undecided(_) => {
+                tokio::time::sleep(SEARCH_PAUSE).await;
                 continue;
             }
-            if stay.is_some() && self.is_one_off {
-                return Ok(Some((cluster, stay)));
-            }
-            let message = format!(
-                "{title} runs in the cluster of `mesita run` (process {pid}), which ends with its task"
-            );
-            return Err(
-                ClientError::new(message).hint("wait for the end of that task, or end it with `mesita down`")
-            );
+        };
+        let Some(temporary) = cluster.own.as_ref().filter(|own| own.is_temporary) else {
+            return Ok(Some((cluster, None)));
+        };
+        let (title, pid) = (project.title(), temporary.process.pid);
+        let stay = temporary.keep_running();
+        if stay.is_none() && temporary.has_ended(TEMPORARY_END_TIMEOUT).await {
+            continue;
         }
+        if stay.is_some() && is_one_off {
+            return Ok(Some((cluster, stay)));
+        }
+        let message =
+            format!("{title} runs in the cluster of `mesita run` (process {pid}), which ends with its task");
+        return Err(
+            ClientError::new(message).hint("wait for the end of that task, or end it with `mesita down`")
+        );
     }
 }
 

@@ -55,6 +55,26 @@ impl ProjectClient {
         }
     }
 
+    /// Whether the cluster has no project, no app and no pod.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn is_cluster_empty(&self) -> Result<bool, ClientError> {
+        let has_projects = self.services.get(PATH).await?["projects"].get(0).is_some();
+        Ok(!has_projects && self.services.list().await?.is_empty())
+    }
+
+    /// Whether the cluster remembers the first release of the project, also if that is deleted.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn has_first_release(&self) -> Result<bool, ClientError> {
+        match self.services.get(&format!("{}/releases/1", self.path)).await {
+            Err(error) if error.exit == Exit::NotFound => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
     /// Asks for a change. The cluster then carries it through, whatever becomes of this client.
     ///
     /// # Errors

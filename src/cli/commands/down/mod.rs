@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::task_labels::PROJECT;
-use mesita_deploy::cluster::target::{self, Target};
+use mesita_deploy::cluster::target::Target;
 use mesita_deploy::deployments::stop;
 use mesita_deploy::local::clusters::{self, RunningCluster};
 use mesita_deploy::local::project::Project;
@@ -19,7 +19,7 @@ use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::local::project_state::{DeploymentRecord, ProjectState};
 use mesita_deploy::local::record::EngineChoice;
 use mesita_deploy::local::stop::end_process;
-use mesita_deploy::project::cluster_search::{ProjectCluster, Search};
+use mesita_deploy::project::cluster_search::{ProjectCluster, Search, uses_this_engine};
 use mesita_deploy::project::orphans::OrphanPolicy;
 use mesita_deploy::project::volumes::ProjectVolumes;
 use mesita_deploy::project::{cluster_search, containers, leftovers, orphans, volume_origin, volumes};
@@ -27,7 +27,6 @@ use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::state::Service;
 use mesita_deploy::{ClientError, Exit};
 use mesita_docker::containerizer::Reaper;
-use mesita_os::host;
 use serde_json::json;
 
 use self::subject::Subject;
@@ -174,14 +173,6 @@ async fn find_cluster(
         Err(error) if error.exit == Exit::NotAuthorized && !was_killed => Err(error),
         // No other cluster runs.
         Err(_) => Ok(None),
-    }
-}
-
-/// Whether the containers of a cluster may be in the engine of this command.
-fn uses_this_engine(target: &Target) -> bool {
-    match target::running_at(target) {
-        Some(cluster) => !EngineChoice::current().differs_from(cluster.engine.as_deref()),
-        None => host::is_own(target.host()),
     }
 }
 

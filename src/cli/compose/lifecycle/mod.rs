@@ -1,4 +1,26 @@
 //! The commands that change what runs.
+//!
+//! `up`, `create` and `scale` turn the files into a request (`apply::PreparedApply`). The other commands act on what exists
+//! (`existing::ExistingProject`): they send one request for the services of a cluster, and ask the engine for containers that
+//! no running cluster owns (`unowned`). `steps::Steps` says which progress lines a receipt leads to, and `follow::Follower`
+//! prints each when it has become true, and turns the verdict into Compose's error.
+
+pub(super) mod apply;
+mod create;
+mod down;
+mod existing;
+mod follow;
+mod kill;
+mod resources;
+mod restart;
+mod rm;
+mod scale;
+mod start;
+mod steps;
+mod stop;
+mod terminal;
+mod unowned;
+mod up;
 
 use clap::Subcommand;
 use mesita_deploy::{ClientError, Exit};
@@ -7,9 +29,39 @@ use super::context::Context;
 
 /// The commands of this group.
 #[derive(Debug, Subcommand)]
-pub(super) enum Command {}
+pub(super) enum Command {
+    /// Create the containers of the services, and start them.
+    Up(up::Up),
+    /// Create the containers of the services without starting them.
+    Create(create::Create),
+    /// Start the existing containers of the services.
+    Start(start::Start),
+    /// Stop the services, and keep their containers.
+    Stop(stop::Stop),
+    /// Stop the services and start them again, in the same containers.
+    Restart(restart::Restart),
+    /// Send a signal to the containers, by default SIGKILL.
+    Kill(kill::Kill),
+    /// Remove the containers of stopped services.
+    Rm(rm::Rm),
+    /// Stop the services, and remove their containers and networks.
+    Down(down::Down),
+    /// Change the number of containers of services.
+    Scale(scale::Scale),
+}
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, _context: &Context) -> Result<Exit, ClientError> {
-    match command {}
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+    let done = match command {
+        Command::Up(arguments) => return Box::pin(up::run(arguments, context)).await,
+        Command::Create(arguments) => Box::pin(create::run(arguments, context)).await,
+        Command::Start(arguments) => Box::pin(start::run(arguments, context)).await,
+        Command::Stop(arguments) => Box::pin(stop::run(arguments, context)).await,
+        Command::Restart(arguments) => Box::pin(restart::run(arguments, context)).await,
+        Command::Kill(arguments) => Box::pin(kill::run(arguments, context)).await,
+        Command::Rm(arguments) => Box::pin(rm::run(arguments, context)).await,
+        Command::Down(arguments) => Box::pin(down::run(arguments, context)).await,
+        Command::Scale(arguments) => Box::pin(scale::run(arguments, context)).await,
+    };
+    done.map(|()| Exit::Ok)
 }

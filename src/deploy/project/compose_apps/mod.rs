@@ -116,10 +116,12 @@ async fn check_requirements(engine: &Engine, requirements: &[Requirement]) -> Re
                 format!("{} does not exist", host_path.display())
             }
             RequiredThing::Volume(name) if !has_volume(engine, name).await.map_err(ClientError::new)? => {
-                format!("the volume {name} does not exist; create it with `docker volume create {name}`")
+                format!("external volume {name:?} not found; create it with `docker volume create {name}`")
             }
             RequiredThing::Network(name) if !has_network(engine, name).await.map_err(ClientError::new)? => {
-                format!("the network {name} does not exist; create it with `docker network create {name}`")
+                format!(
+                    "network {name} declared as external, but could not be found; create it with `docker network create {name}`"
+                )
             }
             _ => continue,
         };

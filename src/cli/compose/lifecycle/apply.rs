@@ -1,0 +1,365 @@
+//! Applies the files of a project, for `up`, `create` and `scale`, and for other commands that start services.
+//!
+//! [`PreparedApply::new`] selects the services, gets their images and writes the request, without the project's lock.
+//! [`PreparedApply::connect`] finds or starts the cluster, and [`PreparedApply::send`] sends the request and follows the
+//! release. [`PreparedApply::run`] does both.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::LocalBoxFuture;
+use mesita_api::kept_container::{KeptContainer, compose_labels};
+use mesita_api::projects::{Apply, Goal, Leftovers, ProjectChange, Removal, ServiceAction};
+use mesita_compose::reader::model::{NetworkMode, SharedNamespace};
+use mesita_compose::reader::{self, Loaded};
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::{
+    ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
+};
+use mesita_deploy::local::project::Project;
+use mesita_deploy::local::project_lock::ProjectLock;
+use mesita_deploy::project::generated_files::GeneratedFiles;
+use mesita_deploy::project::release::{self, ReleaseOptions};
+use mesita_deploy::project::sources::Definitions;
+use mesita_deploy::project::{cluster_search, start, volume_origin};
+use mesita_deploy::services::projects::ProjectClient;
+
+use super::existing::{ExistingProject, finder};
+use super::follow::{self, Follower};
+use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
+use super::unowned::Unowned;
+use super::{resources, terminal};
+use crate::compose::context::Context;
+use crate::compose::images::{self, ImageFlags};
+use crate::interaction::data_loss;
+use crate::own_cluster::project_cluster::FoundCluster;
+
+/// What a command asks for. The default brings all enabled services up to date, and starts them.
+#[derive(Clone, Debug, Default)]
+pub(in crate::compose) struct ApplyOptions {
+    /// The services, and what happens to their containers.
+    pub(in crate::compose) release: ReleaseOptions,
+    /// Whether the services that the named ones depend on are left alone.
+    pub(in crate::compose) skips_dependencies: bool,
+    /// Whether orphans get no warning.
+    pub(in crate::compose) ignores_orphans: bool,
+    /// When images are built and pulled.
+    pub(in crate::compose) images: ImageFlags,
+    /// Whether a volume whose definition has changed is replaced without a question.
+    pub(in crate::compose) replaces_volumes: bool,
+    /// Maximum time for the services to become ready, in seconds. 0 for no limit.
+    pub(in crate::compose) wait_timeout_seconds: u32,
+}
+
+/// A request that is ready to be sent.
+pub(in crate::compose) struct PreparedApply<'a> {
+    context: &'a Context,
+    options: ApplyOptions,
+    /// The files. Only the selected services are enabled.
+    pub(in crate::compose) loaded: Loaded,
+    pub(in crate::compose) engine: ProjectContainers,
+    project: Project,
+    graph: ServiceGraph,
+    apply: Apply,
+    files: Option<GeneratedFiles>,
+}
+
+/// The cluster for a request, and the state of the project before it.
+pub(in crate::compose) struct Connection {
+    /// `None` if no cluster runs and the request needs none: in a dry run, or without services.
+    found: Option<FoundCluster>,
+    members: Vec<Member>,
+    /// The networks and volumes of this engine. `None` for a cluster on other machines.
+    present: Option<Resources>,
+}
+
+impl Connection {
+    /// The client of the cluster, if there is one.
+    pub(in crate::compose) fn client(&self) -> Option<&ProjectClient> {
+        self.found.as_ref().map(|found| &found.client)
+    }
+}
+
+impl<'a> PreparedApply<'a> {
+    /// Builds and pulls the images of the selected services. No container changes yet, unless the user lets a volume be
+    /// replaced.
+    pub(in crate::compose) async fn new(
+        context: &'a Context,
+        mut loaded: Loaded,
+        mut options: ApplyOptions,
+    ) -> Result<Self, ClientError> {
+        release::select(&mut loaded.project, &options.release.named, !options.skips_dependencies);
+        if loaded.project.services.is_empty() && !context.flags.all_resources {
+            return Err(ClientError::new("no service selected"));
+        }
+        let project = Project::of_compose(loaded.project.name.clone(), &loaded.project.folder);
+        let engine = ProjectContainers::connect(&loaded.project.name).await?;
+        let containers = engine.list().await?;
+        let running = finder(context, &project, &containers).running().await?;
+        let target = running.as_ref().map(|found| &found.cluster.target);
+        if target.is_none_or(cluster_search::uses_this_engine) {
+            check_shared_namespaces(&loaded.project, &containers)?;
+        }
+        Box::pin(images::prepare(context, &mut loaded.project, options.images)).await?;
+        if target.is_none_or(cluster_search::uses_this_engine) {
+            Box::pin(replace_volumes(context, &engine, &loaded.project, options.replaces_volumes)).await?;
+        }
+        options.release.acts_as_compose = true;
+        options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
+        options.release.labels.extend(file_labels(context, &loaded));
+        let files = (!context.flags.dry_run).then(|| GeneratedFiles::hold(project.clone())).flatten();
+        let apply = match context.flags.dry_run {
+            true => Box::pin(release::preview(&loaded, &options.release)).await?,
+            false => Box::pin(release::prepare(&loaded, target, &options.release, &context.printer)).await?,
+        };
+        let graph = ServiceGraph::of_project(&loaded.project);
+        Ok(Self { context, options, loaded, engine, project, graph, apply, files })
+    }
+
+    /// Sends the request, and prints the progress until the release has reached its goal.
+    pub(in crate::compose) async fn run(&self) -> Result<(), ClientError> {
+        let (connection, lock) = Box::pin(self.connect()).await?;
+        Box::pin(self.send(&connection, lock)).await?.await
+    }
+
+    /// Takes the project's lock, finds or starts its cluster, and deals with what the cluster does not own.
+    pub(in crate::compose) async fn connect(&self) -> Result<(Connection, Option<ProjectLock>), ClientError> {
+        let (context, graph) = (self.context, &self.graph);
+        let lock = finder(context, &self.project, &[]).lock().await?;
+        let (containers, present) = tokio::try_join!(self.engine.list(), self.engine.resources())?;
+        let found = Box::pin(self.cluster(&containers)).await?;
+        let is_here =
+            found.as_ref().is_none_or(|found| cluster_search::uses_this_engine(&found.cluster.target));
+        let containers = if is_here { containers } else { Vec::new() };
+        let status = match &found {
+            Some(found) => found.client.status().await?,
+            None => None,
+        };
+        let is_shared = found.as_ref().is_some_and(|found| found.cluster.own.is_none());
+        let members = Member::list(&containers, status.as_ref().filter(|_| is_shared));
+        let is_owned = |one: &ServiceContainer| {
+            let name = if one.is_one_off { &one.name } else { &one.service };
+            one.is_managed && status.as_ref().is_some_and(|status| status.services.contains_key(name))
+        };
+        let unowned = containers.iter().filter(|one| !is_owned(one)).collect();
+        self.handle_orphans(&members, Unowned { context, engine: &self.engine, graph, containers: unowned })
+            .await?;
+        if context.flags.all_resources {
+            resources::create_unused(context, &self.engine, &self.loaded.project, &present).await?;
+        }
+        Ok((Connection { found, members, present: Some(present).filter(|_| is_here) }, lock))
+    }
+
+    /// Sends the request, and releases the lock. The result prints the progress until the release has reached its goal.
+    pub(in crate::compose) async fn send<'b>(
+        &'b self,
+        connection: &'b Connection,
+        lock: Option<ProjectLock>,
+    ) -> Result<LocalBoxFuture<'b, Result<(), ClientError>>, ClientError> {
+        let Some(client) = connection.client() else {
+            let services = self.loaded.project.services.keys();
+            let actions = services.map(|name| (name.clone(), ServiceAction::Create)).collect();
+            follow::print(self.context, self.steps(&actions, connection).finish(None));
+            return Ok(Box::pin(std::future::ready(Ok(()))));
+        };
+        let change = ProjectChange::Apply(self.apply.clone());
+        let mut follower = Follower::send(self.context, client, &self.engine, &self.graph, &change).await?;
+        drop(lock);
+        follower.steps = self.steps(&follower.receipt.actions, connection);
+        let following = async move {
+            let verdict = follower.verdict().await?;
+            follower.conclude(verdict, self.apply.goal == Goal::Healthy).await
+        };
+        Ok(Box::pin(follow::within(self.options.wait_timeout_seconds, Box::pin(following))))
+    }
+
+    /// Stops services of the project, as a foreground `up` does at its end.
+    pub(in crate::compose) async fn stop(
+        &self,
+        services: &BTreeSet<String>,
+        timeout: Option<u32>,
+    ) -> Result<(), ClientError> {
+        let files = &self.loaded.project;
+        ExistingProject::of(self.context, files.name.clone(), Some(files.clone()), false)
+            .await?
+            .stop(services, timeout)
+            .await
+    }
+
+    /// The cluster for the request. `None` if there is none and nothing would need one.
+    async fn cluster(&self, containers: &[ServiceContainer]) -> Result<Option<FoundCluster>, ClientError> {
+        let (context, finder) = (self.context, finder(self.context, &self.project, containers));
+        if context.flags.dry_run || self.apply.services.is_empty() {
+            return finder.running().await;
+        }
+        let definitions = Definitions::of_compose(self.loaded.clone(), false);
+        if containers.is_empty() {
+            volume_origin::take_over(&definitions, &context.printer).await?;
+        }
+        let apps: Vec<_> = self.apply.services.iter().map(|service| service.app.clone()).collect();
+        let found = Box::pin(finder.find_or_start(&apps)).await?;
+        Box::pin(start::take_over(&found.cluster, &definitions, &context.global.cluster, &context.printer))
+            .await?;
+        if let Some(files) = &self.files {
+            files.keep_for(&found.cluster.target)?;
+        }
+        Ok(Some(found))
+    }
+
+    /// Warns of orphans, or removes those among the containers that the cluster does not own.
+    async fn handle_orphans(&self, members: &[Member], mut unowned: Unowned<'_>) -> Result<(), ClientError> {
+        let files = &self.loaded.project;
+        let is_defined = |service: &String| {
+            files.services.contains_key(service) || files.disabled_services.contains_key(service)
+        };
+        let orphans = members
+            .iter()
+            .filter(|one| if one.is_one_off { !one.is_running } else { !is_defined(&one.service) });
+        let names: Vec<&str> = orphans.map(|member| member.name.as_str()).collect();
+        if self.options.release.removes_orphans {
+            unowned.containers.retain(|container| names.contains(&container.name.as_str()));
+            let stop = ContainerChange::Stop(self.apply.stop_timeout_seconds);
+            return unowned.end(&[stop, ContainerChange::Remove { with_volumes: false }]).await;
+        }
+        if !names.is_empty() && !self.options.ignores_orphans {
+            self.context.printer.warning(&format!(
+                "Found orphan containers ({}) for this project. No service of the files needs them; --remove-orphans removes them",
+                names.join(", ")
+            ));
+        }
+        Ok(())
+    }
+
+    /// The progress lines that follow from what the cluster does.
+    fn steps(&self, actions: &BTreeMap<String, ServiceAction>, connection: &Connection) -> Steps {
+        let (graph, before, present) = (&self.graph, &connection.members, connection.present.as_ref());
+        let (files, mut steps) = (&self.loaded.project, Steps::default());
+        let (networks, volumes) =
+            release::resources_of(files, files.services.values().filter(|one| one.replicas > 0));
+        let networks = networks.into_keys().map(|name| (ResourceKind::Network, name));
+        for resource in networks.chain(volumes.into_keys().map(|name| (ResourceKind::Volume, name))) {
+            if present.is_some_and(|present| !present.contains_key(&resource)) {
+                steps.add_resource(resource.0, &resource.1, &CREATE);
+            }
+        }
+        let starts = self.apply.goal != Goal::Created;
+        for name in graph.layers(actions.keys().cloned().collect()).into_iter().flatten() {
+            let definition = self.apply.services.iter().find(|one| release::service_name(one) == name);
+            let identity = definition.map(|one| one.identity.clone()).unwrap_or_default();
+            let (kept, service) =
+                (KeptContainer { identity, ..KeptContainer::default() }, files.services.get(&name));
+            let given = service.and_then(|service| service.container_name.as_deref());
+            let numbers = 1..=service.map_or(0, |service| service.replicas);
+            let names: Vec<String> =
+                numbers.map(|number| kept.name(&files.name, &name, given, number)).collect();
+            steps.add_applied(&name, actions[&name], &names, before, starts);
+        }
+        if starts {
+            steps.add_waits(graph, self.apply.goal == Goal::Healthy);
+        }
+        steps
+    }
+}
+
+/// Compose's labels with the files of the project.
+fn file_labels(context: &Context, loaded: &Loaded) -> BTreeMap<String, String> {
+    let joined = |paths: &mut dyn Iterator<Item = &std::path::PathBuf>| {
+        let absolute = paths
+            .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string());
+        absolute.collect::<Vec<_>>().join(",")
+    };
+    let is_yaml =
+        |path: &&std::path::PathBuf| path.extension().is_some_and(|end| end == "yaml" || end == "yml");
+    let files = match context.flags.files.is_empty() {
+        true => joined(&mut loaded.files.iter().filter(is_yaml)),
+        false => joined(&mut context.flags.files.iter()),
+    };
+    let labels = [
+        (compose_labels::CONFIG_FILES, files),
+        (compose_labels::ENVIRONMENT_FILE, joined(&mut context.flags.env_files.iter())),
+    ];
+    labels
+        .into_iter()
+        .filter(|(_, paths)| !paths.is_empty())
+        .map(|(label, paths)| (label.to_owned(), paths))
+        .collect()
+}
+
+/// Refuses a service that shares a namespace with one that is neither selected nor has a container.
+fn check_shared_namespaces(
+    files: &reader::Project,
+    containers: &[ServiceContainer],
+) -> Result<(), ClientError> {
+    let is_there = |name: &str| {
+        files.services.contains_key(name)
+            || containers.iter().any(|one| !one.is_one_off && one.service == name)
+    };
+    for service in files.services.values() {
+        let mut shared = Vec::new();
+        if let NetworkMode::Service(owner) = &service.networking.mode {
+            shared.push(("network namespace", owner));
+        }
+        for (what, namespace) in
+            [("IPC namespace", &service.security.ipc), ("PID namespace", &service.security.pid)]
+        {
+            if let Some(SharedNamespace::Service(owner)) = namespace {
+                shared.push((what, owner));
+            }
+        }
+        if let Some((what, owner)) = shared.into_iter().find(|(_, owner)| !is_there(owner)) {
+            return Err(ClientError::new(format!(
+                "cannot share {what} with service {owner}: container missing"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Removes the volumes whose definitions have changed, with the services that mount them, if the user agrees.
+async fn replace_volumes(
+    context: &Context,
+    engine: &ProjectContainers,
+    files: &reader::Project,
+    is_confirmed: bool,
+) -> Result<(), ClientError> {
+    if !is_confirmed && !data_loss::can_ask() {
+        return Ok(());
+    }
+    let mut volumes = BTreeSet::new();
+    for (name, key) in release::resources_of(files, files.services.values()).1 {
+        let question =
+            format!("The volume {name} was created with other settings. Replace it, and lose its data?");
+        if engine.has_outdated_volume(&files.volumes[&key]).await?
+            && (is_confirmed || terminal::confirm(&question, context.printer))
+        {
+            volumes.insert(name);
+        }
+    }
+    if volumes.is_empty() {
+        return Ok(());
+    }
+    let users = files
+        .services
+        .iter()
+        .filter(|(_, one)| release::resources_of(files, [*one]).1.keys().any(|name| volumes.contains(name)));
+    let services: BTreeSet<String> = users.map(|(name, _)| name.clone()).collect();
+    let existing = ExistingProject::of(context, files.name.clone(), Some(files.clone()), false).await?;
+    let removal = Removal {
+        services: Some(services.clone()),
+        leftovers: Leftovers::default(),
+        stop_timeout_seconds: None,
+    };
+    if let Some(mut follower) = existing.send(&ProjectChange::Remove(removal)).await? {
+        existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
+        follower.finish().await?;
+    }
+    existing
+        .unowned(&services)
+        .end(&[ContainerChange::Stop(None), ContainerChange::Remove { with_volumes: false }])
+        .await?;
+    resources::remove(
+        context,
+        engine,
+        &volumes.into_iter().map(|name| (ResourceKind::Volume, name)).collect(),
+    )
+    .await
+}

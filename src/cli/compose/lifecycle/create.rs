@@ -1,0 +1,89 @@
+//! `mesita compose create`, and the flags that it shares with `up`.
+
+use clap::Args;
+use mesita_api::projects::{Goal, Recreate};
+use mesita_compose::reader::Loaded;
+use mesita_deploy::ClientError;
+use mesita_deploy::project::release::ReleaseOptions;
+
+use super::apply::{ApplyOptions, PreparedApply};
+use super::{scale, terminal};
+use crate::compose::context::Context;
+use crate::compose::images::{ImageFlags, PullFlag};
+
+/// Arguments of `create`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Create {
+    /// The services, with those that they depend on [default: all].
+    #[arg(value_name = "SERVICE")]
+    pub(super) services: Vec<String>,
+    /// Build the images, even if the engine has them.
+    #[arg(long, conflicts_with = "no_build")]
+    build: bool,
+    /// Build no image, even if it is missing.
+    #[arg(long)]
+    no_build: bool,
+    /// When images are pulled.
+    #[arg(long, default_value = "policy", value_name = "WHEN")]
+    pull: PullFlag,
+    /// Do not show the progress of pulls.
+    #[arg(long)]
+    quiet_pull: bool,
+    /// Replace the containers, even if nothing has changed.
+    #[arg(long, conflicts_with = "no_recreate")]
+    force_recreate: bool,
+    /// Keep existing containers, even if their definition or image has changed.
+    #[arg(long)]
+    no_recreate: bool,
+    /// Remove the containers of services that the files no longer have.
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    remove_orphans: Option<bool>,
+    /// Give a service this number of containers. Can be repeated.
+    #[arg(long, value_name = "SERVICE=NUM")]
+    scale: Vec<String>,
+    /// Replace a volume whose definition has changed without asking. Its data is lost.
+    #[arg(short, long, alias = "y")]
+    yes: bool,
+}
+
+impl Create {
+    /// Reads the files, and changes them as the flags say.
+    pub(super) fn load(&self, context: &Context) -> Result<Loaded, ClientError> {
+        let mut loaded = context.load(&self.services)?;
+        scale::set(&mut loaded.project, &scale::parse(&self.scale)?)?;
+        Ok(loaded)
+    }
+
+    /// What the flags and Compose's variables ask for.
+    pub(super) fn options(&self, goal: Goal) -> Result<ApplyOptions, ClientError> {
+        let removes_orphans =
+            self.remove_orphans.unwrap_or_else(|| terminal::is_set("COMPOSE_REMOVE_ORPHANS"));
+        let ignores_orphans = terminal::is_set("COMPOSE_IGNORE_ORPHANS");
+        if removes_orphans && ignores_orphans {
+            return Err(ClientError::new("cannot combine COMPOSE_IGNORE_ORPHANS and --remove-orphans"));
+        }
+        let recreate_dependencies = if self.no_recreate { Recreate::Never } else { Recreate::IfChanged };
+        let release = ReleaseOptions {
+            named: self.services.clone(),
+            recreate: if self.force_recreate { Recreate::Always } else { recreate_dependencies },
+            recreate_dependencies,
+            goal,
+            removes_orphans,
+            ..ReleaseOptions::default()
+        };
+        let Self { build, no_build, pull, quiet_pull, .. } = *self;
+        let images = ImageFlags { build, no_build, pull: Some(pull), quiet_pull, quiet_build: false };
+        Ok(ApplyOptions {
+            release,
+            ignores_orphans,
+            images,
+            replaces_volumes: self.yes,
+            ..ApplyOptions::default()
+        })
+    }
+}
+
+pub(super) async fn run(arguments: Create, context: &Context) -> Result<(), ClientError> {
+    let (loaded, options) = (arguments.load(context)?, arguments.options(Goal::Created)?);
+    Box::pin(PreparedApply::new(context, loaded, options)).await?.run().await
+}

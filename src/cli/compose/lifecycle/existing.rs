@@ -1,0 +1,212 @@
+//! A project as it exists now: its containers, its cluster, and what its files say if there are any.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, ServiceAction};
+use mesita_compose::reader;
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
+use mesita_deploy::local::project::Project;
+use mesita_deploy::local::project_lock::ProjectLock;
+use mesita_deploy::project::{cluster_search, leftovers};
+use mesita_node::DirectoryUse;
+
+use super::follow::Follower;
+use super::steps::{Member, RESTART, START, STOP};
+use super::unowned::Unowned;
+use crate::compose::context::{Context, NamedProject};
+use crate::own_cluster::project_cluster::{ClusterFinder, FoundCluster};
+
+/// The subject of a command that needs no files.
+pub(super) struct ExistingProject<'a> {
+    pub(super) context: &'a Context,
+    pub(super) project: Project,
+    pub(super) files: Option<reader::Project>,
+    /// The enabled services of the files. Without files, the services that exist.
+    pub(super) graph: ServiceGraph,
+    pub(super) engine: ProjectContainers,
+    /// The containers on this engine. Empty if the user names a cluster that does not use it.
+    pub(super) containers: Vec<ServiceContainer>,
+    /// All containers, also those on other machines.
+    pub(super) members: Vec<Member>,
+    pub(super) found: Option<FoundCluster>,
+    /// `None` if no cluster has the project.
+    pub(super) status: Option<ProjectStatus>,
+    /// Keeps other commands from starting or ending the cluster.
+    pub(super) lock: Option<ProjectLock>,
+}
+
+impl<'a> ExistingProject<'a> {
+    /// Finds the project that the flags mean. The profiles of the `named` services are enabled.
+    pub(super) async fn find(context: &'a Context, named: &[String]) -> Result<Self, ClientError> {
+        let NamedProject { name, loaded } = context.project_or_name(named)?;
+        Self::of(context, name, loaded.map(|loaded| loaded.project), false).await
+    }
+
+    /// Finds a project by its name. The result has the lock if it `keeps_lock`.
+    pub(super) async fn of(
+        context: &'a Context,
+        name: String,
+        files: Option<reader::Project>,
+        keeps_lock: bool,
+    ) -> Result<Self, ClientError> {
+        let engine = ProjectContainers::connect(&name).await?;
+        let project = match &files {
+            Some(files) => Project::of_compose(name, &files.folder),
+            None => Project { name: Some(name), folder: PathBuf::new() },
+        };
+        let lock = finder(context, &project, &[]).lock().await?;
+        let mut containers = engine.list().await?;
+        let finder = finder(context, &project, &containers);
+        let found =
+            if context.flags.dry_run { finder.running().await? } else { Box::pin(finder.find()).await? };
+        let status = match &found {
+            Some(found) => found.client.status().await?,
+            None => check_owners(&containers).await.map(|()| None)?,
+        };
+        if found.as_ref().is_some_and(|found| !cluster_search::uses_this_engine(&found.cluster.target)) {
+            containers.clear();
+        }
+        let is_shared = found.as_ref().is_some_and(|found| found.cluster.own.is_none());
+        let members = Member::list(&containers, status.as_ref().filter(|_| is_shared));
+        let graph = files
+            .as_ref()
+            .map_or_else(|| graph_without_files(&containers, status.as_ref()), ServiceGraph::of_project);
+        let lock = lock.filter(|_| keeps_lock);
+        Ok(Self { context, project, files, graph, engine, containers, members, found, status, lock })
+    }
+
+    /// The named services, or all enabled ones.
+    pub(super) fn selected(&self, named: &[String]) -> BTreeSet<String> {
+        if named.is_empty() { self.graph.services() } else { named.iter().cloned().collect() }
+    }
+
+    /// The containers of these services, without those of one-off tasks.
+    pub(super) fn members_of(&self, services: &BTreeSet<String>) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| !member.is_one_off && services.contains(&member.service))
+    }
+
+    /// Whether a cluster has this service or one-off task.
+    pub(super) fn is_in_cluster(&self, name: &str) -> bool {
+        self.status.as_ref().is_some_and(|status| status.services.contains_key(name))
+    }
+
+    /// Whether the cluster decides what happens to a container.
+    pub(super) fn is_owned(&self, container: &ServiceContainer) -> bool {
+        container.is_managed
+            && self.is_in_cluster(if container.is_one_off { &container.name } else { &container.service })
+    }
+
+    /// Some of the containers, for changes through the engine.
+    pub(super) fn through_engine(&self, is_meant: impl Fn(&ServiceContainer) -> bool) -> Unowned<'_> {
+        let containers = self.containers.iter().filter(|container| is_meant(container)).collect();
+        Unowned { context: self.context, engine: &self.engine, graph: &self.graph, containers }
+    }
+
+    /// The containers of these services that the cluster does not own, without those of one-off tasks.
+    pub(super) fn unowned(&self, services: &BTreeSet<String>) -> Unowned<'_> {
+        self.through_engine(|one| !one.is_one_off && services.contains(&one.service) && !self.is_owned(one))
+    }
+
+    /// Sends a change to the cluster. `None` if no cluster has the project.
+    pub(super) async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>, ClientError> {
+        let Some(found) = self.found.as_ref().filter(|_| self.status.is_some()) else { return Ok(None) };
+        Follower::send(self.context, &found.client, &self.engine, &self.graph, change).await.map(Some)
+    }
+
+    /// Expects steps of the cluster's containers that the receipt concerns.
+    pub(super) fn expect(
+        &self,
+        follower: &mut Follower<'_>,
+        steps: impl Fn(ServiceAction, &Member) -> Vec<&'static str>,
+    ) {
+        for member in &self.members {
+            let is_foreign = self.containers.iter().any(|one| one.name == member.name && !self.is_owned(one));
+            let key = if member.is_one_off { &member.name } else { &member.service };
+            if let Some(action) = follower.receipt.actions.get(key).filter(|_| !is_foreign) {
+                follower.steps.add(&member.name, &member.service, &steps(*action, member));
+            }
+        }
+    }
+
+    /// Stops services, and keeps their containers.
+    pub(super) async fn stop(
+        &self,
+        services: &BTreeSet<String>,
+        timeout: Option<u32>,
+    ) -> Result<(), ClientError> {
+        let selection = Selection {
+            services: Some(services.clone()),
+            stop_timeout_seconds: timeout,
+            goal: Goal::Started,
+        };
+        if let Some(mut follower) = self.send(&ProjectChange::Stop(selection)).await? {
+            self.expect(&mut follower, |_, _| STOP.to_vec());
+            follower.finish().await?;
+        }
+        self.unowned(services).end(&[ContainerChange::Stop(timeout)]).await
+    }
+
+    /// Starts or restarts services. With `awaits_all`, this also waits until they are healthy.
+    pub(super) async fn start(
+        &self,
+        services: &BTreeSet<String>,
+        change: ContainerChange<'_>,
+        awaits_all: bool,
+    ) -> Result<(), ClientError> {
+        self.unowned(services).start(change, awaits_all).await?;
+        let goal = if awaits_all { Goal::Healthy } else { Goal::Started };
+        let selection =
+            |stop_timeout_seconds| Selection { services: Some(services.clone()), goal, stop_timeout_seconds };
+        let (change, steps) = match change {
+            ContainerChange::Restart(timeout) => (ProjectChange::Restart(selection(timeout)), RESTART),
+            _ => (ProjectChange::Start(selection(None)), START),
+        };
+        let Some(mut follower) = self.send(&change).await? else { return Ok(()) };
+        self.expect(
+            &mut follower,
+            |action, _| if action == ServiceAction::Keep { Vec::new() } else { steps.to_vec() },
+        );
+        follower.steps.add_waits(&self.graph, awaits_all);
+        let verdict = follower.verdict().await?;
+        follower.conclude(verdict, awaits_all).await
+    }
+}
+
+/// The search for the cluster of a project.
+pub(super) fn finder<'a>(
+    context: &'a Context,
+    project: &'a Project,
+    containers: &'a [ServiceContainer],
+) -> ClusterFinder<'a> {
+    ClusterFinder {
+        project,
+        containers,
+        global: &context.global,
+        settings: &context.settings,
+        printer: context.printer,
+    }
+}
+
+fn graph_without_files(containers: &[ServiceContainer], status: Option<&ProjectStatus>) -> ServiceGraph {
+    let mut graph = ServiceGraph::of_containers(containers);
+    let services = status.iter().flat_map(|status| &status.services);
+    services.filter(|(_, service)| !service.is_one_off).for_each(|(name, _)| graph.add(name));
+    graph
+}
+
+/// Refuses containers of a node that runs, but that this command has not found. The node would undo each change.
+async fn check_owners(containers: &[ServiceContainer]) -> Result<(), ClientError> {
+    let directories: BTreeSet<&Path> = containers.iter().filter_map(ServiceContainer::data_dir).collect();
+    for directory in directories.into_iter().filter(|directory| directory.exists()) {
+        if matches!(leftovers::check_use(directory.to_owned()).await?, DirectoryUse::Running) {
+            let problem = format!(
+                "the containers belong to the cluster with the data directory {}",
+                directory.display()
+            );
+            return Err(ClientError::new(problem).hint("set MESITA_ADDR to the address of that cluster"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! Waits for the verdict on a release, and prints its progress meanwhile.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use bollard::models::{EventMessage, EventMessageTypeEnum};
+use bollard::query_parameters::EventsOptions;
+use futures_util::StreamExt as _;
+use futures_util::future::try_join_all;
+use mesita_api::projects::{FailureCause, ProjectChange, Receipt, ReleaseFailure, Verdict};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use mesita_compose::reader::model::Condition;
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::{ProjectContainers, ResourceKind, ServiceGraph};
+use mesita_deploy::services::projects::ProjectClient;
+
+use super::steps::{Line, Steps};
+use super::terminal;
+use crate::compose::context::Context;
+
+/// Time after which the command says why a service has not started, and the interval at which it asks again.
+const REASONS_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Time that the last events of a failed release get to arrive.
+const LAST_EVENTS_TIMEOUT: Duration = Duration::from_millis(200);
+
+/// The events of the engine that progress lines follow from.
+const ACTIONS: [&str; 6] = ["create", "rename", "start", "kill", "die", "destroy"];
+
+/// Sends a change, and follows its release.
+pub(super) struct Follower<'a> {
+    context: &'a Context,
+    client: &'a ProjectClient,
+    engine: &'a ProjectContainers,
+    graph: &'a ServiceGraph,
+    /// When the command sent its request, in the engine's notation.
+    since: String,
+    pub(super) receipt: Receipt,
+    pub(super) steps: Steps,
+}
+
+impl<'a> Follower<'a> {
+    /// Sends the request. The caller then adds the steps that follow from the receipt.
+    pub(super) async fn send(
+        context: &'a Context,
+        client: &'a ProjectClient,
+        engine: &'a ProjectContainers,
+        graph: &'a ServiceGraph,
+        change: &ProjectChange,
+    ) -> Result<Self, ClientError> {
+        let since = engine_time();
+        let receipt =
+            if context.flags.dry_run { client.dry_run(change).await? } else { client.change(change).await? };
+        Ok(Self { context, client, engine, graph, since, receipt, steps: Steps::default() })
+    }
+
+    /// Waits for the verdict, and prints the remaining lines.
+    pub(super) async fn finish(mut self) -> Result<(), ClientError> {
+        let verdict = self.verdict().await?;
+        self.conclude(verdict, false).await
+    }
+
+    /// Prints lines until the cluster has reached a verdict.
+    pub(super) async fn verdict(&mut self) -> Result<Verdict, ClientError> {
+        if self.context.flags.dry_run {
+            return Ok(Verdict::Succeeded);
+        }
+        print(self.context, self.steps.begin());
+        let (client, context, engine) = (self.client, self.context, self.engine);
+        let verdict = tokio::select! {
+            verdict = client.verdict(self.receipt.release) => verdict?,
+            never = explain_delays(client, context) => match never {},
+            never = async {
+                show_events(context, engine, &mut self.steps, &self.since, None).await;
+                std::future::pending::<std::convert::Infallible>().await
+            } => match never {},
+        };
+        if verdict != Verdict::Succeeded {
+            let rest = show_events(context, engine, &mut self.steps, &self.since, Some(engine_time()));
+            // Without these events, only progress lines are missing.
+            let _ = tokio::time::timeout(LAST_EVENTS_TIMEOUT, rest).await;
+        }
+        Ok(verdict)
+    }
+
+    /// Turns the verdict into lines or an error. With `asks_engine`, containers only count as healthy once the engine agrees,
+    /// because scripts ask it next.
+    pub(super) async fn conclude(mut self, verdict: Verdict, asks_engine: bool) -> Result<(), ClientError> {
+        match verdict {
+            Verdict::Succeeded => {}
+            Verdict::Superseded => {
+                return Err(ClientError::new(format!(
+                    "another command has changed {} meanwhile",
+                    self.engine.project
+                )));
+            }
+            Verdict::Failed(failure) => return Err(self.error(&failure)),
+        }
+        if asks_engine && !self.context.flags.dry_run {
+            print(self.context, self.steps.finish(Some(&["Started"])));
+            let here: BTreeSet<String> = self.engine.list().await?.into_iter().map(|one| one.name).collect();
+            let mut names = self.steps.before("Healthy");
+            names.retain(|name| here.contains(name));
+            try_join_all(names.iter().map(|name| self.engine.await_condition(name, Condition::Healthy)))
+                .await?;
+        }
+        print(self.context, self.steps.finish(None));
+        Ok(())
+    }
+
+    fn error(&self, failure: &ReleaseFailure) -> ClientError {
+        let containers = self.steps.containers_of(&failure.service);
+        let container = failure.container.as_ref().or_else(|| containers.first());
+        let mut needs = self.graph.services().into_iter().flat_map(|service| self.graph.needs(&service));
+        let must_complete =
+            needs.any(|need| need.service == failure.service && need.condition == Condition::Completed);
+        let error = described(failure, container.map(String::as_str), must_complete);
+        if let Some(name) = container {
+            terminal::progress(self.context).error(ResourceKind::Container.name(), name, &failure.message);
+        }
+        error
+    }
+}
+
+/// Prints progress lines.
+pub(super) fn print(context: &Context, lines: Vec<Line>) {
+    for Line { kind, name, text } in lines {
+        terminal::progress(context).event(kind.name(), &name, text);
+    }
+}
+
+/// Waits for `work`, but no longer than `--wait-timeout` allows. 0 means no limit.
+pub(super) async fn within(
+    seconds: u32,
+    work: impl Future<Output = Result<(), ClientError>>,
+) -> Result<(), ClientError> {
+    if seconds == 0 {
+        return work.await;
+    }
+    let late = |_| ClientError::new(format!("application not healthy after {seconds}s"));
+    tokio::time::timeout(Duration::from_secs(seconds.into()), work).await.map_err(late)?
+}
+
+/// The failure in Compose's words, which scripts match.
+fn described(failure: &ReleaseFailure, container: Option<&str>, must_complete: bool) -> ClientError {
+    let ReleaseFailure { service, message, .. } = failure;
+    let container = container.unwrap_or(service);
+    let problem = match failure.cause {
+        FailureCause::Exited(code) if must_complete && code != 0 => {
+            return ClientError::new(format!(
+                "service {service:?} didn't complete successfully: exit {code}"
+            ));
+        }
+        FailureCause::Exited(code) => format!("container {container} exited ({code})"),
+        FailureCause::Unhealthy => format!("container {container} is unhealthy"),
+        FailureCause::NotRemoved => message.clone(),
+        FailureCause::NotStarted | FailureCause::NotPlaceable | FailureCause::CrashLoop => {
+            format!("container {container} cannot start: {message}")
+        }
+    };
+    let prefix = if failure.is_dependency { "dependency failed to start: " } else { "" };
+    ClientError::new(format!("{prefix}{problem}"))
+}
+
+fn engine_time() -> String {
+    let nanos = SystemClock::new().now().wall.nanos();
+    format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
+}
+
+/// Prints the lines that the engine's events make true. If the engine sends none, the verdict decides alone.
+async fn show_events(
+    context: &Context,
+    engine: &ProjectContainers,
+    steps: &mut Steps,
+    since: &str,
+    until: Option<String>,
+) {
+    let texts = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+    let filters = HashMap::from([
+        ("type".to_owned(), texts(&["container", "network", "volume"])),
+        ("event".to_owned(), texts(&ACTIONS)),
+    ]);
+    let options = EventsOptions { since: Some(since.to_owned()), until, filters: Some(filters) };
+    let mut events = Box::pin(engine.client.events(Some(options)));
+    while let Some(Ok(EventMessage { typ, action, actor, .. })) = events.next().await {
+        let kind = match typ {
+            Some(EventMessageTypeEnum::CONTAINER) => ResourceKind::Container,
+            Some(EventMessageTypeEnum::NETWORK) => ResourceKind::Network,
+            _ => ResourceKind::Volume,
+        };
+        let actor = actor.unwrap_or_default();
+        let name = actor.attributes.and_then(|mut attributes| attributes.remove("name")).or(actor.id);
+        print(context, steps.observe(kind, &name.unwrap_or_default(), &action.unwrap_or_default()));
+    }
+}
+
+/// Says once for each reason why a service has not started after a while.
+async fn explain_delays(client: &ProjectClient, context: &Context) -> std::convert::Infallible {
+    let mut told = BTreeSet::new();
+    loop {
+        tokio::time::sleep(REASONS_INTERVAL).await;
+        // The request for the verdict reports a cluster that does not answer.
+        let Ok(Some(status)) = client.status().await else { continue };
+        for (name, service) in status.services.into_iter().filter(|(_, service)| service.will_start) {
+            let is_shown = !context.progress.is_quiet() && !context.progress.is_json();
+            if let Some(reason) = service.reasons.first().filter(|_| is_shown && told.insert(name.clone())) {
+                context.printer.note(&format!("{name} has not started yet: {reason}"));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failures_have_the_phrases_that_scripts_match() {
+        let text = |cause, is_dependency, must_complete| {
+            let (service, message) = ("db".to_owned(), "no such file".to_owned());
+            let failure = ReleaseFailure { service, container: None, is_dependency, cause, message };
+            described(&failure, Some("shop-db-1"), must_complete).message
+        };
+        assert_eq!(
+            text(FailureCause::Unhealthy, true, false),
+            "dependency failed to start: container shop-db-1 is unhealthy"
+        );
+        assert_eq!(text(FailureCause::Exited(3), false, false), "container shop-db-1 exited (3)");
+        assert_eq!(
+            text(FailureCause::Exited(3), true, true),
+            r#"service "db" didn't complete successfully: exit 3"#
+        );
+        assert_eq!(
+            text(FailureCause::NotStarted, false, false),
+            "container shop-db-1 cannot start: no such file"
+        );
+    }
+}

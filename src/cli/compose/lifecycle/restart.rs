@@ -1,0 +1,34 @@
+//! `mesita compose restart`.
+
+use clap::Args;
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::ContainerChange;
+
+use super::existing::ExistingProject;
+use super::stop::StopTimeout;
+use crate::compose::context::Context;
+
+/// Arguments of `restart`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Restart {
+    /// The services [default: all].
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Leave the services alone that depend on these with `restart: true`.
+    #[arg(long)]
+    no_deps: bool,
+    #[command(flatten)]
+    timeout: StopTimeout,
+}
+
+pub(super) async fn run(arguments: Restart, context: &Context) -> Result<(), ClientError> {
+    let existing = ExistingProject::find(context, &arguments.services).await?;
+    let mut services = existing.selected(&arguments.services);
+    if let Some(unknown) = services.difference(&existing.graph.services()).next() {
+        return Err(ClientError::new(format!("no such service: {unknown}")));
+    }
+    if !arguments.no_deps {
+        services = existing.graph.with_dependents(services, |need| need.is_followed);
+    }
+    existing.start(&services, ContainerChange::Restart(arguments.timeout.seconds()), false).await
+}

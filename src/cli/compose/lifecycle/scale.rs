@@ -1,0 +1,59 @@
+//! `mesita compose scale`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use mesita_compose::reader::Project;
+use mesita_deploy::ClientError;
+use mesita_deploy::project::release::ReleaseOptions;
+
+use super::apply::{ApplyOptions, PreparedApply};
+use super::terminal;
+use crate::compose::context::Context;
+
+/// Arguments of `scale`.
+#[derive(Debug, Args)]
+pub(in crate::compose) struct Scale {
+    /// A service and its number of containers.
+    #[arg(required = true, value_name = "SERVICE=NUM")]
+    scales: Vec<String>,
+    /// Leave the services alone that these depend on.
+    #[arg(long)]
+    no_deps: bool,
+}
+
+pub(super) async fn run(arguments: Scale, context: &Context) -> Result<(), ClientError> {
+    let scales = parse(&arguments.scales)?;
+    let named: Vec<String> = scales.keys().cloned().collect();
+    let mut loaded = context.load(&named)?;
+    set(&mut loaded.project, &scales)?;
+    let options = ApplyOptions {
+        release: ReleaseOptions { named, ..ReleaseOptions::default() },
+        skips_dependencies: arguments.no_deps,
+        ignores_orphans: terminal::is_set("COMPOSE_IGNORE_ORPHANS"),
+        ..ApplyOptions::default()
+    };
+    Box::pin(PreparedApply::new(context, loaded, options)).await?.run().await
+}
+
+/// Reads arguments of the form `SERVICE=NUM`.
+pub(super) fn parse(texts: &[String]) -> Result<BTreeMap<String, u32>, ClientError> {
+    let scales = texts.iter().map(|text| {
+        let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
+        let scale = parts.and_then(|(name, number)| Some((name.to_owned(), number.parse().ok()?)));
+        scale.ok_or_else(|| {
+            ClientError::new(format!("invalid scale specifier: {text}"))
+                .hint("write SERVICE=NUM, such as web=3")
+        })
+    });
+    scales.collect()
+}
+
+/// Gives services other numbers of containers than their files do.
+pub(super) fn set(project: &mut Project, scales: &BTreeMap<String, u32>) -> Result<(), ClientError> {
+    for (name, scale) in scales {
+        let service = project.services.get_mut(name);
+        service.ok_or_else(|| ClientError::new(format!("no such service: {name}")))?.replicas = *scale;
+    }
+    Ok(())
+}

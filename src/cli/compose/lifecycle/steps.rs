@@ -1,0 +1,284 @@
+//! The progress lines that a release leads to. [`Steps`] lists them for each container, from the cluster's receipt, and hands
+//! each out once an event of the engine or the verdict has shown that it is true.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use mesita_api::projects::{ProjectStatus, ServiceAction};
+use mesita_compose::reader::model::Condition;
+use mesita_deploy::containers::{ResourceKind, ServiceContainer, ServiceGraph};
+
+pub(super) const STOP: [&str; 2] = ["Stopping", "Stopped"];
+pub(super) const START: [&str; 2] = ["Starting", "Started"];
+pub(super) const RESTART: [&str; 2] = ["Restarting", "Started"];
+pub(super) const KILL: [&str; 2] = ["Killing", "Killed"];
+pub(super) const CREATE: [&str; 2] = ["Creating", "Created"];
+pub(super) const REMOVE: [&str; 2] = ["Removing", "Removed"];
+
+/// The steps that are true as soon as those before them are.
+const IMMEDIATE: [&str; 5] = ["Running", "Recreate", "Restarting", "Killing", "Waiting"];
+
+/// A container before a release.
+#[derive(Clone, Debug)]
+pub(super) struct Member {
+    pub(super) name: String,
+    pub(super) service: String,
+    pub(super) number: usize,
+    pub(super) is_running: bool,
+    pub(super) is_one_off: bool,
+}
+
+impl Member {
+    /// The containers on this engine, and those that the `status` of a cluster with other machines has besides.
+    pub(super) fn list(containers: &[ServiceContainer], status: Option<&ProjectStatus>) -> Vec<Self> {
+        let here = containers.iter().map(|container| Self {
+            name: container.name.clone(),
+            service: container.service.clone(),
+            number: container.number as usize,
+            is_running: container.is_running(),
+            is_one_off: container.is_one_off,
+        });
+        let mut members: Vec<Self> = here.collect();
+        let Some(status) = status else { return members };
+        for (service, state) in status.services.iter().filter(|(_, state)| !state.is_one_off) {
+            for number in 1..=state.scale as usize {
+                if !members.iter().any(|one| one.is(service, number)) {
+                    let name = format!("{}-{service}-{number}", status.name);
+                    let only = state
+                        .tasks
+                        .first()
+                        .filter(|_| state.scale == 1)
+                        .and_then(|task| task.container.clone());
+                    let is_running =
+                        !state.is_stopped && state.tasks.iter().any(|task| task.exit_code.is_none());
+                    members.push(Self {
+                        name: only.unwrap_or(name),
+                        service: service.clone(),
+                        number,
+                        is_running,
+                        is_one_off: false,
+                    });
+                }
+            }
+        }
+        members
+    }
+
+    fn is(&self, service: &str, number: usize) -> bool {
+        !self.is_one_off && self.service == service && self.number == number
+    }
+}
+
+/// A progress line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Line {
+    pub(super) kind: ResourceKind,
+    pub(super) name: String,
+    pub(super) text: &'static str,
+}
+
+/// The lines that are still to come for one container, network or volume.
+#[derive(Debug)]
+struct Script {
+    kind: ResourceKind,
+    name: String,
+    service: String,
+    steps: VecDeque<&'static str>,
+}
+
+impl Script {
+    fn take(&mut self, count: usize, lines: &mut Vec<Line>) {
+        let count = count + self.steps.iter().skip(count).take_while(|step| IMMEDIATE.contains(step)).count();
+        lines.extend(self.steps.drain(..count).map(|text| Line {
+            kind: self.kind,
+            name: self.name.clone(),
+            text,
+        }));
+    }
+
+    fn reach(&mut self, steps: &[&str], lines: &mut Vec<Line>) {
+        if let Some(index) = self.steps.iter().position(|step| steps.contains(step)) {
+            self.take(index + 1, lines);
+        }
+    }
+}
+
+/// The lines that are still to come.
+#[derive(Debug, Default)]
+pub(super) struct Steps {
+    scripts: Vec<Script>,
+    /// The services that each one waits for.
+    awaited: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Steps {
+    /// Expects steps of a network or a volume.
+    pub(super) fn add_resource(&mut self, kind: ResourceKind, name: &str, steps: &[&'static str]) {
+        let steps = steps.iter().copied().collect();
+        self.scripts.push(Script { kind, name: name.to_owned(), service: String::new(), steps });
+    }
+
+    /// Expects steps of a container.
+    pub(super) fn add(&mut self, name: &str, service: &str, steps: &[&'static str]) {
+        let (name, service, steps) = (name.to_owned(), service.to_owned(), steps.iter().copied().collect());
+        self.scripts.push(Script { kind: ResourceKind::Container, name, service, steps });
+    }
+
+    /// Expects what an apply does with a service whose containers get these `names`. `starts` is false if it only creates them.
+    pub(super) fn add_applied(
+        &mut self,
+        service: &str,
+        action: ServiceAction,
+        names: &[String],
+        before: &[Member],
+        starts: bool,
+    ) {
+        let start: &[&str] = if starts { &START } else { &[] };
+        let stop = |old: &Member| if old.is_running { &STOP[..] } else { &[] };
+        for (index, name) in names.iter().enumerate() {
+            let Some(old) = before.iter().find(|one| one.is(service, index + 1)) else {
+                self.add(name, service, &[&CREATE, start].concat());
+                continue;
+            };
+            match action {
+                ServiceAction::Create | ServiceAction::Recreate => {
+                    self.add(name, service, &[&["Recreate"], stop(old), &["Recreated"], start].concat());
+                }
+                ServiceAction::Start | ServiceAction::Restart => {
+                    self.add(name, service, &[stop(old), start].concat())
+                }
+                _ => self.add(&old.name, service, if old.is_running { &["Running"] } else { &[] }),
+            }
+        }
+        for old in
+            before.iter().filter(|one| !one.is_one_off && one.service == service && one.number > names.len())
+        {
+            self.add(&old.name, service, &[STOP, REMOVE].concat());
+        }
+    }
+
+    /// Expects that services which start wait for their dependencies first. With `awaits_all`, the command waits for every one.
+    pub(super) fn add_waits(&mut self, graph: &ServiceGraph, awaits_all: bool) {
+        let starting = self.scripts.iter().filter(|script| awaits_all || script.steps.contains(&"Started"));
+        let mut conditions = BTreeMap::new();
+        for service in starting.map(|script| &script.service) {
+            for need in graph.needs(service).filter(|need| need.condition != Condition::Started) {
+                self.awaited.entry(service.clone()).or_default().insert(need.service.clone());
+                conditions.insert(need.service.as_str(), need.condition);
+            }
+        }
+        let is_kept = |script: &&mut Script| {
+            script.kind == ResourceKind::Container && !script.steps.contains(&"Removed")
+        };
+        for script in self.scripts.iter_mut().filter(is_kept) {
+            match conditions.get(script.service.as_str()) {
+                Some(Condition::Completed) => script.steps.extend(["Waiting", "Exited"]),
+                None if !awaits_all => {}
+                _ => script.steps.extend(["Waiting", "Healthy"]),
+            }
+        }
+    }
+
+    /// The lines that are true once the cluster has accepted the change.
+    pub(super) fn begin(&mut self) -> Vec<Line> {
+        let mut lines = Vec::new();
+        self.scripts.iter_mut().for_each(|script| script.take(0, &mut lines));
+        lines
+    }
+
+    /// The lines that an event of the engine makes true.
+    pub(super) fn observe(&mut self, kind: ResourceKind, name: &str, action: &str) -> Vec<Line> {
+        let mut lines = Vec::new();
+        let is_meant = |script: &Script| script.kind == kind && script.name == name;
+        let Some(index) = self.scripts.iter().position(is_meant) else { return lines };
+        let reached: &[&str] = match action {
+            "create" | "rename" => &["Created", "Recreated"],
+            "kill" => &["Stopping"],
+            "die" => &["Stopped", "Killed"],
+            "destroy" => &["Removed"],
+            "start" => &["Started"],
+            _ => &[],
+        };
+        if action == "start" && self.scripts[index].steps.contains(&"Started") {
+            // The cluster has started the container, so its dependencies are ready.
+            let awaited = self.awaited.remove(&self.scripts[index].service).unwrap_or_default();
+            for script in self.scripts.iter_mut().filter(|script| awaited.contains(&script.service)) {
+                script.reach(&["Healthy", "Exited"], &mut lines);
+            }
+        }
+        self.scripts[index].reach(reached, &mut lines);
+        lines
+    }
+
+    /// The containers that have not reached this step yet.
+    pub(super) fn before(&self, step: &str) -> Vec<String> {
+        let waiting = self.scripts.iter().filter(|script| script.steps.contains(&step));
+        waiting.map(|script| script.name.clone()).collect()
+    }
+
+    /// The names of the containers of a service.
+    pub(super) fn containers_of(&self, service: &str) -> Vec<String> {
+        let own = self
+            .scripts
+            .iter()
+            .filter(|script| script.kind == ResourceKind::Container && script.service == service);
+        own.map(|script| script.name.clone()).collect()
+    }
+
+    /// The lines up to one of these steps, for a release that has got that far. `None` means all lines.
+    pub(super) fn finish(&mut self, until: Option<&[&str]>) -> Vec<Line> {
+        let mut lines = Vec::new();
+        for script in &mut self.scripts {
+            match until {
+                Some(steps) => script.reach(steps, &mut lines),
+                None => script.take(script.steps.len(), &mut lines),
+            }
+        }
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn running(number: usize) -> Member {
+        Member {
+            name: format!("web-{number}"),
+            service: "web".to_owned(),
+            number,
+            is_running: true,
+            is_one_off: false,
+        }
+    }
+
+    fn shown(lines: &[Line]) -> String {
+        lines.iter().map(|line| format!("{} {}", line.name, line.text)).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn a_line_waits_for_its_event() {
+        let mut steps = Steps::default();
+        steps.add_applied("web", ServiceAction::Recreate, &["web-1".to_owned()], &[running(1)], true);
+        assert_eq!(shown(&steps.begin()), "web-1 Recreate");
+        let mut observe = |name, action| shown(&steps.observe(ResourceKind::Container, name, action));
+        assert_eq!(observe("other-1", "die"), "");
+        assert_eq!(observe("web-1", "die"), "web-1 Stopping, web-1 Stopped");
+        assert_eq!(observe("web-1", "destroy"), "");
+        assert_eq!(observe("web-1", "create"), "web-1 Recreated");
+        assert_eq!(shown(&steps.finish(None)), "web-1 Starting, web-1 Started");
+    }
+
+    #[test]
+    fn scaling_down_removes_the_highest_numbers() {
+        let mut steps = Steps::default();
+        steps.add_applied(
+            "web",
+            ServiceAction::Scale,
+            &["web-1".to_owned()],
+            &[running(1), running(2)],
+            true,
+        );
+        let expected = "web-1 Running, web-2 Stopping, web-2 Stopped, web-2 Removing, web-2 Removed";
+        assert_eq!(shown(&steps.finish(None)), expected);
+    }
+}

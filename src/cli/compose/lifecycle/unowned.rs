@@ -1,0 +1,118 @@
+//! Changes containers that no running cluster owns, in the order of their dependencies, and prints the progress.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::try_join_all;
+use mesita_compose::reader::model::Condition;
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::{
+    ContainerChange, ProjectContainers, ResourceKind, ServiceContainer, ServiceGraph,
+};
+
+use super::steps::{KILL, REMOVE, RESTART, START, STOP};
+use super::terminal;
+use crate::compose::context::Context;
+
+/// Containers that a command changes through the engine.
+pub(super) struct Unowned<'a> {
+    pub(super) context: &'a Context,
+    pub(super) engine: &'a ProjectContainers,
+    pub(super) graph: &'a ServiceGraph,
+    pub(super) containers: Vec<&'a ServiceContainer>,
+}
+
+impl Unowned<'_> {
+    /// Makes these changes to each container, before those of the services that it depends on.
+    pub(super) async fn end(&self, changes: &[ContainerChange<'_>]) -> Result<(), ClientError> {
+        for layer in self.layers().iter().rev() {
+            let ending = self.of(layer).map(async |container| {
+                for change in changes {
+                    self.change(container, *change).await?;
+                }
+                Ok::<(), ClientError>(())
+            });
+            try_join_all(ending).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts or restarts each container, once the services that it depends on are ready. With `awaits_all`, this also waits
+    /// until all are healthy.
+    pub(super) async fn start(
+        &self,
+        change: ContainerChange<'_>,
+        awaits_all: bool,
+    ) -> Result<(), ClientError> {
+        let mut awaited = BTreeSet::new();
+        for layer in self.layers() {
+            for need in layer.iter().flat_map(|service| self.graph.needs(service)) {
+                if need.condition != Condition::Started && awaited.insert(need.service.clone()) {
+                    let waited = self.wait(&BTreeSet::from([need.service.clone()]), need.condition).await;
+                    waited
+                        .map_err(|error| ClientError::new(format!("dependency failed to start: {error}")))?;
+                }
+            }
+            let is_restart = matches!(change, ContainerChange::Restart(_));
+            let due = self.of(&layer).filter(|container| is_restart || !container.is_running());
+            try_join_all(due.map(|container| self.change(container, change))).await?;
+        }
+        if !awaits_all {
+            return Ok(());
+        }
+        self.wait(&(&self.services() - &awaited), Condition::Healthy).await
+    }
+
+    async fn wait(&self, services: &BTreeSet<String>, condition: Condition) -> Result<(), ClientError> {
+        let reached = if condition == Condition::Completed { "Exited" } else { "Healthy" };
+        let waiting = self.of(services).map(|container| {
+            self.step(
+                container,
+                ["Waiting", reached],
+                self.engine.await_condition(&container.name, condition),
+            )
+        });
+        try_join_all(waiting).await.map(drop)
+    }
+
+    async fn change(
+        &self,
+        container: &ServiceContainer,
+        change: ContainerChange<'_>,
+    ) -> Result<(), ClientError> {
+        let texts = match change {
+            ContainerChange::Start => START,
+            ContainerChange::Stop(_) => STOP,
+            ContainerChange::Restart(_) => RESTART,
+            ContainerChange::Signal(_) => KILL,
+            ContainerChange::Remove { .. } => REMOVE,
+        };
+        self.step(container, texts, self.engine.change(&container.id, change)).await
+    }
+
+    async fn step(
+        &self,
+        container: &ServiceContainer,
+        [before, after]: [&str; 2],
+        work: impl Future<Output = Result<(), ClientError>>,
+    ) -> Result<(), ClientError> {
+        let (progress, kind) = (terminal::progress(self.context), ResourceKind::Container.name());
+        progress.event(kind, &container.name, before);
+        if !self.context.flags.dry_run {
+            work.await.inspect_err(|error| progress.error(kind, &container.name, &error.message))?;
+        }
+        progress.event(kind, &container.name, after);
+        Ok(())
+    }
+
+    fn services(&self) -> BTreeSet<String> {
+        self.containers.iter().map(|container| container.service.clone()).collect()
+    }
+
+    fn layers(&self) -> Vec<BTreeSet<String>> {
+        self.graph.layers(self.services())
+    }
+
+    fn of(&self, services: &BTreeSet<String>) -> impl Iterator<Item = &ServiceContainer> {
+        self.containers.iter().copied().filter(|container| services.contains(&container.service))
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds the cluster of a compose project, or starts it in the background.
+//!
+//! A command takes the project's lock ([`ClusterFinder::lock`]), calls [`ClusterFinder::find`] or
+//! [`ClusterFinder::find_or_start`], sends its request, and only then releases the lock. Until then, the project's own cluster
+//! does not end by itself.
+
+use std::path::Path;
+use std::time::Duration;
+
+use mesita_deploy::ClientError;
+use mesita_deploy::containers::ServiceContainer;
+use mesita_deploy::local::clusters::{self, RunningCluster};
+use mesita_deploy::local::project::Project;
+use mesita_deploy::local::project_lock::ProjectLock;
+use mesita_deploy::local::project_state::ProjectState;
+use mesita_deploy::project::cluster_search::ProjectCluster;
+use mesita_deploy::project::{leftovers, start};
+use mesita_deploy::services::projects::ProjectClient;
+use mesita_node::DirectoryUse;
+use mesita_node::settings::{self, Settings};
+use serde_json::Value;
+
+use super::held_ports;
+use super::spawn::start_cluster;
+use crate::options::global::Global;
+use crate::output::Printer;
+
+/// Maximum time to wait for another command, and for a cluster that starts.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Interval between checks whether the cluster that a killed command has started is ready.
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Looks for the cluster of one project.
+pub(crate) struct ClusterFinder<'a> {
+    /// The project. Its folder is empty if only its name is known.
+    pub(crate) project: &'a Project,
+    /// Its containers on this engine. They lead to a cluster that was started with another state directory.
+    pub(crate) containers: &'a [ServiceContainer],
+    pub(crate) global: &'a Global,
+    /// The settings for a new cluster.
+    pub(crate) settings: &'a Settings,
+    pub(crate) printer: Printer,
+}
+
+/// A cluster that has the API for projects.
+pub(crate) struct FoundCluster {
+    pub(crate) cluster: ProjectCluster,
+    pub(crate) client: ProjectClient,
+}
+
+impl ClusterFinder<'_> {
+    /// Waits until no other command starts or ends the cluster.
+    pub(crate) async fn lock(&self) -> Result<Option<ProjectLock>, ClientError> {
+        ProjectLock::take(self.project, WAIT_TIMEOUT, &self.printer).await
+    }
+
+    /// The cluster that the user names, else the one that runs the project now. This changes nothing, and needs no lock.
+    pub(crate) async fn running(&self) -> Result<Option<FoundCluster>, ClientError> {
+        let options = &self.global.cluster;
+        if let Some(address) = &options.addr {
+            return self.connect(ProjectCluster::named(address, self.project, options)?).await.map(Some);
+        }
+        if clusters::of_project(self.project).is_none() {
+            let mut owners = self.containers.iter().filter_map(|one| clusters::of_data_dir(one.data_dir()?));
+            if let Some(own) = owners.find(|own| own.project.name == self.project.name) {
+                return self.connect_own(own).await.map(Some);
+            }
+        }
+        match Box::pin(start::find_cluster(self.project, false, options, &self.printer)).await? {
+            Some((cluster, _)) => self.connect(*cluster).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The cluster of the project. If its process is gone but its data is there, as after a reboot, it is started again.
+    pub(crate) async fn find(&self) -> Result<Option<FoundCluster>, ClientError> {
+        let running = self.running().await?;
+        let Ok(state) = ProjectState::of(self.project.clone()) else { return Ok(running) };
+        let data_dir = state.data_dir();
+        let found = match running {
+            Some(found) => found,
+            None if !data_dir.exists() => return Ok(None),
+            None => match announced(&data_dir).await? {
+                Some(own) => self.connect_own(own).await?,
+                None => {
+                    // The cluster keeps the folder from which it was deployed last.
+                    let earlier = state.started.map_or(state.project, |record| record.project);
+                    let own = start_cluster(&ProjectState::of(earlier)?, true, WAIT_TIMEOUT).await?;
+                    return self.connect_own(own).await.map(Some);
+                }
+            },
+        };
+        // The command that has started the cluster was killed before it could record that.
+        if let Some(own) =
+            found.cluster.own.as_ref().filter(|own| state.started.is_none() && own.uses(&data_dir))
+        {
+            ProjectState::of(own.project.clone())?.record_start()?;
+        }
+        Ok(Some(found))
+    }
+
+    /// Does the same as [`ClusterFinder::find`], and starts a cluster in the background if there is none. Its APIs leave the
+    /// ports free that `apps` need. It ends by itself unless it has a release when the caller releases the lock.
+    pub(crate) async fn find_or_start(&self, apps: &[Value]) -> Result<FoundCluster, ClientError> {
+        if let Some(found) = self.find().await? {
+            return Ok(found);
+        }
+        if self.containers.iter().any(|container| container.is_managed) {
+            Box::pin(leftovers::clean_up_before_start(self.project, &self.printer)).await?;
+        }
+        let state = ProjectState::of(self.project.clone())?;
+        let held = held_ports::hold(apps, &settings::node_config(self.settings)?);
+        let started = start_cluster(&state, true, WAIT_TIMEOUT).await;
+        drop(held);
+        match started {
+            Ok(own) => self.connect_own(own).await,
+            // The process of a killed command may have been faster.
+            Err(error) => self.connect_own(announced(&state.data_dir()).await?.ok_or(error)?).await,
+        }
+    }
+
+    async fn connect_own(&self, own: RunningCluster) -> Result<FoundCluster, ClientError> {
+        let target = own.target().with_token(self.global.cluster.token()?).with_project(self.project);
+        self.connect(ProjectCluster { target, own: Some(own) }).await
+    }
+
+    async fn connect(&self, cluster: ProjectCluster) -> Result<FoundCluster, ClientError> {
+        let (name, address) = (self.project.title(), cluster.target.address());
+        let client = ProjectClient::new(&cluster.target, &name)?;
+        if client.is_supported().await? {
+            return Ok(FoundCluster { cluster, client });
+        }
+        let remedy = cluster.own.as_ref().map_or_else(
+            || "upgrade its masters, or use `mesita up` and `mesita down`".to_owned(),
+            |_| {
+                format!("end it with `mesita down -p {name}`, and run this command again; named volumes stay")
+            },
+        );
+        let problem = format!(
+            "the cluster of {name} at {address} is of an earlier version, without the API for projects"
+        );
+        Err(ClientError::new(problem).hint(remedy))
+    }
+}
+
+/// Waits until the process that uses a data directory has announced its cluster. `None` if no process uses it.
+async fn announced(data_dir: &Path) -> Result<Option<RunningCluster>, ClientError> {
+    let waiting = async {
+        while data_dir.exists()
+            && matches!(leftovers::check_use(data_dir.to_owned()).await?, DirectoryUse::Running)
+        {
+            if let Some(own) = clusters::of_data_dir(data_dir) {
+                return Ok(Some(own));
+            }
+            tokio::time::sleep(READY_POLL_INTERVAL).await;
+        }
+        Ok(None)
+    };
+    let silent =
+        |_| ClientError::new(format!("a process uses {}, but does not become ready", data_dir.display()));
+    tokio::time::timeout(WAIT_TIMEOUT, waiting).await.map_err(silent)?
+}
