@@ -25,22 +25,22 @@ use crate::engine::{Image, containers_of, engine};
 use crate::support::{DEADLINE, own_run_id, wait_for};
 
 /// The docker containerizer of an agent. Dropping it removes its containers.
-struct Agent {
+pub(crate) struct Agent {
     folder: tempfile::TempDir,
-    runtime: Runtime,
-    docker: DockerContainerizer,
+    pub(crate) runtime: Runtime,
+    pub(crate) docker: DockerContainerizer,
     events: UnboundedReceiver<ContainerEvent>,
 }
 
 impl Agent {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let folder = tempfile::Builder::new().prefix("mesita-groups-").tempdir().expect("a directory");
         let (runtime, (docker, events)) = (Runtime::new().expect("a runtime"), containerizer(&folder));
         Self { folder, runtime, docker, events }
     }
 
     /// Replaces the containerizer, as a restarted agent does.
-    fn restart(&mut self, known: Vec<LaunchSpec>) {
+    pub(crate) fn restart(&mut self, known: Vec<LaunchSpec>) {
         self.docker.detach();
         (self.docker, self.events) = containerizer(&self.folder);
         let recovered = self.runtime.block_on(self.docker.recover(Some(self.id().into()), known));
@@ -48,11 +48,11 @@ impl Agent {
     }
 
     /// Unique in the engine.
-    fn id(&self) -> String {
+    pub(crate) fn id(&self) -> String {
         self.folder.path().file_name().expect("a name").to_string_lossy().into_owned()
     }
 
-    fn spec(&self, name: &str, script: &str, image: &Image, network: Option<&str>) -> LaunchSpec {
+    pub(crate) fn spec(&self, name: &str, script: &str, image: &Image, network: Option<&str>) -> LaunchSpec {
         let docker = DockerInfo {
             image: image.name.clone(),
             network: network.map(|_| Network::User.into()),
@@ -94,12 +94,12 @@ impl Agent {
         }
     }
 
-    fn launch(&self, spec: &LaunchSpec) -> Started {
+    pub(crate) fn launch(&self, spec: &LaunchSpec) -> Started {
         self.runtime.block_on(self.docker.launch(spec.clone())).expect("started")
     }
 
     /// The end of the next container, whose remains are removed.
-    fn next(&mut self) -> (String, Exit) {
+    pub(crate) fn next(&mut self) -> (String, Exit) {
         let Self { runtime, events, .. } = self;
         let event = runtime.block_on(async { tokio::time::timeout(DEADLINE, events.recv()).await });
         let event = event.expect("in time").expect("an event");
@@ -108,7 +108,7 @@ impl Agent {
         (container_id.as_str().rsplit('-').next().unwrap_or_default().to_owned(), exit)
     }
 
-    fn output(&self, name: &str) -> String {
+    pub(crate) fn output(&self, name: &str) -> String {
         let path = self.folder.path().join("parent/containers").join(name).join("stdout");
         std::fs::read_to_string(path).expect("a log")
     }

@@ -43,6 +43,7 @@ mod images;
 mod import;
 mod inside;
 mod joining;
+mod kept_containers;
 mod kills;
 mod launcher;
 mod limits;

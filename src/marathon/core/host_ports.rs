@@ -44,6 +44,16 @@ impl OfferedPorts {
         self.last_chosen.get(agent_id).copied()
     }
 
+    /// The port after which the search for free ports begins. A container that outlives its task cannot change its ports,
+    /// so all its tasks search from the same place.
+    pub(super) fn search_start(&self, agent_id: &str, app: &AppSpec) -> Option<u32> {
+        let Some(kept) = &app.kept else { return self.last_chosen(agent_id) };
+        let (first, last) = self.by_agent.get(agent_id)?;
+        let number =
+            kept.hash.bytes().fold(0, |sum: u64, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
+        u32::try_from(first + number % (last.saturating_sub(*first)).saturating_add(1)).ok()
+    }
+
     /// The number of agents that have offered ports, in this term.
     pub(super) fn count_agents(&self) -> usize {
         self.by_agent.len()

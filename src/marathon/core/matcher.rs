@@ -159,7 +159,8 @@ pub(super) fn fits(
         return Err(Mismatch::Port(port));
     }
     let is_managed = |port: &u32| ports.offered.has(&offer.agent_id.value, *port);
-    let ports = pick_ports(app, left, is_managed, ports.offered.last_chosen(&offer.agent_id.value), rng)?;
+    let ports =
+        pick_ports(app, left, is_managed, ports.offered.search_start(&offer.agent_id.value, app), rng)?;
     if app.resources.milli("gpus") == 0 && left.milli("gpus") > 0 {
         let details = "the agent keeps its GPUs for apps that use them";
         return Err(RejectReason::DeclinedScarceResources.because(details).into());
