@@ -117,13 +117,11 @@ pub(crate) async fn deploy_project(
     timeout: Duration,
     printer: Printer,
 ) -> Result<(), ClientError> {
-    definitions.orphans().apply(services, timeout, &printer).await?;
     if apps.is_empty() {
-        return Ok(());
+        return definitions.orphans().apply(services, timeout, &printer).await;
     }
-    let change = services.deploy(apps, true, &printer).await?;
+    let change = Box::pin(definitions.rollout().send(services, apps, true, timeout, &printer)).await?;
     drop(lock);
-    services.end_launch_delays(apps).await?;
     wait::settled_and_stable(services, &change, timeout, &printer).await
 }
 

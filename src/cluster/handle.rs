@@ -37,7 +37,7 @@ pub struct Cluster {
     pub(super) logs: Logs,
     is_kept: Arc<AtomicBool>,
     keeps_on_failure: bool,
-    root: PathBuf,
+    pub(super) root: PathBuf,
     /// Sends requests to the cluster's thread. Dropping the sender stops the cluster.
     requests: Option<mpsc::Sender<NodeRequest>>,
     ended: Mutex<blocking::Receiver<()>>,

@@ -106,6 +106,8 @@
 
 mod blocking;
 mod builder;
+#[cfg(feature = "cli")]
+mod compose;
 mod error;
 mod events;
 mod faults;
@@ -115,10 +117,14 @@ mod waits;
 
 pub use blocking::BlockingCluster;
 pub use builder::Builder;
+#[cfg(feature = "cli")]
+pub use compose::ComposeProject;
 pub use error::ClusterError;
 pub use events::Events;
 pub use faults::{Skew, Task};
 pub use handle::Cluster;
 pub use mesita_api::config::Executor;
+#[cfg(feature = "cli")]
+pub use mesita_api::projects::{ProjectStatus, ServiceStatus};
 pub use mesita_node::{Event, Part, What};
 pub use waits::WaitError;

@@ -43,16 +43,16 @@ pub(crate) async fn deploy_definitions(
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));
     }
-    let orphans = definitions.orphans();
+    let rollout = definitions.rollout();
     let files = definitions.hold_files();
     let apps = Box::pin(definitions.into_apps_for(Some(target), &printer)).await?;
     if let Some(files) = &files {
         files.keep_for(target)?;
     }
     let services = MarathonClient::new(target)?;
-    orphans.apply(&services, arguments.timeout, &printer).await?;
     let ids = app_files::ids(&apps);
-    let change = services.deploy(&apps, arguments.force, &printer).await?;
+    let change =
+        Box::pin(rollout.send(&services, &apps, arguments.force, arguments.timeout, &printer)).await?;
     let unchanged = services.unchanged(&change).await?;
     if !arguments.no_wait {
         let mut interrupt = signals::Interrupt::install()?;

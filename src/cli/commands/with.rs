@@ -14,6 +14,7 @@ use mesita_api::resources::Resources;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::deployments::wait::{self, DeploymentFailure};
 use mesita_deploy::project::foreign_owner::{RefusalWatch, Starter};
+use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::sources::{ComposeServices, Definitions, Sources};
 use mesita_deploy::project::volumes::TemporaryVolumes;
 use mesita_deploy::project::{foreign_owner, leftovers, volume_origin};
@@ -67,6 +68,14 @@ pub(crate) struct With {
     pub(crate) command: Vec<std::ffi::OsString>,
 }
 
+/// What the cluster runs before the command starts.
+struct Content {
+    apps: Vec<Value>,
+    /// Those of them that come from a compose project.
+    compose: Option<ComposeServices>,
+    rollout: Rollout,
+}
+
 /// Why `with` stops the cluster.
 enum End {
     Command(ExitStatus),
@@ -97,6 +106,7 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     // Dropped when the cluster has ended.
     let _files = definitions.as_ref().and_then(Definitions::hold_files);
     let compose = definitions.as_ref().and_then(Definitions::compose_services);
+    let rollout = definitions.as_ref().map(Definitions::rollout).unwrap_or_default();
     let mut apps = match definitions {
         Some(definitions) => tokio::select! {
             apps = Box::pin(prepare(definitions, arguments.fake, printer)) => apps.map_err(as_own_failure)?,
@@ -110,8 +120,15 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     volumes.give_to(&mut apps);
     // The command may deploy a compose project, too.
     let may_have_volumes = !arguments.fake && (compose.is_some() || passes_on);
-    let outcome =
-        run_with_cluster(&mut node, apps, compose, arguments, printer, &mut parent, &mut interrupt).await;
+    let outcome = run_with_cluster(
+        &mut node,
+        Content { apps, compose, rollout },
+        arguments,
+        printer,
+        &mut parent,
+        &mut interrupt,
+    )
+    .await;
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
     if let Err(left) = stopped {
         printer.error(&ClientError::not_cleaned_up(&left));
@@ -170,15 +187,14 @@ fn config(arguments: &With, definitions: Option<&Definitions>) -> Result<NodeCon
 
 async fn run_with_cluster(
     node: &mut Node,
-    apps: Vec<Value>,
-    compose: Option<ComposeServices>,
+    content: Content,
     arguments: With,
     printer: Printer,
     parent: &mut oneshot::Receiver<()>,
     interrupt: &mut Interrupt,
 ) -> Result<Exit, ClientError> {
     let ready = tokio::select! {
-        ready = begin(node, apps, compose, arguments.timeout, printer) => ready,
+        ready = Box::pin(begin(node, content, arguments.timeout, printer)) => ready,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
         _ = &mut *parent => return Err(ClientError::new("the process that started this command has ended")),
     };
@@ -217,8 +233,7 @@ async fn run_with_cluster(
 /// Waits until the cluster is ready and the apps are healthy. Returns the ready line.
 async fn begin(
     node: &Node,
-    apps: Vec<Value>,
-    compose: Option<ComposeServices>,
+    content: Content,
     timeout: Duration,
     printer: Printer,
 ) -> Result<Value, ClientError> {
@@ -228,12 +243,12 @@ async fn begin(
             node.addresses().agents.len()
         ))
     })?;
-    let line = ready::line(node);
+    let (line, Content { apps, compose, rollout }) = (ready::line(node), content);
     if !apps.is_empty() {
         let target = Target::at(line["masters"][0].as_str().unwrap_or_default());
         let services = MarathonClient::new(&target)?;
         let refusals = RefusalWatch::begin(&services, compose).await?;
-        let change = services.deploy(&apps, true, &printer).await?;
+        let change = Box::pin(rollout.send(&services, &apps, true, timeout, &printer)).await?;
         let settled = refusals.during(wait::with_progress(&services, &change, timeout, &printer)).await?;
         if let Err(failure) = settled {
             let lacks_secret = lacks_secret(&failure, &apps);

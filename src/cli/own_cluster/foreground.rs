@@ -12,7 +12,7 @@ use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::logs::reader::LogReader;
 use mesita_deploy::project::foreign_owner::RefusalWatch;
-use mesita_deploy::project::orphans::OrphanPolicy;
+use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::sources::{ComposeServices, Definitions};
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::followed_cluster::FollowedCluster;
@@ -39,8 +39,8 @@ struct Content {
     compose: Option<ComposeServices>,
     /// Keeps other commands from starting the project, until this cluster has its services.
     lock: Option<ProjectLock>,
-    /// What happens to services that an earlier run left in the data directory, and that the files no longer have.
-    orphans: OrphanPolicy,
+    /// Sends them, and knows what happens to services that an earlier run left in the data directory.
+    rollout: Rollout,
     /// Services whose output is not shown.
     unattached: BTreeSet<String>,
     /// The files to follow, with `--watch`.
@@ -67,7 +67,7 @@ pub(crate) async fn in_new_cluster(
     } else {
         allow_project(&mut config, definitions.marathon_files())?;
     }
-    let (orphans, unattached) = (definitions.orphans(), definitions.unattached());
+    let (rollout, unattached) = (definitions.rollout(), definitions.unattached());
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
     let files = definitions.hold_files();
@@ -82,7 +82,7 @@ pub(crate) async fn in_new_cluster(
     let mut node =
         Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
     drop(held);
-    let content = Content { apps, compose, lock, orphans, unattached, watch };
+    let content = Content { apps, compose, lock, rollout, unattached, watch };
     let outcome =
         Box::pin(serve_until_interrupt(&mut node, project, content, global, printer, &mut interrupt)).await;
     if !printer.is_json() {
@@ -144,8 +144,7 @@ async fn serve(
 ) -> Result<(), ClientError> {
     let services = MarathonClient::new(target)?;
     let before = ended_before(&services, target).await?;
-    let Content { apps, compose, lock, orphans, unattached, watch } = content;
-    orphans.apply(&services, DEPLOY_TIMEOUT, &printer).await?;
+    let Content { apps, compose, lock, rollout, unattached, watch } = content;
     let is_watched = watch.is_some();
     let streaming = Box::pin(async {
         let logs = stream(&services, target, before, unattached, global, printer);
@@ -156,6 +155,7 @@ async fn serve(
         }
     });
     if apps.is_empty() {
+        rollout.orphans.apply(&services, DEPLOY_TIMEOUT, &printer).await?;
         drop(lock);
         if printer.is_json() {
             printer.data(&[ready_info.to_string()])?;
@@ -163,7 +163,7 @@ async fn serve(
         return streaming.await;
     }
     let refusals = RefusalWatch::begin(&services, compose).await?;
-    let change = services.deploy(&apps, true, &printer).await?;
+    let change = Box::pin(rollout.send(&services, &apps, true, DEPLOY_TIMEOUT, &printer)).await?;
     drop(lock);
     let explain = async |failure: DeploymentFailure| {
         failure.in_own_cluster(&services, target, &change, DEPLOY_TIMEOUT).await

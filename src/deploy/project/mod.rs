@@ -9,6 +9,7 @@ pub mod generated_files;
 pub mod leftovers;
 pub mod orphans;
 pub mod release;
+pub mod rollout;
 pub mod several_machines;
 pub mod sources;
 pub mod start;

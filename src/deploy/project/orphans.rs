@@ -52,16 +52,28 @@ impl OrphanPolicy {
         }
         let mut orphans = services.list().await?;
         orphans.retain(|service| self.is_orphan(service));
-        if orphans.is_empty() {
-            return Ok(());
+        if self.removes {
+            Box::pin(stop::stop_in_order(services, &orphans, timeout, reporter)).await?;
         }
-        if !self.removes {
-            reporter.warning(&warning(&orphans));
-            return Ok(());
-        }
-        Box::pin(stop::stop_in_order(services, &orphans, timeout, reporter)).await?;
-        reporter.note(&format!("removed {}, which the compose file no longer has", names(&orphans)));
+        self.report(&orphans, reporter);
         Ok(())
+    }
+
+    /// The services that stay, if the others are removed.
+    pub(super) fn kept_services(&self) -> Option<BTreeSet<String>> {
+        self.removes.then(|| self.defined.clone())
+    }
+
+    /// Says what happens to the orphans among these services.
+    pub(super) fn report(&self, list: &[Service], reporter: &dyn Reporter) {
+        let orphans: Vec<Service> = list.iter().filter(|service| self.is_orphan(service)).cloned().collect();
+        match (orphans.is_empty(), self.removes) {
+            (true, _) => {}
+            (false, true) => {
+                reporter.note(&format!("removed {}, which the compose file no longer has", names(&orphans)))
+            }
+            (false, false) => reporter.warning(&warning(&orphans)),
+        }
     }
 }
 

@@ -128,8 +128,12 @@ pub struct TemporaryVolumes {
 impl TemporaryVolumes {
     /// Those of the cluster with this ready line.
     pub fn of(ready: &Value) -> Self {
-        let data_dir = ready["data_dir"].as_str().unwrap_or_default();
-        Self { id: format!("{:08x}", crc32c::crc32c(data_dir.as_bytes())) }
+        Self::in_directory(ready["data_dir"].as_str().unwrap_or_default().as_ref())
+    }
+
+    /// Those of the cluster with this data directory.
+    pub fn in_directory(data_dir: &std::path::Path) -> Self {
+        Self { id: format!("{:08x}", crc32c::crc32c(data_dir.as_os_str().as_encoded_bytes())) }
     }
 
     /// Those of the target, if it is the cluster of a `mesita with` that runs this command.

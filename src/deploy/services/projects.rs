@@ -32,6 +32,11 @@ impl ProjectClient {
         &self.services
     }
 
+    /// The path of the project in the API.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
     /// Whether the cluster has this API. Clusters of earlier versions, and Marathon, only have `/v2`.
     ///
     /// # Errors

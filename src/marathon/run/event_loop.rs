@@ -13,7 +13,7 @@ use mesita_api::discovery::ReadinessReport;
 use mesita_api::interfaces::{EventStream, Origin, SchedulerApi, SubscriptionStream};
 use mesita_api::marathon::{MarathonError, Request, Response};
 use mesita_api::metrics::MarathonMetrics;
-use mesita_api::projects::Prune;
+use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::id::NodeId;
@@ -485,9 +485,24 @@ impl ServiceLoop {
 
     fn prune(&self, term: &Term, round: u64, agent_id: String, request: Prune) {
         let (operator, events) = (Arc::clone(&self.master.operator), term.events.clone());
+        let view = self.registry.view();
+        let lost =
+            view.agent(&agent_id.clone().into()).filter(|agent| agent.standing == Standing::Unreachable);
+        let lost = lost.map(|agent| agent.info.hostname.clone());
         tokio::spawn(async move {
-            let result =
-                operator.prune(agent_id.clone().into(), request).await.map_err(|error| error.to_string());
+            let result = match lost {
+                // The user need not wait for a machine that is known to be down.
+                Some(host) => {
+                    let problem = format!(
+                        "containers and volumes of {} may stay on {host}, which is down",
+                        request.project
+                    );
+                    Ok(Pruned { problems: vec![problem], ..Pruned::default() })
+                }
+                None => {
+                    operator.prune(agent_id.clone().into(), request).await.map_err(|error| error.to_string())
+                }
+            };
             // The term may be over.
             let _ = events.send(LoopEvent::Input(Box::new(Input::Pruned { round, agent_id, result })));
         });

@@ -229,7 +229,9 @@ async fn stop_in(
     }
     confirm_data_loss(&services, &list, arguments, printer).await?;
     let stopped = shown(&list, own.project.name.as_deref());
-    let ended = stop::stop_in_order(&services, &list, arguments.timeout, &printer).await;
+    let ended =
+        stop::delete_project(&services, own.project.name.as_deref(), &list, arguments.timeout, &printer)
+            .await;
     if let Err(error) = &ended {
         tracing::warn!("the services did not end in order, so they are killed: {error}");
     }
@@ -269,7 +271,7 @@ async fn stop_in_shared_cluster(
     }
     confirm_data_loss(services, &list, arguments, printer).await?;
     let volumes = ProjectVolumes::of(services.clone(), &list).await?;
-    stop::stop_in_order(services, &list, arguments.timeout, &printer).await?;
+    stop::delete_project(services, Some(name), &list, arguments.timeout, &printer).await?;
     Ok(Outcome { stopped: shown(&list, Some(name)), in_cluster: Some(volumes), ..Outcome::default() })
 }
 

@@ -1,7 +1,8 @@
 //! `mesita plan`: shows what `deploy` and `up` would change, without changing or building anything.
 //!
 //! [`plan`] reads the same files as `deploy`, finds the cluster ([`ComparedCluster::find`]), and turns the services into
-//! apps ([`map`]). Then `preview::changes` compares each app with the one that runs.
+//! apps ([`map`]). Then `preview::changes` compares each app with the one that runs. What happens to the services of a
+//! compose project is the cluster's answer to a dry run; the comparison says why.
 //!
 //! This needs neither a Docker engine nor images. What the image of a running service adds is then taken from that
 //! service, so that it never looks like a change.
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use mesita_api::marathon::App;
+use mesita_api::projects::ServiceAction;
 use mesita_compose::apps::{ImageFacts, Mapped, app_id};
 use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
@@ -59,17 +61,23 @@ pub(crate) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
     };
     let rebuilds = definitions.rebuild;
     let machines = OtherMachines::find(cluster.as_ref(), &mut definitions).await?;
+    let rollout = definitions.rollout();
     let (mut wanted, mut warnings) = wanted(definitions, &current).await?;
     warnings.extend(machines.adapt(&mut wanted, &current).await?);
     let pods =
         PodPlans::new(machines.adapt_pods(pods).await?, cluster.as_ref().map(|one| &one.client)).await?;
     warnings.extend(pods.warnings());
-    let mut restarts = Restarts::default();
+    let (mut restarts, mut decided) = (Restarts::default(), None);
     if let Some(cluster) = &cluster {
         let apps: Vec<&App> = wanted.iter().map(|(_, app)| app).chain(pods.settings()).collect();
         warnings.extend(cluster.missing_secrets(&apps, &machines.own_secrets).await?);
         let apps = wanted.iter().map(|(_, app)| json!(app)).chain(pods.documents());
-        restarts = cluster.restarts(&apps.collect::<Vec<_>>()).await?;
+        let apps: Vec<Value> = apps.collect();
+        restarts = cluster.restarts(&apps).await?;
+        // Without an engine, or before the first build, the request that a deployment would send is not known.
+        let dry_run = Box::pin(rollout.dry_run(&cluster.client, &apps)).await;
+        decided =
+            dry_run.inspect_err(|error| tracing::debug!("there is no dry run: {error}")).unwrap_or_default();
         let apps = wanted.iter().map(|(_, app)| app);
         let users =
             apps.filter(|app| needed_secrets(app).any(|name| machines.changed_secrets.contains(name)));
@@ -79,6 +87,13 @@ pub(crate) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
     warnings.extend(wanted.iter().filter_map(|(_, app)| refusal(current.get(&app.id)?, app)));
     let pods = pods.services(&restarts.rebuilt);
     let mut services = planned_apps(&wanted, &current, restarts);
+    for service in &mut services {
+        let action = decided.as_ref().and_then(|actions| actions.get(&service.summary.name));
+        // The cluster learns of changed secrets only when the deployment stores them.
+        if let Some(action) = action.filter(|_| machines.changed_secrets.is_empty()) {
+            service.action = shown_action(*action);
+        }
+    }
     services.extend(pods);
     let running = cluster.iter().flat_map(|cluster| &cluster.services);
     let orphans: Vec<Service> = running.filter(|service| policy.is_orphan(service)).cloned().collect();
@@ -89,6 +104,18 @@ pub(crate) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
     }
     let address = cluster.map(|cluster| cluster.address);
     Ok(DeploymentPlan { project, address, services, warnings, rebuilds })
+}
+
+fn shown_action(action: ServiceAction) -> Action {
+    match action {
+        ServiceAction::Keep => Action::Unchanged,
+        ServiceAction::Create => Action::Created,
+        ServiceAction::Start => Action::StartsAgain,
+        ServiceAction::Remove => Action::Removed,
+        ServiceAction::Recreate | ServiceAction::Scale | ServiceAction::Restart | ServiceAction::Stop => {
+            Action::Changed
+        }
+    }
 }
 
 /// IDs of the apps that a deployment starts again although their definition is unchanged.

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::projects::Apply;
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_client::http::{HttpClient, Reply};
 use mesita_definitions::AppSpec;
@@ -122,7 +124,9 @@ impl MarathonClient {
 
     /// The definition of a service, in Marathon's JSON.
     pub async fn definition(&self, id: &str) -> Result<Value, ClientError> {
-        Ok(self.get(&format!("/v2/apps{id}")).await?["app"].take())
+        let mut app = self.get(&format!("/v2/apps{id}")).await?["app"].take();
+        drop_container_state(&mut app);
+        Ok(app)
     }
 
     /// The definition of a pod. `None` if there is none with this ID.
@@ -182,15 +186,6 @@ impl MarathonClient {
         reporter: &dyn Reporter,
     ) -> Result<Change, ClientError> {
         let list = self.list().await?;
-        let before = |id: &str| {
-            let service = list.iter().find(|service| service.id == id);
-            service.map(|service| service.version.clone())
-        };
-        let ids = apps.iter().filter_map(|app| app["id"].as_str());
-        let ids: Vec<_> = ids.map(|id| (id.to_owned(), before(id))).collect();
-        let completed =
-            list.iter().filter(|service| service.has_completed()).map(|service| service.id.clone());
-        let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
         let body = apps.iter().map(changed_inputs::without_change_time).collect();
         let mut path = format!("/v2/apps?partialUpdate=false&force={force}");
         let mut restart = self.apps_with_rebuilt_images(apps, &list).await?;
@@ -199,11 +194,42 @@ impl MarathonClient {
         restart.extend(self.apps_with_changed_secrets(apps, &list).await?);
         restart.sort_unstable();
         restart.dedup();
-        let warnings = self.unapplied_changes(apps, &list).await?;
         if !restart.is_empty() {
             path.push_str(&format!("&restart={}", restart.join(",")));
         }
-        let reply = self.client.put(&path, &body).await?;
+        self.put_apps(&path, &body, apps, &list, reporter).await
+    }
+
+    /// Does the same with a release of the project at `path`. `list` has the services of the cluster.
+    pub(crate) async fn apply(
+        &self,
+        path: &str,
+        apply: &Apply,
+        list: &[Service],
+        reporter: &dyn Reporter,
+    ) -> Result<Change, ClientError> {
+        let apps: Vec<Value> = apply.services.iter().map(|service| service.app.clone()).collect();
+        self.put_apps(path, &json!(apply), &apps, list, reporter).await
+    }
+
+    /// Sends a request that deploys `apps`.
+    async fn put_apps(
+        &self,
+        path: &str,
+        body: &Value,
+        apps: &[Value],
+        list: &[Service],
+        reporter: &dyn Reporter,
+    ) -> Result<Change, ClientError> {
+        let before =
+            |id: &str| list.iter().find(|service| service.id == id).map(|service| service.version.clone());
+        let ids = apps.iter().filter_map(|app| app["id"].as_str());
+        let ids: Vec<_> = ids.map(|id| (id.to_owned(), before(id))).collect();
+        let completed =
+            list.iter().filter(|service| service.has_completed()).map(|service| service.id.clone());
+        let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
+        let warnings = self.unapplied_changes(apps, list).await?;
+        let reply = self.client.put(path, body).await?;
         let change = self.changed(reply, ids, "mesita deploy --force FILE").await?;
         warnings.iter().for_each(|warning| reporter.warning(warning));
         Ok(Change { completed_before, ..change })
@@ -369,7 +395,11 @@ impl MarathonClient {
     /// Returns all groups with the definitions of their apps and pods, and the tasks of the apps if `has_tasks`.
     pub async fn groups(&self, has_tasks: bool) -> Result<Value, ClientError> {
         let tasks = if has_tasks { "&embed=group.apps.tasks" } else { "" };
-        self.get(&format!("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods{tasks}")).await
+        let mut root = self
+            .get(&format!("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods{tasks}"))
+            .await?;
+        drop_container_state(&mut root);
+        Ok(root)
     }
 
     /// Creates a group, or changes its settings. Its apps and groups stay the same.
@@ -454,6 +484,21 @@ impl MarathonClient {
             502 | 503 => ClientError::no_leader(message),
             _ => ClientError::new(message),
         })
+    }
+}
+
+/// Removes what the cluster has noted about the containers of an app, or of all apps in a group. It is no part of a definition.
+fn drop_container_state(app_or_group: &mut Value) {
+    if let Some(labels) = app_or_group.get_mut("labels").and_then(Value::as_object_mut) {
+        labels.shift_remove(KEPT_CONTAINER);
+    }
+    for key in ["apps", "groups"] {
+        app_or_group
+            .get_mut(key)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+            .for_each(drop_container_state);
     }
 }
 
