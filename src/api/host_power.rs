@@ -196,6 +196,8 @@ fn check_parameter(key: &str, value: &str) -> Result<Parameter, String> {
                 }
                 source => matches!(source, MountSource::Tmpfs { .. }),
             },
+            // Others may have started that service, with more power.
+            Parameter::IpcOf(_) => false,
             _ => true,
         };
         has_ordinary_value && parameter.needed_permission().is_none()
@@ -224,7 +226,8 @@ fn check_label(key: &str, value: &str) -> Result<(), String> {
     }
     for (name, network) in task_labels::networks(value).map_err(|_| format!("an invalid label {NETWORKS}"))? {
         let is_bridge = network.driver.as_deref().is_none_or(|driver| driver == "bridge");
-        let has_addresses = network.subnet.is_some() || network.second_range.is_some();
+        let has_addresses =
+            network.subnet.is_some() || network.second_range.is_some() || network.has_own_ipam();
         let problem = format!("the network {name} with a driver, options or a subnet");
         refuse_if(!is_bridge || has_addresses || !network.options.is_empty(), &problem)?;
     }

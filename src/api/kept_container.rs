@@ -1,7 +1,7 @@
 //! Containers that outlive their tasks. Those of a compose project have Docker Compose's names and labels. The next task
 //! with the same number and the same hash starts the container again, with its files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -65,6 +65,27 @@ pub struct ComposeIdentity {
     pub networks: BTreeMap<String, String>,
     /// The same for volumes.
     pub volumes: BTreeMap<String, String>,
+    /// What the service says besides its app.
+    pub extras: ServiceExtras,
+}
+
+/// Keys of a service that are no part of its app, because the apps of earlier versions of mesita lack them. With them, an
+/// upgrade would replace the containers of unchanged services. None of them needs the permission of an operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ServiceExtras {
+    /// The ports in `expose`: the first and the last one of each range, and their protocol.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exposed_ports: Vec<(u16, u16, String)>,
+    /// Memory that the kernel leaves to a container when the host runs short, in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memory_reservation_bytes: Option<i64>,
+    /// Whether containers have a cgroup namespace of their own, whatever the default of the engine is.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_private_cgroups: bool,
+    /// The ids of the apps whose failure does not keep the service from starting (`required: false`).
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub optional_dependencies: BTreeSet<String>,
 }
 
 /// How agents treat the containers of a service.

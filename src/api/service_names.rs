@@ -14,14 +14,14 @@ pub type NamesOfServices = BTreeMap<ProjectService, NetworkNames>;
 
 /// Finds the networks of a container, and its names there, in the parameters of its definition.
 #[must_use]
-pub fn network_names<'a>(parameters: impl Iterator<Item = (&'a str, &'a str)>) -> NetworkNames {
-    let endpoints = parameters.filter_map(|(key, value)| match Parameter::parse(key, value) {
-        Ok(Parameter::Network(endpoint)) => Some(endpoint),
+pub fn network_names<'a>(parameters: impl Iterator<Item = &'a Parameter>) -> NetworkNames {
+    let endpoints = parameters.filter_map(|parameter| match parameter {
+        Parameter::Network(endpoint) => Some(endpoint),
         _ => None,
     });
     let mut names = NetworkNames::new();
     for endpoint in endpoints {
-        names.entry(endpoint.name).or_default().extend(endpoint.aliases);
+        names.entry(endpoint.name.clone()).or_default().extend(endpoint.aliases.iter().cloned());
     }
     names
 }

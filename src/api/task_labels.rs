@@ -173,15 +173,33 @@ pub struct NetworkSettings {
     /// The part of the range from which containers get their addresses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ip_range: Option<String>,
+    /// Addresses in the range that other hosts have, by their names.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub aux_addresses: BTreeMap<String, String>,
     /// Another range, with addresses of the other kind (IPv4 or IPv6).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub second_range: Option<AddressRange>,
     /// Whether containers also get IPv6 addresses.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub enable_ipv6: bool,
+    /// Whether containers get no IPv4 addresses (Docker 28 and newer).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub disable_ipv4: bool,
+    /// The driver that assigns the addresses, if not that of the engine.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ipam_driver: Option<String>,
+    /// Options for that driver.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ipam_options: BTreeMap<String, String>,
 }
 
 impl NetworkSettings {
+    /// Whether the engine does not assign IPv4 addresses in its usual way.
+    #[must_use]
+    pub fn has_own_ipam(&self) -> bool {
+        self.disable_ipv4 || self.ipam_driver.is_some() || !self.ipam_options.is_empty()
+    }
+
     /// Whether the settings name the IPv4 addresses of the network.
     #[must_use]
     pub fn has_ipv4_subnet(&self) -> bool {
@@ -202,6 +220,9 @@ pub struct AddressRange {
     /// The part of the range from which containers get their addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ip_range: Option<String>,
+    /// Addresses in the range that other hosts have, by their names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub aux_addresses: BTreeMap<String, String>,
 }
 
 impl TaskLabels {

@@ -1,4 +1,4 @@
-//! Two pages of the manual are generated from the code. With `MESITA_UPDATE=1`, these tests write them again.
+//! Two pages of the manual, and a section of a third, are generated from the code. With `MESITA_UPDATE=1`, these tests write them again.
 
 use std::path::Path;
 
@@ -59,6 +59,25 @@ fn the_page_of_keys_is_current() {
         page += &format!("| `{}`<br>`{}`{flag} | {cells} | {commands} |\n", key.name, key.variable);
     }
     compare("configuration.md", &page);
+}
+
+#[test]
+fn the_table_of_compose_keys_is_current() {
+    const PAGE: &str = "compose-differences.md";
+    const HEADING: &str = "\n## Keys\n";
+    let mut section = format!(
+        "{HEADING}\n<!-- Generated: {UPDATE} -->\n\nA key without effect leads to a warning. A refused one is an error.\n\n\
+         | key | which uses | result | reason |\n|---|---|---|---|\n"
+    );
+    for key in mesita_compose::reader::key_differences() {
+        let uses = if key.uses.is_empty() { "all" } else { &key.uses };
+        let result = if key.is_refused { "refused" } else { "no effect" };
+        section += &format!("| `{}` | {uses} | {result} | {} |\n", key.path, cell(key.reason));
+    }
+    let page = std::fs::read_to_string(docs().join(PAGE)).expect("readable");
+    let (before, rest) = page.split_once(HEADING).expect("the section");
+    let after = rest.find("\n## ").map_or("", |start| &rest[start..]);
+    compare(PAGE, &format!("{before}{section}{after}"));
 }
 
 #[test]

@@ -3,11 +3,11 @@
 use std::path::{Component, Path, PathBuf};
 
 use mesita_api::archives::SnapshotPath;
-use mesita_api::docker::{self, MountSource};
-use mesita_api::marathon::{App, Parameter};
+use mesita_api::docker::{self, MountSource, Parameter};
+use mesita_api::marathon::App;
+use mesita_api::task_labels::SERVICE;
 
 use super::AppSpec;
-use super::instance_volumes::is_for_one_instance;
 
 /// Data on a machine that the instances of an app use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl DataMount {
 }
 
 /// The host directories and named volumes that hold data of an app.
-pub(super) fn data_of(app: &App) -> Vec<DataMount> {
+pub(super) fn data_of<'a>(app: &App, parameters: impl Iterator<Item = &'a Parameter>) -> Vec<DataMount> {
     let containers = || app.container.iter();
     let volumes = || containers().flat_map(|container| &container.volumes);
     let external = volumes().filter_map(|volume| {
@@ -72,22 +72,18 @@ pub(super) fn data_of(app: &App) -> Vec<DataMount> {
         let source = DataSource::HostPath(normal(&name));
         Some(DataMount { name, source, is_written: volume.mode == "RW", is_for_one_instance: false })
     });
-    let docker = containers().filter_map(|container| container.docker.as_ref());
-    let named = docker.flat_map(|docker| &docker.parameters).filter_map(volume_of);
-    host_paths.chain(external).chain(named).collect()
+    host_paths.chain(external).chain(parameters.filter_map(volume_of)).collect()
 }
 
 /// The named volume in a parameter `volume` or `mount`.
 fn volume_of(parameter: &Parameter) -> Option<DataMount> {
-    // Only data of earlier versions can hold a malformed value.
-    let parsed = docker::Parameter::parse(&parameter.key, &parameter.value).ok()?;
-    let docker::Parameter::Mount(mount) = parsed else { return None };
-    let MountSource::Volume { name: Some(name), .. } = mount.source else { return None };
+    let Parameter::Mount(mount) = parameter else { return None };
+    let MountSource::Volume { name: Some(name), labels, .. } = &mount.source else { return None };
     Some(DataMount {
-        name,
+        name: name.clone(),
         source: DataSource::Volume,
         is_written: !mount.read_only,
-        is_for_one_instance: is_for_one_instance(parameter),
+        is_for_one_instance: labels.contains_key(SERVICE),
     })
 }
 
@@ -119,16 +115,17 @@ pub(super) struct FixedAddress {
 }
 
 /// The addresses in the parameters of an app.
-pub(super) fn fixed_addresses_of(app: &App) -> Vec<FixedAddress> {
-    let docker = app.container.iter().filter_map(|container| container.docker.as_ref());
+pub(super) fn fixed_addresses_of<'a>(parameters: impl Iterator<Item = &'a Parameter>) -> Vec<FixedAddress> {
     let mut found = Vec::new();
-    for parameter in docker.flat_map(|docker| &docker.parameters) {
-        match docker::Parameter::parse(&parameter.key, &parameter.value) {
-            Ok(docker::Parameter::MacAddress(address)) => found.push(FixedAddress { network: None, address }),
-            Ok(docker::Parameter::Network(endpoint)) => {
-                let (ipv4, ipv6) =
-                    (endpoint.ipv4.map(|ip| ip.to_string()), endpoint.ipv6.map(|ip| ip.to_string()));
-                let addresses = [ipv4, ipv6, endpoint.mac_address].into_iter().flatten();
+    for parameter in parameters {
+        match parameter {
+            Parameter::MacAddress(address) => {
+                found.push(FixedAddress { network: None, address: address.clone() })
+            }
+            Parameter::Network(endpoint) => {
+                let ipv4 = endpoint.ipv4.map(|ip| ip.to_string());
+                let ipv6 = endpoint.ipv6.as_ref().map(|ip| ip.value().to_string());
+                let addresses = [ipv4, ipv6, endpoint.mac_address.clone()].into_iter().flatten();
                 found.extend(
                     addresses.map(|address| FixedAddress { network: Some(endpoint.name.clone()), address }),
                 );

@@ -4,29 +4,25 @@
 //! names the volume of the first instance, and marks it with the label `mesita/service`. The volumes of further
 //! instances have a number after that name.
 
+use mesita_api::docker::{self, MountSource};
 use mesita_api::marathon::Parameter;
 use mesita_api::task_labels::SERVICE;
 
 use super::AppSpec;
 use super::coexist::DataMount;
+use super::spec::flags;
 
-/// Whether a parameter mounts a volume of which each instance has one of its own.
-pub(super) fn is_for_one_instance(parameter: &Parameter) -> bool {
-    let label = format!("volume-label={SERVICE}=");
-    parameter.key == "mount" && parameter.value.split(',').any(|part| part.starts_with(&label))
-}
-
-/// The value of a parameter for the instance with this number, counted from 1.
-#[must_use]
-pub fn value_for_instance(parameter: &Parameter, number: u32) -> String {
-    if !is_for_one_instance(parameter) {
-        return parameter.value.clone();
+/// The parameter for the instance with this number, if it mounts a volume of which each instance has one of its own.
+fn with_own_volume(parameter: &docker::Parameter, number: u32) -> Option<Parameter> {
+    let docker::Parameter::Mount(mount) = parameter else { return None };
+    let mut mount = mount.clone();
+    match &mut mount.source {
+        MountSource::Volume { name: Some(name), labels, .. } if labels.contains_key(SERVICE) => {
+            *name = numbered(name, number);
+        }
+        _ => return None,
     }
-    let part = |part: &str| match part.split_once('=') {
-        Some((key @ ("source" | "src"), name)) => format!("{key}={}", numbered(name, number)),
-        _ => part.to_owned(),
-    };
-    parameter.value.split(',').map(part).collect::<Vec<_>>().join(",")
+    Some(Parameter::from(&docker::Parameter::Mount(mount)))
 }
 
 fn numbered(name: &str, number: u32) -> String {
@@ -34,6 +30,17 @@ fn numbered(name: &str, number: u32) -> String {
 }
 
 impl AppSpec {
+    /// The flags of `docker run` for the instance with this number, counted from 1.
+    #[must_use]
+    pub fn flags_of_instance(&self, number: u32) -> Vec<Parameter> {
+        let flag = |(flag, parsed): (&Parameter, &Option<docker::Parameter>)| {
+            let own =
+                parsed.as_ref().filter(|_| number > 1).and_then(|parsed| with_own_volume(parsed, number));
+            own.unwrap_or_else(|| flag.clone())
+        };
+        flags(&self.definition).iter().zip(&self.parameters).map(flag).collect()
+    }
+
     /// The names of all volumes that the instance with this number mounts.
     pub fn volumes_of_instance(&self, number: u32) -> impl Iterator<Item = String> {
         let name = move |mount: &DataMount| {
@@ -66,13 +73,12 @@ mod tests {
         let mount = |value: &str| Parameter { key: "mount".to_owned(), value: value.to_owned() };
         let own = mount("type=volume,source=n_db_1a,target=/data,volume-label=mesita/service=db");
         let named = mount("type=volume,source=n_logs,target=/logs,volume-label=mesita/project=n");
-        assert_eq!(value_for_instance(&own, 1), own.value);
         let second = "type=volume,source=n_db_1a_2,target=/data,volume-label=mesita/service=db";
-        assert_eq!(value_for_instance(&own, 2), second);
-        assert_eq!(value_for_instance(&named, 2), named.value);
         let docker = json!({ "image": "x", "parameters": [own, named] });
         let app = json!({ "id": "/n/db", "container": { "docker": docker } });
         let app = AppSpec::new(serde_json::from_value(app).expect("an app"));
+        assert_eq!(app.flags_of_instance(1), [own, named.clone()]);
+        assert_eq!(app.flags_of_instance(2), [mount(second), named]);
         assert_eq!(app.volumes_of_instance(3).collect::<Vec<_>>(), ["n_db_1a_3", "n_logs"]);
         assert_eq!(app.own_volumes_of_instance(1).collect::<Vec<_>>(), ["n_db_1a"]);
         assert_eq!(app.named_volumes().collect::<Vec<_>>(), ["n_logs"]);

@@ -31,6 +31,8 @@ pub struct Dependency {
     pub condition: DependencyCondition,
     /// Whether a deployment that replaces its instances also replaces those of the app that waits.
     pub is_followed: bool,
+    /// Whether the app that waits also starts if this one fails, is unhealthy or does not exist.
+    pub is_optional: bool,
 }
 
 /// The state that an app must reach before its dependants start.
@@ -74,12 +76,17 @@ impl AppLabels {
             // A container that is only created waits for nothing, and its task runs once.
             return Self { restart: RestartPolicy::Never, kept, ..Self::default() };
         }
+        let mut depends_on =
+            value(DEPENDS_ON).and_then(|text| dependencies(text, &app.id).ok()).unwrap_or_default();
+        for dependency in &mut depends_on {
+            let extras = kept.as_ref().map(|kept| &kept.identity.extras);
+            dependency.is_optional =
+                extras.is_some_and(|extras| extras.optional_dependencies.contains(&dependency.app_id));
+        }
         Self {
             kept,
             restart: value(RESTART).and_then(|text| restart(text).ok()).unwrap_or_default(),
-            depends_on: value(DEPENDS_ON)
-                .and_then(|text| dependencies(text, &app.id).ok())
-                .unwrap_or_default(),
+            depends_on,
             health: value(HEALTH).and_then(|text| health(text).ok()),
         }
     }
@@ -146,7 +153,7 @@ fn dependencies(text: &str, app_id: &str) -> Result<Vec<Dependency>, String> {
         if found.iter().any(|other| other.app_id == id) {
             return Err(format!("{id} is listed twice"));
         }
-        found.push(Dependency { app_id: id, condition, is_followed });
+        found.push(Dependency { app_id: id, condition, is_followed, is_optional: false });
     }
     Ok(found)
 }

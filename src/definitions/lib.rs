@@ -55,7 +55,6 @@ pub use groups::{
 };
 pub use health_checks::{CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec, HealthProbe};
 pub use images::{ImageChange, Images, MAX_IMAGES, StoredImage};
-pub use instance_volumes::value_for_instance;
 pub use labels::{Dependency, DependencyCondition, RestartPolicy};
 pub use merge::merge;
 pub use patterns::Pattern;

@@ -110,12 +110,10 @@ impl PortSpec {
     }
 }
 
-/// The ports in the parameters `publish` of an app: `[ADDRESS:]HOST:CONTAINER[/PROTOCOL]`.
-pub(super) fn published(app: &App) -> Vec<UsedPort> {
-    let docker = app.container.iter().filter_map(|container| container.docker.as_ref());
-    let parameters = docker.flat_map(|docker| &docker.parameters);
-    let ports = parameters.filter_map(|parameter| match Parameter::parse(&parameter.key, &parameter.value) {
-        Ok(Parameter::Publish(port)) => {
+/// The fixed ports in the parameters `publish` of an app.
+pub(super) fn published<'a>(parameters: impl Iterator<Item = &'a Parameter>) -> Vec<UsedPort> {
+    let ports = parameters.filter_map(|parameter| match parameter {
+        Parameter::Publish(port) => {
             let protocols = Protocols::parse(&port.protocol);
             Some(UsedPort { number: port.host.into(), protocols, address: port.address })
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesita_api::docker::Parameter;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, UpgradeStrategy};
 use mesita_api::resources::{AcceptedReservations, Ranges, Resources, Scalar, Value};
@@ -39,6 +40,8 @@ pub struct AppSpec {
     pub resources: Resources,
     /// The ports of the tasks, by position.
     pub ports: Vec<PortSpec>,
+    /// The flags of `docker run`, by position. None for a malformed one.
+    pub(super) parameters: Vec<Option<Parameter>>,
     /// Ports on the host in the parameters `publish`.
     published: Vec<UsedPort>,
     /// Placement constraints.
@@ -81,6 +84,12 @@ fn of_executor(app: &App) -> Resources {
     given.map_or_else(Resources::new, |executor| amounts(executor.cpus, executor.mem, executor.disk, 0))
 }
 
+/// The flags of `docker run` in an app.
+pub(super) fn flags(app: &App) -> &[mesita_api::marathon::Parameter] {
+    let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
+    docker.map(|docker| docker.parameters.as_slice()).unwrap_or_default()
+}
+
 /// The network of an app's tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkMode {
@@ -120,13 +129,15 @@ impl AppSpec {
         let AppLabels { restart, depends_on, health, kept } = AppLabels::of(&app);
         let mut resources = amounts(app.cpus, app.mem, app.disk, app.gpus);
         resources.add(&of_executor(&app));
+        let parameters: Vec<Option<Parameter>> = flags(&app).iter().map(|flag| flag.parsed()).collect();
+        let valid = || parameters.iter().flatten();
         Self {
             pod: None,
             role: Role::new(&app.role),
             network: NetworkMode::of(&app),
             resources,
             ports: ports::of_app(&app),
-            published: ports::published(&app),
+            published: ports::published(valid()),
             constraints: app.constraints.iter().map(|constraint| Constraint::new(constraint)).collect(),
             health_checks: app
                 .health_checks
@@ -142,8 +153,9 @@ impl AppSpec {
             restart,
             depends_on,
             kept,
-            data: coexist::data_of(&app),
-            fixed_addresses: coexist::fixed_addresses_of(&app),
+            data: coexist::data_of(&app, valid()),
+            fixed_addresses: coexist::fixed_addresses_of(valid()),
+            parameters,
             persistent_volumes: PersistentVolumeSpec::all(&app),
             definition: app,
         }
@@ -161,6 +173,11 @@ impl AppSpec {
     #[must_use]
     pub fn id(&self) -> &str {
         &self.definition.id
+    }
+
+    /// The options of the app's Docker container.
+    pub fn parameters(&self) -> impl Iterator<Item = &Parameter> {
+        self.parameters.iter().flatten()
     }
 
     /// The number of instances that should run.

@@ -1,6 +1,6 @@
 //! Containers of type MESOS with an image. The agent runs them through the Docker engine, as containers of type DOCKER.
 
-use mesita_api::docker::{MESOS_BRIDGE, comma_separated};
+use mesita_api::docker::{MESOS_BRIDGE, Mount, MountSource, Parameter};
 use mesita_api::v1;
 use mesita_api::v1::container_info::DockerInfo;
 use mesita_api::v1::container_info::docker_info::{Network, PortMapping};
@@ -164,14 +164,17 @@ fn mount_parameter(volume: &v1::Volume) -> Option<v1::Parameter> {
     let options = docker.driver_options.as_ref().filter(|options| !options.parameter.is_empty())?;
     let inside = &volume.container_path;
     let target = if inside.starts_with('/') { inside.clone() } else { format!("{DOCKER_SANDBOX}/{inside}") };
-    let mut parts =
-        vec!["type=volume".to_owned(), format!("source={}", docker.name), format!("target={target}")];
-    parts.extend(docker.driver.iter().map(|driver| format!("volume-driver={driver}")));
-    parts.extend(options.parameter.iter().map(|one| format!("volume-opt={}={}", one.key, one.value)));
-    if volume.mode == i32::from(v1::volume::Mode::Ro) {
-        parts.push("readonly".to_owned());
-    }
-    Some(parameter("mount", comma_separated(&parts)))
+    let source = MountSource::Volume {
+        name: Some(docker.name.clone()),
+        driver: docker.driver.clone(),
+        options: options.parameter.iter().map(|one| (one.key.clone(), one.value.clone())).collect(),
+        labels: std::collections::BTreeMap::new(),
+        is_empty: false,
+        subpath: None,
+    };
+    let read_only = volume.mode == i32::from(v1::volume::Mode::Ro);
+    let (key, value) = Parameter::Mount(Mount { target, source, read_only }).to_flag();
+    Some(parameter(key, value))
 }
 
 /// Lets a container of type MESOS with an image use GPUs. The engine chooses them.

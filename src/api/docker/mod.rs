@@ -1,20 +1,27 @@
 //! Rules for the Docker options that a task may use. They are checked when an app or task is submitted, and again by
 //! the agent that runs it.
 //!
-//! [`Parameter::parse`] reads a flag of `docker run`. [`Parameter::needed_permission`] names what the operator of a node
-//! must allow before a task can use it there.
+//! [`Parameter::parse`] reads a flag of `docker run`, and [`Parameter::to_flag`] writes one. No other code knows their
+//! syntax. [`Parameter::needed_permission`] names what the operator of a node must allow before a task can use it there.
 
+mod devices;
 mod mount;
 mod network;
+mod other_container;
 mod parameter;
 mod permission;
 mod reference;
+mod render;
+mod spelled;
 
-pub use mount::{Mount, MountSource, is_data_path};
+pub use devices::{Device, DiskLimit, Gpus, is_cdi_name};
+pub use mount::{BindOptions, Mount, MountSource, Propagation, Recursion, is_data_path};
 pub use network::{MESOS_BRIDGE, NetworkEndpoint, PublishedPort, is_protocol};
-pub use parameter::{Device, Gpus, Parameter, stop_timeout};
+pub use other_container::OtherContainer;
+pub use parameter::{ENGINE_LOG_DRIVERS, Parameter, stop_timeout};
 pub use permission::{CAPABILITIES, DROPPED_CAPABILITIES, Permission};
 pub use reference::{DOCKER_HUB, check_image, registry, repository, with_tag};
+pub use spelled::Spelled;
 
 /// Label of a task status. It means that the task failed because its agent cannot get the image, so that another
 /// attempt on this agent would soon fail, too.
@@ -69,8 +76,7 @@ fn parts(value: &str) -> Vec<String> {
 }
 
 /// Joins the parts of a value such as `type=volume,source=data`, and quotes those that contain a comma.
-#[must_use]
-pub fn comma_separated(parts: &[String]) -> String {
+fn comma_separated(parts: &[String]) -> String {
     let quoted = |part: &String| {
         if part.contains([',', '"']) { format!("\"{}\"", part.replace('"', "\"\"")) } else { part.clone() }
     };

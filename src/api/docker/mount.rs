@@ -1,8 +1,9 @@
-//! The parameters `volume` and `mount`.
+//! The parameters `volume`, `mount` and `bind-options`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::reference::check_image;
 use super::{is_name, is_own_label, pair, parts, size, switch};
 
 /// What the user should do instead of mounting a host path with a parameter. Only the volumes of the container tell
@@ -18,7 +19,7 @@ pub fn is_data_path(path: &Path) -> bool {
     !is_socket && !KERNEL_PATHS.iter().any(|kernel| path.starts_with(kernel))
 }
 
-/// A volume or a temporary file system in a container.
+/// A volume, an image or a temporary file system in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mount {
     /// Path in the container.
@@ -44,6 +45,15 @@ pub enum MountSource {
         labels: BTreeMap<String, String>,
         /// Whether a new volume stays empty, instead of getting the files that the image has at this path.
         is_empty: bool,
+        /// A folder in the volume, instead of all of it.
+        subpath: Option<String>,
+    },
+    /// The files of an image.
+    Image {
+        /// Its name.
+        name: String,
+        /// A folder in the image, instead of all of it.
+        subpath: Option<String>,
     },
     /// A file system in memory.
     Tmpfs {
@@ -52,6 +62,112 @@ pub enum MountSource {
         /// Permissions of its root, such as 0o700.
         mode: Option<i64>,
     },
+}
+
+/// How a path of the host is mounted.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BindOptions {
+    /// The path in the container.
+    pub target: String,
+    /// What happens with mounts that appear later below the path.
+    pub propagation: Option<Propagation>,
+    /// What happens with mounts that are already there. None mounts them too.
+    pub recursion: Option<Recursion>,
+}
+
+/// Whether mounts that appear later below a bind mount are seen on the other side.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Propagation {
+    /// Not at all.
+    Private,
+    /// Not at all, also for mounts below it.
+    RecursivePrivate,
+    /// In both directions.
+    Shared,
+    /// In both directions, also for mounts below it.
+    RecursiveShared,
+    /// From the host to the container.
+    Slave,
+    /// From the host to the container, also for mounts below it.
+    RecursiveSlave,
+}
+
+/// What a container gets of the mounts below a path of the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Recursion {
+    /// Nothing.
+    Disabled,
+    /// It can write to them, even if the path itself is read-only.
+    Writable,
+    /// It can only read them. The container does not start if the kernel cannot ensure that.
+    ReadOnly,
+}
+
+impl Propagation {
+    /// Every value.
+    pub const ALL: [Self; 6] = [
+        Self::Private,
+        Self::RecursivePrivate,
+        Self::Shared,
+        Self::RecursiveShared,
+        Self::Slave,
+        Self::RecursiveSlave,
+    ];
+
+    /// The name that Docker gives it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Private => "private",
+            Self::RecursivePrivate => "rprivate",
+            Self::Shared => "shared",
+            Self::RecursiveShared => "rshared",
+            Self::Slave => "slave",
+            Self::RecursiveSlave => "rslave",
+        }
+    }
+}
+
+impl Recursion {
+    /// Every value.
+    pub const ALL: [Self; 3] = [Self::Disabled, Self::Writable, Self::ReadOnly];
+
+    /// The name that Docker gives it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Disabled => "disabled",
+            Self::Writable => "writable",
+            Self::ReadOnly => "readonly",
+        }
+    }
+}
+
+impl BindOptions {
+    /// Parses `target=PATH,bind-propagation=…,bind-recursive=…`.
+    pub(super) fn parse(value: &str) -> Result<Self, String> {
+        let wrong = || {
+            format!(
+                "the parameter bind-options={value:?} must be target=PATH[,bind-propagation=MODE][,bind-recursive=MODE], such as target=/host,bind-propagation=rslave"
+            )
+        };
+        let mut options = Self::default();
+        for part in parts(value) {
+            match pair(&part) {
+                ("target", path) => options.target = path.to_owned(),
+                ("bind-propagation", name) => {
+                    let found = Propagation::ALL.into_iter().find(|one| one.name() == name);
+                    options.propagation = Some(found.ok_or_else(wrong)?);
+                }
+                ("bind-recursive", name) => {
+                    let found = Recursion::ALL.into_iter().find(|one| one.name() == name);
+                    options.recursion = Some(found.ok_or_else(wrong)?);
+                }
+                _ => return Err(wrong()),
+            }
+        }
+        if options.target.starts_with('/') { Ok(options) } else { Err(wrong()) }
+    }
 }
 
 impl Mount {
@@ -84,17 +200,18 @@ impl Mount {
             options: BTreeMap::new(),
             labels: BTreeMap::new(),
             is_empty,
+            subpath: None,
         };
         Ok(Self { target: target.to_owned(), source, read_only })
     }
 
-    /// Parses `type=volume,source=NAME,target=PATH,…` or `type=tmpfs,target=PATH,…`.
+    /// Parses `type=volume,source=NAME,target=PATH,…` `type=image,source=NAME,target=PATH,…` or `type=tmpfs,target=PATH,…`.
     pub(super) fn parse(value: &str) -> Result<Self, String> {
         let wrong = |problem: &str| format!("the parameter mount={value:?} is invalid: {problem}");
         let (mut kind, mut target, mut read_only) = ("volume".to_owned(), String::new(), false);
         let (mut name, mut driver, mut is_empty) = (None, None, false);
         let (mut options, mut labels) = (BTreeMap::new(), BTreeMap::new());
-        let (mut bytes, mut mode) = (None, None);
+        let (mut bytes, mut mode, mut subpath) = (None, None, None);
         for part in parts(value) {
             let (key, text) = pair(&part);
             let is_on = || switch(text).ok_or_else(|| wrong(&format!("{key} must be true or false")));
@@ -104,6 +221,7 @@ impl Mount {
                 "target" | "destination" | "dst" => target = text.to_owned(),
                 "readonly" | "ro" => read_only = is_on()?,
                 "volume-nocopy" => is_empty = is_on()?,
+                "volume-subpath" | "image-subpath" => subpath = Some(text.to_owned()),
                 // An empty name means the driver `local`, as in the engine.
                 "volume-driver" => driver = Some(text.to_owned()).filter(|driver| !driver.is_empty()),
                 "volume-opt" | "volume-label" => {
@@ -131,10 +249,15 @@ impl Mount {
             "volume" if name.as_deref().is_some_and(|name| !is_name(name)) => {
                 return Err(wrong(&format!("source must be the name of a volume; {USE_VOLUMES}")));
             }
-            "volume" => MountSource::Volume { name, driver, options, labels, is_empty },
+            "volume" => MountSource::Volume { name, driver, options, labels, is_empty, subpath },
+            "image" => {
+                let name = name.unwrap_or_default();
+                check_image(&name).map_err(|problem| wrong(&problem))?;
+                MountSource::Image { name, subpath }
+            }
             "tmpfs" => MountSource::Tmpfs { size: bytes, mode },
             "bind" => return Err(wrong(USE_VOLUMES)),
-            _ => return Err(wrong("type must be volume or tmpfs")),
+            _ => return Err(wrong("type must be volume, image or tmpfs")),
         };
         Ok(Self { target, source, read_only })
     }

@@ -3,11 +3,15 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::spelled::Spelled;
 use super::{is_name, pair, parts};
 
 /// The name by which frameworks ask for Docker's own network `bridge` in a container of type MESOS. It is the default
 /// of Marathon's flag `--mesos_bridge_name`.
 pub const MESOS_BRIDGE: &str = "mesos-bridge";
+
+/// The option of an endpoint with the name of its network device (Docker 28 and newer).
+pub(super) const INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
 
 /// How a container joins a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -19,18 +23,29 @@ pub struct NetworkEndpoint {
     /// Fixed IPv4 address.
     pub ipv4: Option<Ipv4Addr>,
     /// Fixed IPv6 address.
-    pub ipv6: Option<Ipv6Addr>,
+    pub ipv6: Option<Spelled<Ipv6Addr>>,
     /// Fixed hardware address.
     pub mac_address: Option<String>,
     /// Additional link-local addresses.
-    pub link_local_ips: Vec<IpAddr>,
+    pub link_local_ips: Vec<Spelled<IpAddr>>,
     /// The network with the highest number has the container's default gateway (Docker 28 and newer).
     pub gateway_priority: Option<i64>,
+    /// Name of the network device in the container.
+    pub interface_name: Option<String>,
     /// Options for the driver of the network.
     pub driver_options: BTreeMap<String, String>,
 }
 
 impl NetworkEndpoint {
+    /// Moves the name of the network device to the options of the driver, where the engine expects it.
+    #[must_use]
+    pub fn for_engine(mut self) -> Self {
+        if let Some(name) = self.interface_name.take() {
+            self.driver_options.entry(INTERFACE_NAME.to_owned()).or_insert(name);
+        }
+        self
+    }
+
     /// Parses `NAME`, or `name=NAME,alias=ALIAS,ip=ADDRESS,…`.
     pub(super) fn parse(value: &str) -> Result<Self, String> {
         let wrong = |problem: &str| format!("the parameter network={value:?} is invalid: {problem}");
@@ -54,7 +69,14 @@ impl NetworkEndpoint {
                     "mac-address" => endpoint.mac_address = Some(mac_address(text)?),
                     "driver-opt" => {
                         let (name, value) = pair(text);
-                        endpoint.driver_options.insert(name.to_owned(), value.to_owned());
+                        if name == INTERFACE_NAME
+                            && endpoint.interface_name.is_none()
+                            && endpoint.driver_options.is_empty()
+                        {
+                            endpoint.interface_name = Some(value.to_owned());
+                        } else {
+                            endpoint.driver_options.insert(name.to_owned(), value.to_owned());
+                        }
                     }
                     _ => return Err(wrong(&format!("the option {key:?} is not supported"))),
                 }
@@ -96,8 +118,9 @@ pub struct PublishedPort {
 }
 
 impl PublishedPort {
-    /// Parses `[IP:]HOST:CONTAINER[/PROTOCOL]`. An IPv6 address is in brackets.
-    pub(super) fn parse(value: &str) -> Result<Self, String> {
+    /// Parses `[IP:]HOST[-LAST]:CONTAINER[/PROTOCOL]`, and also returns the last port of such a range. An IPv6 address is
+    /// in brackets.
+    pub(super) fn parse(value: &str) -> Result<(Self, Option<u16>), String> {
         let wrong = || {
             format!(
                 "the parameter publish={value:?} must be [ADDRESS:]HOST-PORT:CONTAINER-PORT[/PROTOCOL], such as 8080:80 or 127.0.0.1:5353:53/udp"
@@ -114,12 +137,15 @@ impl PublishedPort {
         if !is_protocol(&protocol) {
             return Err(wrong());
         }
-        Ok(Self {
-            address: address.transpose().map_err(|_| wrong())?,
-            host: port(host)?,
-            container: port(container)?,
-            protocol,
-        })
+        let (host, last) = match host.split_once('-') {
+            Some((first, last)) => (port(first)?, Some(port(last)?)),
+            None => (port(host)?, None),
+        };
+        if last.is_some_and(|last| last < host) {
+            return Err(wrong());
+        }
+        let address = address.transpose().map_err(|_| wrong())?;
+        Ok((Self { address, host, container: port(container)?, protocol }, last))
     }
 }
 

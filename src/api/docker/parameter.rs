@@ -2,19 +2,26 @@
 
 use std::time::Duration;
 
-use super::mount::Mount;
+use super::devices::{Device, DiskLimit, Gpus, device, gpus, is_cdi_name};
+use super::mount::{BindOptions, Mount};
 use super::network::{NetworkEndpoint, PublishedPort, mac_address};
+use super::other_container::OtherContainer;
 use super::permission::capability;
-use super::{is_name, is_own_label, pair, parts, size, switch, thousandths};
+use super::spelled::Spelled;
+use super::{is_name, is_own_label, pair, size, switch, thousandths};
 use crate::v1;
 
+/// The log drivers that send the log nowhere. Agents use their own driver instead of them.
+pub const ENGINE_LOG_DRIVERS: [&str; 3] = ["json-file", "local", "none"];
 /// The supported parameters, for error messages.
-const SUPPORTED_PARAMETERS: &str = "add-host, attach, blkio-weight, cap-add, cap-drop, cgroup-parent, \
-     cpu-period, cpu-quota, cpu-shares, cpus, cpuset-cpus, device, device-cgroup-rule, dns, dns-option, \
-     dns-search, domainname, entrypoint, env, gpus, group-add, hostname, init, interactive, ipc, label, \
-     log-driver, log-opt, mac-address, memory, memory-swap, mount, network, oom-score-adj, pid, pids-limit, \
-     platform, publish, read-only, runtime, security-opt, shm-size, stop-signal, stop-timeout, sysctl, tmpfs, tty, ulimit, \
-     user, userns, volume, workdir";
+const SUPPORTED_PARAMETERS: &str = "add-host, annotation, attach, bind-options, blkio-weight, blkio-weight-device, \
+     cap-add, cap-drop, cgroup-parent, cgroupns, cpu-period, cpu-quota, cpu-rt-period, cpu-rt-runtime, cpu-shares, \
+     cpus, cpuset-cpus, device, device-cgroup-rule, device-read-bps, device-read-iops, device-write-bps, \
+     device-write-iops, dns, dns-option, dns-search, domainname, entrypoint, env, gpus, group-add, hostname, init, \
+     interactive, ipc, label, link, log-driver, log-opt, mac-address, memory, memory-swap, memory-swappiness, mount, \
+     network, oom-kill-disable, oom-score-adj, pid, pids-limit, platform, publish, read-only, runtime, security-opt, \
+     shm-size, stop-signal, stop-timeout, storage-opt, sysctl, tmpfs, tty, ulimit, user, userns, uts, volume, \
+     volumes-from, workdir";
 /// Longest time that a container can have to end. Docker's "for ever" becomes this.
 const MAX_STOP_SECONDS: i64 = 365 * 24 * 3_600;
 
@@ -24,24 +31,37 @@ const MAX_STOP_SECONDS: i64 = 365 * 24 * 3_600;
 #[expect(missing_docs, reason = "each is named as the flag of `docker run` that it stands for")]
 pub enum Parameter {
     AddHost(String),
+    Annotation(String, String),
     /// `stdin`, `stdout` or `stderr`.
     Attach(String),
+    /// Options for a host path in `container.volumes`. `docker run` has them in its flag `mount`.
+    BindOptions(BindOptions),
     BlkioWeight(i64),
-    /// Without `CAP_`; `ALL` for all capabilities.
+    /// `ALL` for all capabilities. [`Parameter::parse`] returns capital letters without `CAP_`.
     CapAdd(String),
     CapDrop(String),
+    /// `device=VENDOR/CLASS=NAME`: a device of the Container Device Interface.
+    CdiDevice(String),
     CgroupParent(String),
+    /// `host` or `private`.
+    Cgroupns(String),
     /// Microseconds.
     CpuPeriod(i64),
     /// Microseconds in each period; -1 for no limit.
     CpuQuota(i64),
+    /// Microseconds.
+    CpuRtPeriod(i64),
+    /// Microseconds in each period.
+    CpuRtRuntime(i64),
     /// 0 for the engine's default.
     CpuShares(i64),
     /// Thousandths of a cpu; 0 for no limit.
-    Cpus(i64),
+    Cpus(Spelled<i64>),
     CpusetCpus(String),
     Device(Device),
     DeviceCgroupRule(String),
+    /// What is limited, the path of the disk, and the limit.
+    DiskLimit(DiskLimit, String, i64),
     Dns(String),
     DnsOption(String),
     DnsSearch(String),
@@ -55,8 +75,11 @@ pub enum Parameter {
     Init(bool),
     Interactive(bool),
     Ipc(String),
+    IpcOf(OtherContainer),
     Label(String, String),
-    /// A driver whose log stays with the engine, or `none`. The agent reads the output in any case.
+    /// Another container, and a second name for it.
+    Link(OtherContainer, String),
+    /// The agent reads the output in any case.
     LogDriver(String),
     LogOpt(String, String),
     MacAddress(String),
@@ -64,18 +87,28 @@ pub enum Parameter {
     Memory(i64),
     /// Bytes of memory and swap space together; -1 for no limit.
     MemorySwap(i64),
+    /// From 0 to 100.
+    MemorySwappiness(i64),
     /// `volume` and `mount`.
     Mount(Mount),
     Network(NetworkEndpoint),
+    /// `network=container:NAME`.
+    NetworkOfContainer(String),
     /// `network=service:NAME`: the network of the container of another service of the same compose project.
     NetworkOfService(String),
+    /// `network=none`.
+    NoNetwork,
+    OomKillDisable(bool),
     OomScoreAdj(i64),
     Pid(String),
+    PidOf(OtherContainer),
     /// 0 or -1 for no limit.
     PidsLimit(i64),
     /// Such as `linux/arm64`.
     Platform(String),
     Publish(PublishedPort),
+    /// The engine chooses a free port of the host, from that of the first part to the second part.
+    PublishInRange(PublishedPort, u16),
     ReadOnly(bool),
     Runtime(String),
     SecurityOpt(String),
@@ -84,6 +117,7 @@ pub enum Parameter {
     StopSignal(String),
     /// Seconds; -1 for no limit.
     StopTimeout(i64),
+    StorageOpt(String, String),
     Sysctl(String, String),
     /// Mount path and options.
     Tmpfs(String, String),
@@ -95,32 +129,22 @@ pub enum Parameter {
     },
     User(String),
     Userns(String),
+    Uts(String),
+    VolumesFrom {
+        source: OtherContainer,
+        read_only: bool,
+    },
     Workdir(String),
 }
 
-/// A device of the host.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Device {
-    /// Path on the host.
-    pub host: String,
-    /// Path in the container.
-    pub container: String,
-    /// What the container may do: some of `r` (read), `w` (write) and `m` (create).
-    pub permissions: String,
-}
-
-/// A request for GPUs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Gpus {
-    /// Number of devices; -1 for all. None if `ids` names them.
-    pub count: Option<i64>,
-    /// Certain devices, by their indices or UUIDs.
-    pub ids: Vec<String>,
-    /// What the container can use of the driver, such as `gpu` and `compute`.
-    pub capabilities: Vec<String>,
-}
-
 impl Parameter {
+    /// A limit of so many cpus; 0 for none.
+    #[must_use]
+    pub fn cpus(amount: f64) -> Self {
+        let text = amount.to_string();
+        Self::Cpus(Spelled::new(thousandths(&text).unwrap_or(i64::MAX), &text))
+    }
+
     /// Parses a parameter.
     ///
     /// # Errors
@@ -143,6 +167,12 @@ impl Parameter {
                 .map(parameter)
                 .ok_or_else(|| bad(&format!("a whole number from {least} to {most}")));
         }
+        if let Some(parameter) = of_other_container(key, value) {
+            return parameter.map_err(bad);
+        }
+        if let Some(limit) = DiskLimit::ALL.into_iter().find(|limit| limit.key() == key) {
+            return disk_limit(limit, value).ok_or_else(|| bad("PATH:NUMBER, such as /dev/sda:300"));
+        }
         if let Some((words, parameter)) = word(key) {
             let form = || bad(&words.join(" or "));
             return if words.contains(&value) { Ok(parameter(value.to_owned())) } else { Err(form()) };
@@ -150,14 +180,17 @@ impl Parameter {
         let a_size = || bad("a size, such as 64m or 1g");
         Ok(match key {
             "label" | "l" => label(value)?,
-            "network" | "net" => match value.strip_prefix("service:") {
-                Some(service) if is_name(service) => Self::NetworkOfService(service.to_owned()),
-                Some(_) => return Err(bad("service:NAME")),
-                None => Self::Network(NetworkEndpoint::parse(value)?),
-            },
+            "network" | "net" if value == "none" => Self::NoNetwork,
+            "network" | "net" => Self::Network(NetworkEndpoint::parse(value)?),
+            "log-driver" if value.is_empty() => return Err(bad("the name of a driver")),
+            "log-driver" => Self::LogDriver(value.to_owned()),
             "platform" if is_platform(value) => Self::Platform(value.to_owned()),
             "platform" => return Err(bad("SYSTEM[/PROCESSOR[/VARIANT]], such as linux/amd64")),
-            "publish" | "p" => Self::Publish(PublishedPort::parse(value)?),
+            "publish" | "p" => match PublishedPort::parse(value)? {
+                (port, None) => Self::Publish(port),
+                (port, Some(last)) => Self::PublishInRange(port, last),
+            },
+            "bind-options" => Self::BindOptions(BindOptions::parse(value)?),
             "volume" | "v" => Self::Mount(Mount::parse_volume(value)?),
             "mount" => Self::Mount(Mount::parse(value)?),
             "cap-add" => Self::CapAdd(capability(value)?),
@@ -166,22 +199,24 @@ impl Parameter {
             "memory" | "m" => Self::Memory(size(value).ok_or_else(a_size)?),
             "memory-swap" if value == "-1" => Self::MemorySwap(-1),
             "memory-swap" => Self::MemorySwap(size(value).ok_or_else(a_size)?),
-            "cpus" => Self::Cpus(thousandths(value).ok_or_else(|| bad("a number of cpus, such as 0.5"))?),
+            "cpus" => cpus(value).ok_or_else(|| bad("a number of cpus, such as 0.5"))?,
             "gpus" => Self::Gpus(gpus(value).ok_or_else(|| bad("all, a number, or device=ID,ID"))?),
+            "device" if is_cdi_name(value) => Self::CdiDevice(value.to_owned()),
             "device" => {
                 Self::Device(device(value).ok_or_else(|| bad("HOST-PATH[:CONTAINER-PATH][:PERMISSIONS]"))?)
             }
             "ulimit" => ulimit(value).ok_or_else(|| bad("NAME=SOFT[:HARD]"))?,
-            "name" => {
-                return Err("the parameter name is not allowed: the agent names the container".to_owned());
-            }
-            "privileged" => return Err("use docker.privileged instead of the parameter".to_owned()),
-            other => {
-                return Err(format!(
-                    "the parameter {other:?} is not supported; supported parameters: {SUPPORTED_PARAMETERS}"
-                ));
-            }
+            other => return Err(refusal(other)),
         })
+    }
+}
+
+/// Why a key is no parameter.
+fn refusal(key: &str) -> String {
+    match key {
+        "name" => "the parameter name is not allowed: the agent names the container".to_owned(),
+        "privileged" => "use docker.privileged instead of the parameter".to_owned(),
+        _ => format!("the parameter {key:?} is not supported; supported parameters: {SUPPORTED_PARAMETERS}"),
     }
 }
 
@@ -218,7 +253,9 @@ fn text(key: &str) -> Option<Make<String>> {
 /// A parameter whose value is a name and a text, and the character between them.
 fn two_texts(key: &str) -> Option<(char, MakeOfTwo)> {
     Some(match key {
+        "annotation" => ('=', Parameter::Annotation),
         "log-opt" => ('=', Parameter::LogOpt),
+        "storage-opt" => ('=', Parameter::StorageOpt),
         "sysctl" => ('=', Parameter::Sysctl),
         "tmpfs" => (':', Parameter::Tmpfs),
         _ => return None,
@@ -229,6 +266,7 @@ fn on_or_off(key: &str) -> Option<Make<bool>> {
     Some(match key {
         "init" => Parameter::Init,
         "interactive" | "i" => Parameter::Interactive,
+        "oom-kill-disable" => Parameter::OomKillDisable,
         "read-only" => Parameter::ReadOnly,
         "tty" | "t" => Parameter::Tty,
         _ => return None,
@@ -241,7 +279,10 @@ fn whole_number(key: &str) -> Option<(i64, i64, Make<i64>)> {
         "blkio-weight" => (10, 1_000, Parameter::BlkioWeight),
         "cpu-period" => (1_000, 1_000_000, Parameter::CpuPeriod),
         "cpu-quota" => (-1, i64::from(u32::MAX), Parameter::CpuQuota),
+        "cpu-rt-period" => (0, i64::from(u32::MAX), Parameter::CpuRtPeriod),
+        "cpu-rt-runtime" => (-1, i64::from(u32::MAX), Parameter::CpuRtRuntime),
         "cpu-shares" => (0, 262_144, Parameter::CpuShares),
+        "memory-swappiness" => (0, 100, Parameter::MemorySwappiness),
         "oom-score-adj" => (-1_000, 1_000, Parameter::OomScoreAdj),
         "pids-limit" => (-1, i64::from(u32::MAX), Parameter::PidsLimit),
         "stop-timeout" => (-1, MAX_STOP_SECONDS, Parameter::StopTimeout),
@@ -249,18 +290,52 @@ fn whole_number(key: &str) -> Option<(i64, i64, Make<i64>)> {
     })
 }
 
-/// A parameter whose value is one of a few words. Containers cannot share these namespaces with other containers,
-/// because the names of those are not known in advance. They can have no log driver that sends the log elsewhere,
-/// because the agent would not see the output.
+/// A parameter whose value is one of a few words.
 fn word(key: &str) -> Option<(&'static [&'static str], Make<String>)> {
     Some(match key {
         "attach" | "a" => (&["stdin", "stdout", "stderr"], Parameter::Attach),
-        "log-driver" => (&["json-file", "local", "none"], Parameter::LogDriver),
+        "cgroupns" => (&["host", "private"], Parameter::Cgroupns),
         "ipc" => (&["private", "none", "shareable", "host"], Parameter::Ipc),
         "pid" => (&["host"], Parameter::Pid),
         "userns" => (&["host"], Parameter::Userns),
+        "uts" => (&["host"], Parameter::Uts),
         _ => return None,
     })
+}
+
+/// A parameter whose value names another container. The error is the form that the value must have.
+fn of_other_container(key: &str, value: &str) -> Option<Result<Parameter, &'static str>> {
+    let is_other = value.starts_with("service:") || value.starts_with("container:");
+    let other = || OtherContainer::parse(value).ok_or("service:NAME or container:NAME");
+    Some(match key {
+        "ipc" if is_other => other().map(Parameter::IpcOf),
+        "pid" if is_other => other().map(Parameter::PidOf),
+        "network" | "net" if is_other => other().map(|other| match other {
+            OtherContainer::Service(name) => Parameter::NetworkOfService(name),
+            OtherContainer::Named(name) => Parameter::NetworkOfContainer(name),
+        }),
+        "volumes-from" => OtherContainer::parse_with_mode(value)
+            .map(|(source, read_only)| Parameter::VolumesFrom { source, read_only })
+            .ok_or("CONTAINER[:ro] or service:NAME[:ro]"),
+        "link" => OtherContainer::parse_with_alias(value)
+            .map(|(other, alias)| Parameter::Link(other, alias))
+            .ok_or("CONTAINER[:ALIAS] or service:NAME:ALIAS"),
+        _ => return None,
+    })
+}
+
+fn disk_limit(limit: DiskLimit, value: &str) -> Option<Parameter> {
+    let (path, amount) = value.rsplit_once(':').filter(|(path, _)| path.starts_with('/'))?;
+    let amount = match limit {
+        DiskLimit::Weight => amount.parse().ok().filter(|weight| (10..=1_000).contains(weight))?,
+        DiskLimit::ReadBytes | DiskLimit::WrittenBytes => size(amount)?,
+        DiskLimit::Reads | DiskLimit::Writes => amount.parse().ok().filter(|count| *count >= 0)?,
+    };
+    Some(Parameter::DiskLimit(limit, path.to_owned(), amount))
+}
+
+fn cpus(value: &str) -> Option<Parameter> {
+    Some(Parameter::Cpus(Spelled::new(thousandths(value)?, value)))
 }
 
 fn is_platform(text: &str) -> bool {
@@ -275,52 +350,6 @@ fn label(value: &str) -> Result<Parameter, String> {
         ));
     }
     Ok(Parameter::Label(name.to_owned(), text.to_owned()))
-}
-
-/// Reads `all`, `2`, or parts such as `count=2,"capabilities=compute,utility"`. Docker wants quotes around
-/// `device=0,1`, too; here they can be absent.
-fn gpus(text: &str) -> Option<Gpus> {
-    let list = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-    let mut gpus = Gpus { capabilities: vec!["gpu".to_owned()], ..Gpus::default() };
-    for part in parts(text) {
-        match part.split_once('=') {
-            Some(("device", ids)) => gpus.ids.extend(list(ids)),
-            Some(("capabilities", names)) => gpus.capabilities.extend(list(names)),
-            None if !gpus.ids.is_empty() => gpus.ids.push(part),
-            None | Some(("count", _)) if gpus.count.is_none() => {
-                let count = part.trim_start_matches("count=");
-                gpus.count = Some(if count == "all" {
-                    -1
-                } else {
-                    count.parse::<i64>().ok().filter(|count| *count > 0)?
-                });
-            }
-            _ => return None,
-        }
-    }
-    if gpus.ids.is_empty() {
-        gpus.count = gpus.count.or(Some(1));
-    }
-    let is_valid = gpus.ids.is_empty() != gpus.count.is_none();
-    let has_empty = gpus.ids.iter().chain(&gpus.capabilities).any(String::is_empty);
-    (is_valid && !has_empty).then_some(gpus)
-}
-
-fn device(text: &str) -> Option<Device> {
-    let is_permissions = |text: &str| !text.is_empty() && text.chars().all(|letter| "rwm".contains(letter));
-    let (host, container, permissions) = match text.split(':').collect::<Vec<_>>()[..] {
-        [host] => (host, host, "rwm"),
-        [host, permissions] if is_permissions(permissions) => (host, host, permissions),
-        [host, container] => (host, container, "rwm"),
-        [host, container, permissions] if is_permissions(permissions) => (host, container, permissions),
-        _ => return None,
-    };
-    let is_valid = host.starts_with('/') && container.starts_with('/');
-    is_valid.then(|| Device {
-        host: host.to_owned(),
-        container: container.to_owned(),
-        permissions: permissions.to_owned(),
-    })
 }
 
 fn ulimit(text: &str) -> Option<Parameter> {

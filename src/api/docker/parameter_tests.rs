@@ -12,9 +12,9 @@ fn parsed(key: &str, value: &str) -> Parameter {
 #[test]
 fn values_become_types() {
     for (key, value, expected) in [
-        ("cpus", "0", Parameter::Cpus(0)),
-        ("cpus", "1.25", Parameter::Cpus(1_250)),
-        ("cpus", ".05", Parameter::Cpus(50)),
+        ("cpus", "0", Parameter::cpus(0.0)),
+        ("cpus", "1.25", Parameter::Cpus(Spelled::new(1_250, "1.25"))),
+        ("cpus", ".05", Parameter::Cpus(Spelled::new(50, ".05"))),
         ("memory", "0", Parameter::Memory(0)),
         ("memory-swap", "-1", Parameter::MemorySwap(-1)),
         ("stop-timeout", "30", Parameter::StopTimeout(30)),
@@ -30,7 +30,9 @@ fn values_become_types() {
 #[test]
 fn gpus_are_all_some_or_certain_ones() {
     let gpus = |text: &str| match parsed("gpus", text) {
-        Parameter::Gpus(Gpus { count, ids, capabilities }) => (count, ids.join(" "), capabilities.join(" ")),
+        Parameter::Gpus(Gpus { count, ids, capabilities, .. }) => {
+            (count, ids.join(" "), capabilities.join(" "))
+        }
         other => panic!("{other:?}"),
     };
     let gpu = || "gpu".to_owned();
@@ -43,7 +45,7 @@ fn gpus_are_all_some_or_certain_ones() {
     let all = "gpu compute utility".to_owned();
     assert_eq!(gpus(capabilities), (Some(1), String::new(), all.clone()));
     assert_eq!(gpus(&format!("all,{capabilities}")), (Some(-1), String::new(), all));
-    for bad in ["", "0", "device=", "1,device=0", "1,2", "driver=x"] {
+    for bad in ["", "0", "device=", "1,device=0", "1,2", "vendor=x"] {
         assert!(Parameter::parse("gpus", bad).is_err(), "{bad}");
     }
 }
@@ -66,7 +68,7 @@ fn networks_have_a_short_and_a_long_form() {
         "service:a,b",
         "host",
         "name=host",
-        "container:x",
+        "container:",
         "name=container:x",
         "alias=db",
         "name=a,ip=x",
@@ -135,6 +137,19 @@ fn what_gives_power_over_the_host_needs_a_permission() {
         ("ipc", "host"),
         ("pid", "host"),
         ("userns", "host"),
+        ("uts", "host"),
+        ("cgroupns", "host"),
+        ("ipc", "container:x"),
+        ("pid", "container:x"),
+        ("network", "container:x"),
+        ("volumes-from", "x:ro"),
+        ("link", "x"),
+        ("bind-options", "target=/a,bind-propagation=rshared"),
+        ("log-driver", "syslog"),
+        ("cpu-rt-runtime", "400"),
+        ("oom-kill-disable", "true"),
+        ("annotation", "a=b"),
+        ("device", "nvidia.com/gpu=all"),
         ("runtime", "runc"),
         ("cgroup-parent", "/"),
         ("oom-score-adj", "-1"),
@@ -156,6 +171,10 @@ fn what_gives_power_over_the_host_needs_a_permission() {
         ("cap-add", "CAP_NET_RAW"),
         ("security-opt", "no-new-privileges:true"),
         ("ipc", "private"),
+        ("ipc", "service:db"),
+        ("volumes-from", "service:db:ro"),
+        ("bind-options", "target=/a,bind-propagation=rslave"),
+        ("log-driver", "local"),
         ("oom-score-adj", "500"),
         ("volume", "data:/data"),
         ("mount", "source=m,target=/m,volume-opt=type=tmpfs,volume-opt=device=tmpfs"),
@@ -170,10 +189,17 @@ fn malformed_parameters_are_refused() {
     for (key, value) in [
         ("privileged", "true"),
         ("name", "x"),
-        ("pid", "container:x"),
-        ("ipc", "container:x"),
+        ("pid", "container:"),
+        ("ipc", "other:x"),
+        ("link", "a:b c"),
+        ("volumes-from", "a:shared"),
+        ("device-read-bps", "sda:1"),
+        ("blkio-weight-device", "/dev/sda:5"),
+        ("bind-options", "target=/a,bind-propagation=up"),
+        ("publish", "90-80:80"),
+        ("mount", "type=image,target=/a"),
         ("cap-add", "EVERYTHING"),
-        ("log-driver", "syslog"),
+        ("log-driver", ""),
         ("label", "mesita.owner=/var/lib/other"),
         ("l", "mesita.temporary"),
         ("label", "MESITA_RUN_ID=x"),
@@ -200,4 +226,98 @@ fn the_stop_timeout_is_found_among_the_parameters() {
     let given = [parameter("stop-timeout", "3"), parameter("stop-timeout", "90")];
     assert_eq!(stop_timeout(&given), Some(Duration::from_secs(90)));
     assert!(stop_timeout(&[parameter("stop-timeout", "-1")]) > Some(Duration::from_secs(3_600)));
+}
+
+/// Definitions of apps hold these texts. Each must come back unchanged.
+#[test]
+fn flags_are_written_as_they_were_read() {
+    let flags = r#"add-host=six:::1
+annotation=a=b=c
+attach=stdin
+bind-options=target=/host,bind-propagation=rslave,bind-recursive=disabled
+blkio-weight=300
+blkio-weight-device=/dev/sda:300
+cap-add=NET_ADMIN
+cap-drop=cap_mknod
+cgroup-parent=/a
+cgroupns=host
+cpu-period=50000
+cpu-quota=25000
+cpu-rt-period=1000
+cpu-rt-runtime=400
+cpu-shares=0
+cpus=0.12345
+cpuset-cpus=0-1
+device=/dev/fuse:/dev/fuse:rw
+device=nvidia.com/gpu=all
+device-cgroup-rule=c 1:3 mr
+device-read-bps=/dev/sda:1024
+device-read-iops=/dev/sda:10
+device-write-bps=/dev/sda:1024
+device-write-iops=/dev/sda:10
+dns=9.9.9.9
+dns-option=ndots:1
+dns-search=example.com
+domainname=example.com
+entrypoint=
+env=UNSET
+gpus=all
+gpus="device=0,3","capabilities=compute,video"
+gpus=2,driver=amd,"options=a=1,""b=2,3"""
+group-add=mail
+hostname=box
+init=false
+interactive=true
+ipc=shareable
+ipc=service:db
+label=a=
+link=container:db:database
+log-driver=syslog
+log-opt=tag=box
+mac-address=02:42:ac:11:00:02
+memory=0
+memory-swap=-1
+memory-swappiness=10
+mount=type=volume,source=a,target=/a,readonly,volume-nocopy,volume-driver=local,"volume-opt=o=addr=x,rw",volume-label=z=1,volume-label=mesita/project=p,volume-label=mesita/service=s
+mount=type=volume,source=a,target=/a,volume-subpath=b
+mount=type=image,source=nginx:1,target=/a,image-subpath=usr
+mount=type=tmpfs,target=/a,tmpfs-size=1024,tmpfs-mode=700
+network=none
+network=name=none
+network=service:vpn
+network=container:vpn
+network=name=a,alias=b,ip=10.0.0.2,ip6=FD00:0::2,link-local-ip=FE80::0001,gw-priority=-1,driver-opt=com.docker.network.endpoint.ifname=e,driver-opt=a=b
+network=name=a,driver-opt=a=b,driver-opt=com.docker.network.endpoint.ifname=e
+oom-kill-disable=true
+oom-score-adj=-500
+pid=host
+pid=container:db
+pids-limit=100
+platform=linux/arm64
+publish=[::1]:3868:3868/sctp
+publish=127.0.0.1:8000-8010:80/tcp
+read-only=true
+runtime=runc
+security-opt=label=disable
+shm-size=1024
+stop-signal=SIGINT
+stop-timeout=3
+storage-opt=size=1G
+sysctl=a.b=1
+tmpfs=/tmp
+tmpfs=/run:mode=755,ro
+tty=true
+ulimit=nofile=1:2
+user=1:1
+userns=host
+uts=host
+volumes-from=service:db:ro
+workdir=/a"#;
+    let flags: Vec<(&str, &str)> = flags.lines().map(pair).collect();
+    for (key, value) in &flags {
+        assert_eq!(parsed(key, value).to_flag(), (*key, (*value).to_owned()));
+    }
+    for key in SUPPORTED_PARAMETERS.split(", ").filter(|key| *key != "volume") {
+        assert!(flags.iter().any(|(tested, _)| *tested == key), "{key} has no example");
+    }
 }

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use super::mount::MountSource;
-use super::parameter::Parameter;
+use super::mount::{MountSource, Propagation};
+use super::other_container::OtherContainer;
+use super::parameter::{ENGINE_LOG_DRIVERS, Parameter};
 
 /// Every capability of Linux that Docker knows.
 pub const CAPABILITIES: &[&str] = &[
@@ -104,7 +105,27 @@ impl Parameter {
                     .then_some(Permission::Capability(name));
             }
             Self::Mount(mount) => return mount_permission(&mount.source),
-            Self::Ipc(mode) | Self::Pid(mode) | Self::Userns(mode) => mode == "host",
+            Self::Ipc(mode)
+            | Self::Pid(mode)
+            | Self::Userns(mode)
+            | Self::Uts(mode)
+            | Self::Cgroupns(mode) => mode == "host",
+            // Any container of the engine may have more power, or belong to others. A link reveals its environment.
+            Self::IpcOf(other)
+            | Self::PidOf(other)
+            | Self::Link(other, _)
+            | Self::VolumesFrom { source: other, .. } => matches!(other, OtherContainer::Named(_)),
+            Self::NetworkOfContainer(_) => true,
+            // What the container mounts would appear on the host.
+            Self::BindOptions(options) => {
+                matches!(options.propagation, Some(Propagation::Shared | Propagation::RecursiveShared))
+            }
+            // The engine itself connects to the receiver of the log, with its own files and credentials.
+            Self::LogDriver(driver) => !ENGINE_LOG_DRIVERS.contains(&driver.as_str()),
+            // The container could take the processors or the memory from the host. Annotations configure the runtime.
+            Self::CpuRtRuntime(microseconds) => *microseconds != 0,
+            Self::OomKillDisable(is_on) => *is_on,
+            Self::Annotation(..) | Self::CdiDevice(_) => true,
             // A lower value makes the kernel end processes of the host instead of the container.
             Self::OomScoreAdj(score) => *score < 0,
             Self::SecurityOpt(option) => !option.starts_with("no-new-privileges"),

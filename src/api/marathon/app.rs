@@ -286,6 +286,21 @@ pub struct Parameter {
     pub value: String,
 }
 
+impl Parameter {
+    /// What the flag says. None if it is malformed, which only data of earlier versions can be.
+    #[must_use]
+    pub fn parsed(&self) -> Option<crate::docker::Parameter> {
+        crate::docker::Parameter::parse(&self.key, &self.value).ok()
+    }
+}
+
+impl From<&crate::docker::Parameter> for Parameter {
+    fn from(parameter: &crate::docker::Parameter) -> Self {
+        let (key, value) = parameter.to_flag();
+        Self { key: key.to_owned(), value }
+    }
+}
+
 /// A host directory, a volume or a secret that is mounted in the container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -270,8 +270,11 @@ impl Fields {
             "mount" | "volume" | "v" | "tmpfs" => self.add("volumes", exact, ""),
             "publish" | "p" => self.add("ports", exact, ""),
             "network" | "net" => {
-                let network = value.split(',').find_map(|part| part.strip_prefix("name="));
-                self.add("networks", exact, network.unwrap_or(value));
+                let network = match parameter.parsed() {
+                    Some(mesita_api::docker::Parameter::Network(endpoint)) => endpoint.name,
+                    _ => value.clone(),
+                };
+                self.add("networks", exact, &network);
             }
             _ => self.add(&key.replace('-', "_"), exact, value),
         }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use mesita_api::archives::SnapshotPath;
 use mesita_api::docker;
-use mesita_api::marathon::{App, Parameter};
+use mesita_api::marathon::App;
 use mesita_compose::reader::model::{BuildContext, HostPort, Mount, MountSource, Port, Protocol, Service};
 use mesita_definitions::{AppSpec, PortSpec};
 
@@ -50,8 +50,8 @@ impl ServiceSummary {
         let spec = AppSpec::new(app.clone());
         let container = app.container.as_ref();
         let docker = container.and_then(|container| container.docker.as_ref());
-        let parameters = || docker.into_iter().flat_map(|docker| &docker.parameters);
-        let published = parameters().filter(|parameter| parameter.key == "publish");
+        let flags = docker.into_iter().flat_map(|docker| &docker.parameters);
+        let published = flags.filter(|flag| flag.key == "publish");
         let volumes = container.into_iter().flat_map(|container| &container.volumes).map(|volume| {
             let external = volume.external.as_ref().map(|external| external.name.as_str());
             // The digest of an archive means nothing to users.
@@ -72,7 +72,7 @@ impl ServiceSummary {
                 .filter_map(app_port)
                 .chain(published.map(|parameter| parameter.value.clone()))
                 .collect(),
-            volumes: volumes.chain(parameters().filter_map(engine_mount)).collect(),
+            volumes: volumes.chain(spec.parameters().filter_map(engine_mount)).collect(),
             depends_on: app.dependencies.iter().chain(labelled).cloned().collect(),
         }
     }
@@ -130,16 +130,17 @@ fn mount(mount: &Mount) -> String {
 }
 
 /// The volume or temporary file system in a flag of `docker run`. None for other flags.
-fn engine_mount(parameter: &Parameter) -> Option<String> {
-    match docker::Parameter::parse(&parameter.key, &parameter.value).ok()? {
+fn engine_mount(parameter: &docker::Parameter) -> Option<String> {
+    match parameter {
         docker::Parameter::Mount(mount) => {
             let source = match &mount.source {
                 docker::MountSource::Volume { name, .. } => name.as_deref(),
+                docker::MountSource::Image { name, .. } => Some(name.as_str()),
                 docker::MountSource::Tmpfs { .. } => Some("tmpfs"),
             };
             Some(mounted(source, &mount.target, mount.read_only))
         }
-        docker::Parameter::Tmpfs(target, _) => Some(mounted(Some("tmpfs"), &target, false)),
+        docker::Parameter::Tmpfs(target, _) => Some(mounted(Some("tmpfs"), target, false)),
         _ => None,
     }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mesita_api::docker;
-use mesita_api::marathon::{App, Detail, Parameter, SecretSource, Volume};
+use mesita_api::docker::Parameter;
+use mesita_api::marathon::{self, App, Detail, SecretSource, Volume};
 use mesita_definitions::{UnknownKeys, check, read};
 use serde_json::Value;
 
@@ -25,8 +25,8 @@ const KEYS: [(&str, &str); 7] = [
     ("/secrets", "secrets"),
 ];
 
-/// Why some keys have no effect.
-pub(super) const NOT_PASSED: &str = "mesita does not pass it to the engine";
+/// The path of a parameter in an app, before its index.
+const PARAMETER_PATH: &str = "/container/docker/parameters(";
 
 /// What the mapping finds out, for all services together.
 #[derive(Debug, Default)]
@@ -98,8 +98,8 @@ pub(super) struct Draft<'a> {
     pub(super) name: &'a str,
     pub(super) service: &'a Service,
     pub(super) labels: BTreeMap<String, String>,
-    /// Flags of `docker run`.
-    pub(super) parameters: Vec<Parameter>,
+    /// Flags of `docker run`, each with the place that asks for it.
+    parameters: Vec<(Place, Parameter)>,
     /// Files and folders of the host, and secrets of the cluster.
     pub(super) volumes: Vec<Volume>,
     /// The secrets of the cluster that `volumes` refers to.
@@ -158,18 +158,21 @@ impl<'a> Draft<'a> {
         self.warn(place, WarningKind::NotHonoured { reason });
     }
 
-    /// Adds the flag of `docker run` that does what a key of the service says.
-    pub(super) fn flag(&mut self, key: &str, flag: &str, value: impl Into<String>) {
-        self.flag_at(self.key(key), flag, value);
+    /// Adds the parameters that do what a key of the service says. [`Draft::finish`] checks their values.
+    pub(super) fn add(&mut self, key: &str, parameters: impl IntoIterator<Item = Parameter>) {
+        for parameter in parameters {
+            self.add_at(self.key(key), parameter);
+        }
     }
 
-    /// Adds the flag of `docker run` that does what the entry at `place` says.
-    pub(super) fn flag_at(&mut self, place: Place, flag: &str, value: impl Into<String>) {
-        let value = value.into();
-        match docker::Parameter::parse(flag, &value) {
-            Ok(_) => self.parameters.push(Parameter { key: flag.to_owned(), value }),
-            Err(rule) => self.refuse(place, ProblemKind::Refused { rule }),
-        }
+    /// Adds the parameter that does what the entry at `place` says.
+    pub(super) fn add_at(&mut self, place: Place, parameter: Parameter) {
+        self.parameters.push((place, parameter));
+    }
+
+    /// The parameters as Marathon writes them.
+    pub(super) fn flags(&self) -> Vec<marathon::Parameter> {
+        self.parameters.iter().map(|(_, parameter)| parameter.into()).collect()
     }
 
     /// Mounts a file or folder of the host.
@@ -243,7 +246,18 @@ impl<'a> Draft<'a> {
     fn refuse_parts(&mut self, details: &[Detail]) {
         for detail in details {
             let key = KEYS.iter().find(|(path, _)| detail.path.starts_with(path)).map_or("", |(_, key)| key);
-            self.refuse(self.key(key), ProblemKind::Refused { rule: detail.errors.join("; ") });
+            let index = detail.path.strip_prefix(PARAMETER_PATH).and_then(|rest| rest.strip_suffix(')'));
+            let parameter = index.and_then(|index| self.parameters.get(index.parse::<usize>().ok()?));
+            let place = parameter.map_or_else(|| self.key(key), |(place, _)| place.clone());
+            self.refuse(place, ProblemKind::Refused { rule: detail.errors.join("; ") });
         }
     }
+}
+
+/// A parameter for each entry of a mapping.
+pub(super) fn pairs(
+    entries: &BTreeMap<String, String>,
+    parameter: fn(String, String) -> Parameter,
+) -> impl Iterator<Item = Parameter> {
+    entries.iter().map(move |(name, value)| parameter(name.clone(), value.clone()))
 }

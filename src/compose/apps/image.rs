@@ -32,7 +32,7 @@ impl ImageFacts {
     pub fn of_app(app: &App) -> Self {
         let docker = app.container.iter().filter_map(|container| container.docker.as_ref());
         let volumes = docker.flat_map(|docker| &docker.parameters).filter_map(|parameter| {
-            let Ok(Parameter::Mount(mount)) = Parameter::parse(&parameter.key, &parameter.value) else {
+            let Parameter::Mount(mount) = parameter.parsed()? else {
                 return None;
             };
             // Only volumes to which the project gives no name have this label.

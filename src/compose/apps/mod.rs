@@ -3,12 +3,12 @@
 //! [`apps`] maps a [`Project`] in these steps:
 //!
 //! 1. `networks::LinkNames::of` finds the second names that services give each other with `links`.
-//! 2. `service::app` collects the parts of each app in a `Draft`: most keys become flags of `docker run`, which each
-//!    part of this module adds with `Draft::flag`.
+//! 2. `service::app` collects the parts of each app in a `Draft`: most keys become typed flags of `docker run`, which
+//!    each part of this module adds with `Draft::add`.
 //! 3. `Draft::finish` checks the app as the master does, so that no invalid app leaves this module.
 //!
 //! What an app cannot express is a [`Problem`] or a [`Warning`] at the key in the file. An unchanged service always
-//! becomes the same app.
+//! becomes the same app. So the keys that earlier versions accepted without an effect are in its [`extras()`].
 //!
 //! If the services run on several machines, `several_machines` decides how the others get the images and files of this one.
 //!
@@ -17,6 +17,7 @@
 //! builds images: a rebuilt image does not change its app.
 
 mod draft;
+mod extras;
 mod health;
 mod image;
 mod mounts;
@@ -35,6 +36,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+pub use extras::extras;
 pub use image::ImageFacts;
 use mesita_api::marathon::App;
 pub use names::{app_id, image_name};

@@ -1,17 +1,51 @@
 //! What the containers of a service mount: host paths, volumes, temporary file systems, secrets and configs.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use mesita_api::docker::comma_separated;
+use mesita_api::docker::{self, BindOptions, OtherContainer, Parameter};
 use mesita_api::task_labels::{PROJECT, SELINUX_LABELS, SERVICE, SelinuxLabel, SelinuxLabels};
 
-use super::draft::{Draft, NOT_PASSED, Place};
-use super::{FileToWrite, RequiredThing};
+use super::draft::{Context, Draft, Place};
+use super::{FileToWrite, RequiredThing, image_name};
 use crate::reader::ProblemKind;
 use crate::reader::model::{self, BindMount, FileContent, FileMount, Mount, MountSource};
 
 /// Permissions of secrets and configs, if the file does not say them.
 const DEFAULT_FILE_MODE: u32 = 0o444;
+
+/// How a container mounts a volume.
+#[derive(Clone, Copy, Default)]
+struct VolumeUse<'a> {
+    target: &'a str,
+    is_read_only: bool,
+    no_copy: bool,
+    subpath: Option<&'a str>,
+}
+
+impl VolumeUse<'_> {
+    /// The parameter for a volume with this name in the engine. `definition` has its driver, unless it is the default.
+    fn parameter(
+        self,
+        name: Option<&str>,
+        definition: Option<&model::Volume>,
+        labels: BTreeMap<String, String>,
+    ) -> Parameter {
+        let source = docker::MountSource::Volume {
+            name: name.map(str::to_owned),
+            driver: definition.and_then(|definition| definition.driver.clone()),
+            options: definition.map(|definition| definition.driver_options.clone()).unwrap_or_default(),
+            labels,
+            is_empty: self.no_copy,
+            subpath: self.subpath.map(str::to_owned),
+        };
+        Parameter::Mount(docker::Mount {
+            target: self.target.to_owned(),
+            source,
+            read_only: self.is_read_only,
+        })
+    }
+}
 
 /// Adds everything that a service mounts.
 pub(super) fn add(draft: &mut Draft<'_>) {
@@ -23,13 +57,19 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     if !labels.is_empty() {
         draft.labels.insert(SELINUX_LABELS.to_owned(), serde_json::json!(labels).to_string());
     }
+    let shared = add_volumes_from(draft);
     // The engine removes a volume that only the image declares with its container, and so with each update.
     let declared = draft.image().map(|image| image.volumes.as_slice()).unwrap_or_default();
     for path in declared.iter().map(|path| path.trim_end_matches('/')) {
         let is_mounted = service.mounts.iter().any(|mount| mount.target == path);
-        if !is_mounted {
+        if !is_mounted && !shared.contains(path) {
             let place = draft.key("image");
-            add_unnamed_volume(draft, place, path, Vec::new());
+            add_unnamed_volume(
+                draft,
+                place,
+                VolumeUse { target: path, ..VolumeUse::default() },
+                BTreeMap::new(),
+            );
         }
     }
     for mount in &service.secrets {
@@ -40,6 +80,50 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         let content = context.project.configs.get(&mount.source).map(|config| &config.content);
         add_file(draft, "configs", mount, content);
     }
+}
+
+/// Asks for the volumes that only the engine knows: those of containers outside of the project, and those without a name
+/// of other services. Returns the paths of the latter.
+fn add_volumes_from<'a>(draft: &mut Draft<'a>) -> BTreeSet<&'a str> {
+    let (context, service) = (draft.context, draft.service);
+    let mut shared = BTreeSet::new();
+    for entry in &service.volumes_from {
+        let is_needed = match &entry.source {
+            OtherContainer::Named(_) => true,
+            OtherContainer::Service(name) => {
+                let paths = unnamed_paths(context, name);
+                shared.extend(paths.iter().copied());
+                paths.iter().any(|path| service.mounts.iter().all(|mount| mount.target != *path))
+            }
+        };
+        if is_needed {
+            let parameter =
+                Parameter::VolumesFrom { source: entry.source.clone(), read_only: entry.is_read_only };
+            draft.add_at(draft.entry("volumes_from", &entry.position), parameter);
+        }
+    }
+    shared
+}
+
+/// The paths at which a service has volumes without a name: its own, and those that it gets from other services.
+fn unnamed_paths<'a>(context: &Context<'a>, name: &'a str) -> BTreeSet<&'a str> {
+    let (mut paths, mut seen, mut open) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
+    while let Some(name) = open.pop() {
+        let Some(service) = context.project.services.get(name).filter(|_| seen.insert(name)) else {
+            continue;
+        };
+        let is_unnamed = |mount: &&Mount| matches!(mount.source, MountSource::Volume { name: None, .. });
+        paths.extend(service.mounts.iter().filter(is_unnamed).map(|mount| mount.target.as_str()));
+        let declared = context.images.get(name).into_iter().flat_map(|image| &image.volumes);
+        let declared = declared.map(|path| path.trim_end_matches('/'));
+        paths.extend(declared.filter(|path| service.mounts.iter().all(|mount| mount.target != *path)));
+        for entry in &service.volumes_from {
+            if let OtherContainer::Service(source) = &entry.source {
+                open.push(source);
+            }
+        }
+    }
+    paths
 }
 
 /// The path of a mount in the container, if the engine must label its files, and the label.
@@ -56,27 +140,38 @@ fn add_mount(draft: &mut Draft<'_>, mount: &Mount) {
     let place = draft.entry("volumes", &mount.position);
     match &mount.source {
         MountSource::Bind(bind) => add_host_path(draft, place, bind, mount),
-        MountSource::Volume { subpath: Some(_), .. } => {
-            draft.unsupported(place, "a part of a volume (subpath)", "mount the whole volume");
-        }
-        MountSource::Volume { name, no_copy, subpath: None } => {
-            let mut options = Vec::new();
-            options.extend(mount.is_read_only.then(|| "readonly".to_owned()));
-            options.extend(no_copy.then(|| "volume-nocopy".to_owned()));
+        MountSource::Volume { name, no_copy, subpath, labels } => {
+            let used = VolumeUse {
+                target: &mount.target,
+                is_read_only: mount.is_read_only,
+                no_copy: *no_copy,
+                subpath: subpath.as_deref(),
+            };
             match name {
-                Some(name) => add_volume(draft, place, name, &mount.target, options),
-                None => add_unnamed_volume(draft, place, &mount.target, options),
+                // As with docker compose, a named volume has only the labels of its definition.
+                Some(name) => add_volume(draft, place, name, used),
+                None => add_unnamed_volume(draft, place, used, labels.clone()),
             }
         }
         MountSource::Tmpfs { options } => {
             let read_only = Some("ro").filter(|_| mount.is_read_only);
             let options = Some(options.as_str()).filter(|options| !options.is_empty());
             let options: Vec<&str> = options.into_iter().chain(read_only).collect();
-            let separator = if options.is_empty() { "" } else { ":" };
-            draft.flag_at(place, "tmpfs", format!("{}{separator}{}", mount.target, options.join(",")));
+            draft.add_at(place, Parameter::Tmpfs(mount.target.clone(), options.join(",")));
         }
-        MountSource::Image { .. } => {
-            draft.unsupported(place, "the mount of an image", "copy its files in a Dockerfile");
+        MountSource::Image { name, subpath } => {
+            // The source can also be a service, and then stands for its image.
+            let project = draft.context.project;
+            let of_service = project
+                .services
+                .get(name)
+                .map(|other| image_name(&project.name, name, other.image.as_deref()));
+            let source = docker::MountSource::Image {
+                name: of_service.unwrap_or_else(|| name.clone()),
+                subpath: subpath.clone(),
+            };
+            let (target, read_only) = (mount.target.clone(), mount.is_read_only);
+            draft.add_at(place, Parameter::Mount(docker::Mount { target, source, read_only }));
         }
     }
 }
@@ -85,8 +180,13 @@ fn add_host_path(draft: &mut Draft<'_>, place: Place, bind: &BindMount, mount: &
     if !bind.is_created {
         draft.require(place.clone(), RequiredThing::HostPath(bind.path.clone()));
     }
-    if bind.propagation.is_some() {
-        draft.has_no_effect(draft.entry("volumes.bind.propagation", &mount.position), NOT_PASSED);
+    if bind.propagation.is_some() || bind.recursion.is_some() {
+        let options = BindOptions {
+            target: mount.target.clone(),
+            propagation: bind.propagation,
+            recursion: bind.recursion,
+        };
+        draft.add_at(place.clone(), Parameter::BindOptions(options));
     }
     if bind.selinux.is_some() && (bind.path.to_string_lossy().contains(':') || mount.target.contains(':')) {
         let reason = "the engine cannot label a path with a colon; rename it, or label it with chcon";
@@ -96,47 +196,39 @@ fn add_host_path(draft: &mut Draft<'_>, place: Place, bind: &BindMount, mount: &
 }
 
 /// Mounts a volume that the project defines.
-fn add_volume(draft: &mut Draft<'_>, place: Place, key: &str, target: &str, mut options: Vec<String>) {
+fn add_volume(draft: &mut Draft<'_>, place: Place, key: &str, used: VolumeUse<'_>) {
     let project = draft.context.project;
     // Only `run --volume` can name a volume that the project does not define.
     let Some(definition) = project.volumes.get(key) else {
-        return draft.flag_at(place, "mount", volume(key, target, options));
+        return draft.add_at(place, used.parameter(Some(key), None, BTreeMap::new()));
     };
+    let mut labels = definition.labels.clone();
     if definition.is_external {
         draft.require(place.clone(), RequiredThing::Volume(definition.name.clone()));
     } else {
-        options.extend(definition.driver.iter().map(|driver| format!("volume-driver={driver}")));
-        let driver_options = definition.driver_options.iter();
-        options.extend(driver_options.map(|(name, value)| format!("volume-opt={name}={value}")));
-        let labels = definition.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let labels = labels.chain([(PROJECT, project.name.as_str())]);
-        options.extend(labels.map(|(name, value)| format!("volume-label={name}={value}")));
+        labels.insert(PROJECT.to_owned(), project.name.clone());
     }
-    draft.flag_at(place, "mount", volume(&definition.name, target, options));
+    draft.add_at(place, used.parameter(Some(&definition.name), Some(definition), labels));
 }
 
 /// Mounts a volume to which the project gives no name. It gets one that stays the same, so that an update of the
 /// service finds its data again, as with docker compose. The label with the name of the service tells the service
-/// framework that each instance needs a volume of its own (`definitions::value_for_instance`).
-fn add_unnamed_volume(draft: &mut Draft<'_>, place: Place, target: &str, mut options: Vec<String>) {
+/// framework that each instance needs a volume of its own (`AppSpec::flags_of_instance`).
+fn add_unnamed_volume(
+    draft: &mut Draft<'_>,
+    place: Place,
+    used: VolumeUse<'_>,
+    mut labels: BTreeMap<String, String>,
+) {
     if draft.service.one_off.is_some() {
         // The task gets a new volume, which the engine removes with its container.
-        options.splice(..0, ["type=volume".to_owned(), format!("target={target}")]);
-        return draft.flag_at(place, "mount", comma_separated(&options));
+        return draft.add_at(place, used.parameter(None, None, labels));
     }
     let (project, service) = (&draft.context.project.name, draft.name);
-    let name = format!("{project}_{service}_{:08x}", crc32c::crc32c(target.as_bytes()));
-    options.push(format!("volume-label={PROJECT}={project}"));
-    options.push(format!("volume-label={SERVICE}={service}"));
-    draft.flag_at(place, "mount", volume(&name, target, options));
+    let name = format!("{project}_{service}_{:08x}", crc32c::crc32c(used.target.as_bytes()));
+    labels.extend([(PROJECT.to_owned(), project.clone()), (SERVICE.to_owned(), service.to_owned())]);
+    draft.add_at(place, used.parameter(Some(&name), None, labels));
     draft.add_unnamed_volume(name);
-}
-
-/// The value of the flag `mount` for a volume.
-fn volume(name: &str, target: &str, options: Vec<String>) -> String {
-    let mut parts = vec!["type=volume".to_owned(), format!("source={name}"), format!("target={target}")];
-    parts.extend(options);
-    comma_separated(&parts)
 }
 
 /// Mounts a secret or config. `section` is the key under which the service names it.

@@ -2,21 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::docker::comma_separated;
+use mesita_api::docker::{NetworkEndpoint, OtherContainer, Parameter};
 use mesita_api::task_labels::{NETWORKS, NetworkSettings};
 use serde_json::json;
 
 use super::RequiredThing;
 use super::draft::{Draft, Findings, Place};
 use crate::reader::model::{Link, Network, NetworkMode, Project, Service, ServiceNetwork};
+use crate::reader::not_honoured::TAKEN_ALIAS;
 use crate::reader::{ProblemKind, WarningKind};
 
 /// The engine's own networks, in which containers have no names.
 const NETWORKS_WITHOUT_NAMES: [&str; 3] = ["bridge", "default", "none"];
 /// The network stack of the host, as a network.
 const HOST_NETWORK: &str = "host";
-/// The option of an endpoint with the name of its network device (Docker 28 and newer).
-const INTERFACE_NAME: &str = "com.docker.network.endpoint.ifname";
 
 /// How containers are connected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,8 +24,8 @@ pub(super) enum Connection {
     Host,
     /// They have addresses of their own.
     Own,
-    /// They use the network of another service.
-    OfService,
+    /// They use the network of another service or container.
+    OfOther,
     /// They have no network.
     None,
 }
@@ -71,7 +70,7 @@ impl<'a> LinkNames<'a> {
             let others = project.services.get(other).map(joined).unwrap_or_default();
             let is_shared = |own: &&ServiceNetwork| others.iter().any(|network| network.name == own.name);
             let shared: Vec<&ServiceNetwork> = joined(service).iter().filter(is_shared).collect();
-            if shared.is_empty() {
+            if shared.is_empty() && !are_in_bridge(project, service, other) {
                 let reason = "a link needs a network that both services join";
                 findings.warn(place(), WarningKind::NotHonoured { reason });
             }
@@ -81,8 +80,7 @@ impl<'a> LinkNames<'a> {
                     names.insert(alias);
                 } else {
                     let what = format!("the name {alias:?} for {other:?}");
-                    let reason = "another service has it in the same network, where all services see it";
-                    findings.refuse(place(), ProblemKind::Unsupported { what, reason });
+                    findings.refuse(place(), ProblemKind::Unsupported { what, reason: TAKEN_ALIAS });
                 }
             }
         }
@@ -90,6 +88,28 @@ impl<'a> LinkNames<'a> {
 
     fn get(&'a self, service: &'a str, network: &'a str) -> impl Iterator<Item = &'a str> {
         self.names.get(&(service, network)).into_iter().flatten().copied()
+    }
+}
+
+/// Whether two services are in the engine's network `bridge`, where only a link gives a container a name.
+fn are_in_bridge(project: &Project, service: &Service, other: &str) -> bool {
+    let is_in_bridge = |service: &Service| service.networking.mode == NetworkMode::Bridge;
+    is_in_bridge(service) && project.services.get(other).is_some_and(is_in_bridge)
+}
+
+/// Adds the links that the engine makes. The others are names in the networks of the project ([`LinkNames`]).
+pub(super) fn add_links(draft: &mut Draft<'_>) {
+    let (project, service) = (draft.context.project, draft.service);
+    for Link { service: other, alias } in &service.networking.links {
+        if are_in_bridge(project, service, other) {
+            draft.add("links", [Parameter::Link(OtherContainer::Service(other.clone()), alias.clone())]);
+        }
+    }
+    for (container, alias) in &service.networking.external_links {
+        draft.add(
+            "external_links",
+            [Parameter::Link(OtherContainer::Named(container.clone()), alias.clone())],
+        );
     }
 }
 
@@ -128,24 +148,21 @@ pub(super) fn join(draft: &mut Draft<'_>) -> Connection {
         NetworkMode::Bridge => {}
         NetworkMode::Host => return Connection::Host,
         NetworkMode::None => {
-            draft.flag_at(place, "network", "none");
+            draft.add_at(place, Parameter::NoNetwork);
             return Connection::None;
         }
         NetworkMode::Service(owner) => {
-            draft.flag_at(place, "network", format!("service:{owner}"));
-            return Connection::OfService;
+            draft.add_at(place, Parameter::NetworkOfService(owner.clone()));
+            return Connection::OfOther;
         }
-        NetworkMode::Container(_) => {
-            let reason = "containers share networks only with services of the project; use service:NAME";
-            draft.unsupported(place, "the network of a container outside of the project", reason);
+        NetworkMode::Container(owner) => {
+            draft.add_at(place, Parameter::NetworkOfContainer(owner.clone()));
+            return Connection::OfOther;
         }
         NetworkMode::Other(network) => {
             draft.require(place.clone(), RequiredThing::Network(network.clone()));
-            draft.flag_at(
-                place,
-                "network",
-                endpoint(network, &known_as(service, own_names(name, service, &[]).into_iter()), None),
-            );
+            let names = known_as(service, own_names(name, service, &[]).into_iter());
+            draft.add_at(place, Parameter::Network(endpoint(network, &names)));
         }
     }
     Connection::Own
@@ -168,7 +185,10 @@ fn join_networks(draft: &mut Draft<'_>, networks: &[ServiceNetwork]) -> Connecti
         }
         let own = own_names(name, service, &network.aliases).into_iter();
         let names = known_as(service, own.chain(context.links.get(name, &network.name)));
-        draft.flag_at(place, "network", endpoint(&definition.name, &names, Some(network)));
+        match with_settings(endpoint(&definition.name, &names), network) {
+            Ok(endpoint) => draft.add_at(place, Parameter::Network(endpoint)),
+            Err(problem) => draft.refuse(place, problem),
+        }
     }
     if !created.is_empty() {
         draft.labels.insert(NETWORKS.to_owned(), json!(created).to_string());
@@ -179,9 +199,9 @@ fn join_networks(draft: &mut Draft<'_>, networks: &[ServiceNetwork]) -> Connecti
 /// How agents create a network.
 fn settings(network: &Network) -> NetworkSettings {
     let mut ranges = network.ranges.iter().cloned();
-    let (subnet, gateway, ip_range) = match ranges.next() {
-        Some(range) => (Some(range.subnet), range.gateway, range.ip_range),
-        None => (None, None, None),
+    let (subnet, gateway, ip_range, aux_addresses) = match ranges.next() {
+        Some(range) => (Some(range.subnet), range.gateway, range.ip_range, range.aux_addresses),
+        None => (None, None, None, BTreeMap::new()),
     };
     NetworkSettings {
         driver: network.driver.clone(),
@@ -191,30 +211,41 @@ fn settings(network: &Network) -> NetworkSettings {
         subnet,
         gateway,
         ip_range,
+        aux_addresses,
         second_range: ranges.next(),
+        disable_ipv4: network.lacks_ipv4,
+        ipam_driver: network.ipam_driver.clone(),
+        ipam_options: network.ipam_options.clone(),
         enable_ipv6: network.has_ipv6 || network.ranges.iter().any(|range| range.subnet.contains(':')),
     }
 }
 
-/// The value of the flag `network`.
-fn endpoint(network: &str, names: &[&str], settings: Option<&ServiceNetwork>) -> String {
-    let mut parts = vec![format!("name={network}")];
-    if !NETWORKS_WITHOUT_NAMES.contains(&network) {
-        parts.extend(names.iter().map(|name| format!("alias={name}")));
-    }
-    if let Some(settings) = settings {
-        let given = [
-            ("ip", &settings.ipv4_address),
-            ("ip6", &settings.ipv6_address),
-            ("mac-address", &settings.mac_address),
-        ];
-        parts.extend(given.iter().filter_map(|(key, value)| Some(format!("{key}={}", value.as_ref()?))));
-        parts.extend(settings.link_local_ips.iter().map(|address| format!("link-local-ip={address}")));
-        parts.extend(settings.gateway_priority.map(|priority| format!("gw-priority={priority}")));
-        parts
-            .extend(settings.interface_name.iter().map(|name| format!("driver-opt={INTERFACE_NAME}={name}")));
-        let options = settings.driver_options.iter();
-        parts.extend(options.map(|(name, value)| format!("driver-opt={name}={value}")));
-    }
-    comma_separated(&parts)
+/// A container with these names in a network.
+fn endpoint(network: &str, names: &[&str]) -> NetworkEndpoint {
+    let names = if NETWORKS_WITHOUT_NAMES.contains(&network) { &[] } else { names };
+    let aliases = names.iter().map(|name| (*name).to_owned()).collect();
+    NetworkEndpoint { name: network.to_owned(), aliases, ..NetworkEndpoint::default() }
+}
+
+fn with_settings(
+    endpoint: NetworkEndpoint,
+    settings: &ServiceNetwork,
+) -> Result<NetworkEndpoint, ProblemKind> {
+    Ok(NetworkEndpoint {
+        ipv4: settings.ipv4_address.as_deref().map(address).transpose()?,
+        ipv6: settings.ipv6_address.as_deref().map(address).transpose()?,
+        mac_address: settings.mac_address.clone(),
+        link_local_ips: settings.link_local_ips.iter().map(|text| address(text)).collect::<Result<_, _>>()?,
+        gateway_priority: settings.gateway_priority,
+        interface_name: settings.interface_name.clone(),
+        driver_options: settings.driver_options.clone(),
+        ..endpoint
+    })
+}
+
+fn address<T: std::str::FromStr>(text: &str) -> Result<T, ProblemKind> {
+    text.parse().map_err(|_| ProblemKind::Invalid {
+        found: format!("{text:?}"),
+        expected: "an IP address".to_owned(),
+    })
 }

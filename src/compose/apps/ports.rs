@@ -1,9 +1,8 @@
-//! The ports of a service that are open on the host. Those in `expose` need nothing: the containers of a network reach
-//! all ports of each other.
+//! The ports of a service that are open on the host. Those in `expose` are among the extras of the service.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
+use mesita_api::docker::{Parameter, PublishedPort};
 use mesita_api::marathon::PortMapping;
 use mesita_api::task_labels::HOST_IP;
 
@@ -12,6 +11,7 @@ use super::names::segment;
 use super::networks::Connection;
 use crate::reader::WarningKind;
 use crate::reader::model::{HostPort, Port, Protocol};
+use crate::reader::not_honoured::ANY_SCTP_PORT;
 
 /// The port mappings of a service.
 pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<PortMapping> {
@@ -26,7 +26,7 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
                 draft.has_no_effect(place, "in the network of the host, all ports of the container are open");
                 continue;
             }
-            Connection::OfService => {
+            Connection::OfOther => {
                 draft.has_no_effect(place, "publish the port of the service whose network this one uses");
                 continue;
             }
@@ -35,7 +35,8 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
                 continue;
             }
         }
-        if port.protocol == Protocol::Sctp {
+        let has_choice = matches!(port.host_port, HostPort::OneOf(..)) && service.replicas > 1;
+        if port.protocol == Protocol::Sctp || has_choice {
             publish(draft, port);
             continue;
         }
@@ -43,9 +44,8 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
             HostPort::Any => 0,
             HostPort::Fixed(number) => number,
             HostPort::OneOf(first, _) => {
-                let used = Some(first).filter(|_| service.replicas <= 1);
-                draft.warn(place, WarningKind::PortRange { used });
-                used.unwrap_or(0)
+                draft.warn(place, WarningKind::PortRange { used: first });
+                first
             }
         };
         let label = port.host_ip.map(|address| (HOST_IP.to_owned(), address.to_string()));
@@ -62,17 +62,22 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
     mappings
 }
 
-/// Publishes a port of SCTP, which Marathon's port mappings do not have.
+/// Publishes what Marathon's port mappings do not have: a port of SCTP, or one of a range for each container.
 fn publish(draft: &mut Draft<'_>, port: &Port) {
     let place = draft.entry("ports", &port.position);
-    let HostPort::Fixed(host_port) = port.host_port else {
-        return draft.unsupported(place, "an SCTP port without a host port", "choose one port of the host");
+    let published = |host: u16| PublishedPort {
+        address: port.host_ip,
+        host,
+        container: port.container_port,
+        protocol: port.protocol.name().to_owned(),
     };
-    let address = match port.host_ip {
-        Some(address) => SocketAddr::new(address, host_port).to_string(),
-        None => host_port.to_string(),
-    };
-    draft.flag_at(place, "publish", format!("{address}:{}/sctp", port.container_port));
+    match port.host_port {
+        HostPort::Fixed(host) => draft.add_at(place, Parameter::Publish(published(host))),
+        HostPort::OneOf(first, last) => {
+            draft.add_at(place, Parameter::PublishInRange(published(first), last))
+        }
+        HostPort::Any => draft.unsupported(place, "an SCTP port without a host port", ANY_SCTP_PORT),
+    }
 }
 
 /// The name of a port in the characters that Marathon allows, with a number if it is taken. None if nothing is left of

@@ -1,6 +1,9 @@
 //! The program in the containers of a service: its command, environment and user.
 
-use super::draft::Draft;
+use mesita_api::docker::Parameter;
+use mesita_api::kept_container::HOOKS;
+
+use super::draft::{Draft, pairs};
 
 /// Adds the flags for the program. Returns the arguments that replace the command of the image; none if it stays.
 ///
@@ -9,44 +12,23 @@ use super::draft::Draft;
 pub(super) fn add(draft: &mut Draft<'_>) -> Vec<String> {
     let service = draft.service;
     let process = &service.process;
-    for (name, _) in process.environment.iter().filter(|(_, value)| value.is_none()) {
-        // Without a value, the flag removes the variable of the image.
-        draft.flag("environment", "env", name);
-    }
-    for (key, flag, value) in [
-        ("user", "user", &process.user),
-        ("working_dir", "workdir", &process.working_directory),
-        ("stop_signal", "stop-signal", &process.stop_signal),
-    ] {
-        if let Some(value) = value {
-            draft.flag(key, flag, value);
-        }
-    }
-    for group in &process.groups {
-        draft.flag("group_add", "group-add", group);
-    }
-    let switches = [
-        ("tty", "tty", Some(true).filter(|_| process.has_terminal)),
-        ("stdin_open", "interactive", Some(true).filter(|_| process.has_stdin)),
-        ("init", "init", process.has_init),
-    ];
-    for (key, flag, value) in switches {
-        if let Some(value) = value {
-            draft.flag(key, flag, value.to_string());
-        }
-    }
-    if service.one_off.is_some() && process.has_stdin {
-        // The input then ends with that of the client.
-        draft.flag("stdin_open", "attach", "stdin");
-    }
-    for (name, value) in &service.labels {
-        draft.flag("labels", "label", format!("{name}={value}"));
-    }
-    for (name, value) in &service.log_options {
-        draft.flag("logging", "log-opt", format!("{name}={value}"));
-    }
-    if let Some(entrypoint) = &process.entrypoint {
-        draft.flag("entrypoint", "entrypoint", entrypoint.first().map_or("", String::as_str));
+    // Without a value, the flag removes the variable of the image.
+    let unset = process.environment.iter().filter(|(_, value)| value.is_none());
+    draft.add("environment", unset.map(|(name, _)| Parameter::Env(name.clone())));
+    draft.add("user", process.user.clone().map(Parameter::User));
+    draft.add("working_dir", process.working_directory.clone().map(Parameter::Workdir));
+    draft.add("stop_signal", process.stop_signal.clone().map(Parameter::StopSignal));
+    draft.add("group_add", process.groups.iter().cloned().map(Parameter::GroupAdd));
+    draft.add("tty", process.has_terminal.then_some(Parameter::Tty(true)));
+    draft.add("stdin_open", process.has_stdin.then_some(Parameter::Interactive(true)));
+    draft.add("init", process.has_init.map(Parameter::Init));
+    draft.add("labels", pairs(&service.labels, Parameter::Label));
+    draft.add("logging", service.log_driver.clone().map(Parameter::LogDriver));
+    draft.add("logging", pairs(&service.log_options, Parameter::LogOpt));
+    let program = process.entrypoint.as_ref().map(|words| words.first().cloned().unwrap_or_default());
+    draft.add("entrypoint", program.map(Parameter::Entrypoint));
+    if let Some(hooks) = &service.hooks {
+        draft.labels.insert(HOOKS.to_owned(), serde_json::json!(hooks).to_string());
     }
     let further_words = process.entrypoint.iter().flat_map(|words| words.iter().skip(1));
     further_words.chain(process.command.iter().flatten()).cloned().collect()

@@ -3,10 +3,11 @@
 //! A service without limits asks for little, so that a whole project fits on a laptop, and its containers can use all
 //! that is free.
 
-use mesita_api::docker::comma_separated;
+use mesita_api::docker::{Device, Gpus, Parameter, is_cdi_name};
 
-use super::draft::Draft;
-use crate::reader::model::{DeviceCount, DeviceRequest, Ulimit};
+use super::draft::{Draft, pairs};
+use crate::reader::model::{self, DeviceCount, DeviceRequest, Ulimit};
+use crate::reader::not_honoured::OTHER_DEVICES;
 
 /// Processors that are set aside for a container, if the file does not say it.
 const DEFAULT_CPUS: f64 = 0.05;
@@ -26,39 +27,31 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Reservation {
     let service = draft.service;
     let resources = &service.resources;
     let cpus = resources.cpus_limit.filter(|cpus| *cpus > 0.0).map_or(0.0, |cpus| cpus.max(MIN_CPUS));
-    draft.flag("cpus", "cpus", cpus.to_string());
-    draft.flag("mem_limit", "memory", resources.memory_limit_bytes.unwrap_or(0).to_string());
+    draft.add("cpus", [Parameter::cpus(cpus)]);
+    draft.add("mem_limit", [Parameter::Memory(resources.memory_limit_bytes.map_or(0, signed))]);
     // 0 is the engine's default. Otherwise the weight would follow from the little that the service asks for.
-    draft.flag("cpu_shares", "cpu-shares", resources.cpu_shares.unwrap_or(0).to_string());
-    let numbers = [
-        (
-            "memswap_limit",
-            "memory-swap",
-            resources.memory_and_swap_limit_bytes.map(|bytes| bytes.to_string()),
-        ),
-        ("pids_limit", "pids-limit", resources.processes_limit.map(|limit| limit.to_string())),
-        ("cpu_period", "cpu-period", resources.cpu_period_us.map(|length| length.to_string())),
-        ("cpu_quota", "cpu-quota", resources.cpu_quota_us.map(|length| length.to_string())),
-        ("cpuset", "cpuset-cpus", resources.cpuset.clone()),
-        ("blkio_config", "blkio-weight", resources.blkio_weight.map(|weight| weight.to_string())),
-        ("oom_score_adj", "oom-score-adj", resources.oom_score_adjustment.map(|score| score.to_string())),
-        ("shm_size", "shm-size", resources.shm_size_bytes.map(|bytes| bytes.to_string())),
-    ];
-    for (key, flag, value) in numbers {
-        if let Some(value) = value {
-            draft.flag(key, flag, value);
-        }
+    draft.add("cpu_shares", [Parameter::CpuShares(resources.cpu_shares.map_or(0, signed))]);
+    draft.add("memswap_limit", resources.memory_and_swap_limit_bytes.map(Parameter::MemorySwap));
+    draft.add("pids_limit", resources.processes_limit.map(i64::from).map(Parameter::PidsLimit));
+    draft.add("cpu_period", resources.cpu_period_us.map(signed).map(Parameter::CpuPeriod));
+    draft.add("cpu_quota", resources.cpu_quota_us.map(Parameter::CpuQuota));
+    draft.add("cpu_rt_period", resources.cpu_realtime_period_us.map(Parameter::CpuRtPeriod));
+    draft.add("cpu_rt_runtime", resources.cpu_realtime_runtime_us.map(Parameter::CpuRtRuntime));
+    draft.add("cpuset", resources.cpuset.clone().map(Parameter::CpusetCpus));
+    draft.add("blkio_config", resources.blkio_weight.map(i64::from).map(Parameter::BlkioWeight));
+    for (limit, path, amount) in &resources.disk_limits {
+        draft.add("blkio_config", [Parameter::DiskLimit(*limit, path.clone(), *amount)]);
     }
-    for (name, Ulimit { soft, hard }) in &resources.ulimits {
-        draft.flag("ulimits", "ulimit", format!("{name}={soft}:{hard}"));
+    draft.add("storage_opt", pairs(&resources.storage_options, Parameter::StorageOpt));
+    draft.add("mem_swappiness", resources.swappiness.map(i64::from).map(Parameter::MemorySwappiness));
+    draft.add("oom_kill_disable", resources.is_oom_kill_disabled.then_some(Parameter::OomKillDisable(true)));
+    draft.add("oom_score_adj", resources.oom_score_adjustment.map(i64::from).map(Parameter::OomScoreAdj));
+    draft.add("shm_size", resources.shm_size_bytes.map(signed).map(Parameter::ShmSize));
+    for (name, &Ulimit { soft, hard }) in &resources.ulimits {
+        draft.add("ulimits", [Parameter::Ulimit { name: name.clone(), soft, hard }]);
     }
-    for device in &resources.devices {
-        let value = format!("{}:{}:{}", device.source, device.target, device.permissions);
-        draft.flag("devices", "device", value);
-    }
-    for rule in &resources.device_rules {
-        draft.flag("device_cgroup_rules", "device-cgroup-rule", rule);
-    }
+    draft.add("devices", resources.devices.iter().cloned().map(device));
+    draft.add("device_cgroup_rules", resources.device_rules.iter().cloned().map(Parameter::DeviceCgroupRule));
     for request in &resources.device_requests {
         add_gpus(draft, request);
     }
@@ -71,26 +64,37 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Reservation {
     }
 }
 
+/// The engine's API has signed numbers.
+pub(super) fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+fn device(model::Device { source, target, permissions }: model::Device) -> Parameter {
+    if source == target && is_cdi_name(&source) {
+        return Parameter::CdiDevice(source);
+    }
+    Parameter::Device(Device { host: source, container: target, permissions })
+}
+
 /// Asks for the devices of a driver.
 fn add_gpus(draft: &mut Draft<'_>, request: &DeviceRequest) {
     let has_key = draft.service.position_of("gpus").is_some();
     let key = if has_key { "gpus" } else { "deploy.resources.reservations.devices" };
-    let place = draft.key(key);
-    let has_gpu = request.capabilities.iter().any(|capability| capability == "gpu");
-    if request.driver.as_ref().map_or(!has_gpu, |driver| driver != "nvidia") {
-        let reason = "mesita can ask only for devices with the capability gpu, or of the driver nvidia";
-        return draft.unsupported(place, "this kind of device", reason);
-    }
-    let mut parts = vec![match &request.count {
-        DeviceCount::Ids(ids) => format!("device={}", ids.join(",")),
-        DeviceCount::All => "all".to_owned(),
-        DeviceCount::Number(count) => count.to_string(),
-    }];
-    // The parameter always asks for the capability `gpu`.
-    let others = request.capabilities.iter().filter(|capability| *capability != "gpu");
-    let others = others.map(String::as_str).collect::<Vec<_>>().join(",");
-    if !others.is_empty() {
-        parts.push(format!("capabilities={others}"));
-    }
-    draft.flag_at(place, "gpus", comma_separated(&parts));
+    let has_gpu = request.capabilities.iter().any(|capability| capability == Gpus::CAPABILITY);
+    let driver = match (request.driver.as_deref(), &request.count) {
+        (Some("cdi"), DeviceCount::Ids(names)) => {
+            return draft.add(key, names.iter().cloned().map(Parameter::CdiDevice));
+        }
+        // The engine chooses this driver by itself.
+        (Some("nvidia"), _) => None,
+        (driver, _) if has_gpu => driver.map(str::to_owned),
+        _ => return draft.unsupported(draft.key(key), "this kind of device", OTHER_DEVICES),
+    };
+    let (count, ids) = match &request.count {
+        DeviceCount::Ids(ids) => (None, ids.clone()),
+        DeviceCount::All => (Some(-1), Vec::new()),
+        DeviceCount::Number(count) => (Some(i64::from(*count)), Vec::new()),
+    };
+    let (capabilities, options) = (request.capabilities.clone(), request.options.clone());
+    draft.add(key, [Parameter::Gpus(Gpus { count, ids, capabilities, driver, options })]);
 }

@@ -1,8 +1,8 @@
 //! Privileges and isolation of a service's containers.
 
-use mesita_api::docker::DROPPED_CAPABILITIES;
+use mesita_api::docker::{DROPPED_CAPABILITIES, OtherContainer, Parameter};
 
-use super::draft::Draft;
+use super::draft::{Draft, pairs};
 use crate::reader::model::SharedNamespace;
 
 /// Adds the flags for privileges and isolation.
@@ -12,49 +12,35 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     if !security.is_privileged {
         add_docker_defaults(draft);
     }
-    if security.is_read_only {
-        draft.flag("read_only", "read-only", "true");
-    }
+    draft.add("read_only", security.is_read_only.then_some(Parameter::ReadOnly(true)));
     // A later `cap-add=ALL` would undo what was dropped.
-    for name in &security.cap_add {
-        draft.flag("cap_add", "cap-add", name);
-    }
-    for name in &security.cap_drop {
-        draft.flag("cap_drop", "cap-drop", name);
-    }
-    for option in &security.security_options {
-        add_option(draft, option);
-    }
-    for (name, value) in &security.sysctls {
-        draft.flag("sysctls", "sysctl", format!("{name}={value}"));
-    }
-    for (key, namespace) in [("ipc", &security.ipc), ("pid", &security.pid)] {
-        let value = match namespace {
-            None => continue,
-            Some(SharedNamespace::Host) => "host",
-            Some(SharedNamespace::Shareable) => "shareable",
-            Some(SharedNamespace::Private) => "private",
-            Some(SharedNamespace::Service(_) | SharedNamespace::Container(_)) => {
-                let reason =
-                    "containers share namespaces only with the host; put both programs into one image";
-                draft.unsupported(
-                    draft.key(key),
-                    format!("the {key} namespace of another container"),
-                    reason,
-                );
-                continue;
-            }
-        };
-        draft.flag(key, key, value);
-    }
-    for (key, flag, value) in [
-        ("userns_mode", "userns", &security.user_namespace),
-        ("cgroup_parent", "cgroup-parent", &security.cgroup_parent),
-        ("runtime", "runtime", &security.runtime),
-    ] {
-        if let Some(value) = value {
-            draft.flag(key, flag, value);
-        }
+    draft.add("cap_add", security.cap_add.iter().cloned().map(Parameter::CapAdd));
+    draft.add("cap_drop", security.cap_drop.iter().cloned().map(Parameter::CapDrop));
+    draft.add("security_opt", security.security_options.iter().map(|option| security_option(option)));
+    draft.add("sysctls", pairs(&security.sysctls, Parameter::Sysctl));
+    draft.add("ipc", security.ipc.as_ref().map(|ipc| namespace(ipc, Parameter::Ipc, Parameter::IpcOf)));
+    draft.add("pid", security.pid.as_ref().map(|pid| namespace(pid, Parameter::Pid, Parameter::PidOf)));
+    draft.add("userns_mode", security.user_namespace.clone().map(Parameter::Userns));
+    draft.add("cgroup_parent", security.cgroup_parent.clone().map(Parameter::CgroupParent));
+    draft.add("runtime", security.runtime.clone().map(Parameter::Runtime));
+    draft.add("uts", security.uts.clone().map(Parameter::Uts));
+    // `cgroup: private` is among the extras of the service.
+    let has_cgroups_of_host = security.cgroup == Some(SharedNamespace::Host);
+    draft.add("cgroup", has_cgroups_of_host.then(|| Parameter::Cgroupns("host".to_owned())));
+    draft.add("annotations", pairs(&security.annotations, Parameter::Annotation));
+}
+
+fn namespace(
+    namespace: &SharedNamespace,
+    mode: fn(String) -> Parameter,
+    of: fn(OtherContainer) -> Parameter,
+) -> Parameter {
+    match namespace {
+        SharedNamespace::Host => mode("host".to_owned()),
+        SharedNamespace::Shareable => mode("shareable".to_owned()),
+        SharedNamespace::Private => mode("private".to_owned()),
+        SharedNamespace::Service(name) => of(OtherContainer::Service(name.clone())),
+        SharedNamespace::Container(name) => of(OtherContainer::Named(name.clone())),
     }
 }
 
@@ -65,19 +51,17 @@ fn add_docker_defaults(draft: &mut Draft<'_>) {
     let dropped: Vec<String> = dropped.map(|name| name.trim_start_matches("CAP_").to_owned()).collect();
     for name in DROPPED_CAPABILITIES {
         if !dropped.iter().any(|dropped| dropped == name || dropped == "ALL") {
-            draft.flag("cap_add", "cap-add", name);
+            draft.add("cap_add", [Parameter::CapAdd(name.to_owned())]);
         }
     }
-    draft.flag("security_opt", "security-opt", "no-new-privileges=false");
+    draft.add("security_opt", [Parameter::SecurityOpt("no-new-privileges=false".to_owned())]);
 }
 
-/// Adds an entry of `security_opt`. The engine's older form has a colon instead of the first `=`.
-fn add_option(draft: &mut Draft<'_>, option: &str) {
-    let option = if option.contains('=') { option.to_owned() } else { option.replacen(':', "=", 1) };
-    let profile = option.strip_prefix("seccomp=").filter(|profile| *profile != "unconfined");
-    if let Some(profile) = profile {
-        let reason = "mesita passes no seccomp profiles to the engine; use unconfined or the default";
-        return draft.unsupported(draft.key("security_opt"), format!("the file {profile:?}"), reason);
-    }
-    draft.flag("security_opt", "security-opt", option);
+/// An entry of `security_opt`. The engine's older form has a colon instead of the first `=`.
+fn security_option(option: &str) -> Parameter {
+    Parameter::SecurityOpt(if option.contains('=') {
+        option.to_owned()
+    } else {
+        option.replacen(':', "=", 1)
+    })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mesita_api::docker::Parameter;
 use mesita_api::marathon::App;
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, PROJECT, RESTART, SERVICE, WITH_RESTART};
 use serde_json::{Value, json};
@@ -11,8 +12,9 @@ use super::draft::Draft;
 use super::names::{app_id, service_segment};
 use super::networks::Connection;
 use super::{health, mounts, networks, ports, program, resources, security};
-use crate::reader::WarningKind;
 use crate::reader::model::{Condition, Restart};
+use crate::reader::not_honoured::REFUSED_SERVICE_KEYS;
+use crate::reader::{ProblemKind, WarningKind};
 
 /// Compose's default for the time between the stop signal and SIGKILL.
 const DEFAULT_GRACE_PERIOD_MS: u64 = 10_000;
@@ -24,6 +26,12 @@ const NAME_KEYS: [&str; 7] =
 /// The app of a service. None if it is invalid; the problems are reported.
 pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
     let (project, name, service) = (draft.context.project, draft.name, draft.service);
+    if let Some((key, reason)) =
+        REFUSED_SERVICE_KEYS.into_iter().find(|(key, _)| service.position_of(key).is_some())
+    {
+        draft.unsupported(draft.key(key), "this key", reason);
+        return None;
+    }
     draft.labels.insert(PROJECT.to_owned(), project.name.clone());
     draft.labels.insert(SERVICE.to_owned(), name.to_owned());
     draft.labels.insert(RESTART.to_owned(), restart(service.restart));
@@ -31,12 +39,11 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
         let dependencies = dependencies(&mut draft);
         draft.labels.insert(DEPENDS_ON.to_owned(), dependencies);
     }
-    if let Some(platform) = &service.platform {
-        draft.flag("platform", "platform", platform);
-    }
+    draft.add("platform", service.platform.clone().map(Parameter::Platform));
     let arguments = program::add(&mut draft);
     let connection = networks::join(&mut draft);
     add_names(&mut draft, connection);
+    networks::add_links(&mut draft);
     let ports = ports::mappings(&mut draft, connection);
     mounts::add(&mut draft);
     let reservation = resources::add(&mut draft);
@@ -64,7 +71,7 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
             "docker": {
                 "image": draft.image_name(),
                 "privileged": service.security.is_privileged,
-                "parameters": draft.parameters,
+                "parameters": draft.flags(),
             },
             "volumes": draft.volumes,
             "portMappings": mappings,
@@ -107,7 +114,12 @@ fn dependencies(draft: &mut Draft<'_>) -> String {
             .is_some_and(|image| !health::is_checked(other.healthcheck.as_ref(), image.healthcheck.as_ref()));
         if dependency.condition == Condition::Healthy && is_unchecked {
             let place = draft.entry(&format!("depends_on.{name}"), &dependency.position);
-            draft.warn(place, WarningKind::NoHealthCheck { service: name.clone() });
+            let service = name.clone();
+            if dependency.is_optional {
+                draft.warn(place, WarningKind::OptionalWithoutHealthCheck { service });
+            } else {
+                draft.warn(place, WarningKind::NoHealthCheck { service });
+            }
         }
     }
     parts.join(",")
@@ -118,38 +130,30 @@ fn add_names(draft: &mut Draft<'_>, connection: Connection) {
     let service = draft.service;
     let networking = &service.networking;
     if let Some(name) = &service.container_name {
-        let kind = WarningKind::ContainerName { name: name.clone(), service: draft.name.to_owned() };
-        draft.warn(draft.key("container_name"), kind);
+        // The command line can raise the number after the reader has checked it.
+        if service.replicas > 1 {
+            let (one, other) = ("container_name".to_owned(), "more than one container".to_owned());
+            draft.refuse(draft.key("container_name"), ProblemKind::Conflict { one, other });
+        }
         draft.labels.insert(CONTAINER_NAME.to_owned(), name.clone());
     }
-    if connection == Connection::OfService {
+    if connection == Connection::OfOther {
         for key in NAME_KEYS.into_iter().filter(|key| service.position_of(key).is_some()) {
             let reason = "the service has the names and name servers of the one whose network it uses";
             draft.has_no_effect(draft.key(key), reason);
         }
         return;
     }
-    for (key, flag, value) in [
-        ("hostname", "hostname", &networking.hostname),
-        ("domainname", "domainname", &networking.domain),
-        ("mac_address", "mac-address", &networking.mac_address),
-    ] {
-        if let Some(value) = value {
-            draft.flag(key, flag, value);
-        }
-    }
+    draft.add("hostname", networking.hostname.clone().map(Parameter::Hostname));
+    draft.add("domainname", networking.domain.clone().map(Parameter::Domainname));
+    draft.add("mac_address", networking.mac_address.clone().map(Parameter::MacAddress));
     for (name, addresses) in &networking.extra_hosts {
-        for address in addresses {
-            draft.flag("extra_hosts", "add-host", format!("{name}:{address}"));
-        }
+        draft.add(
+            "extra_hosts",
+            addresses.iter().map(|address| Parameter::AddHost(format!("{name}:{address}"))),
+        );
     }
-    for (key, flag, values) in [
-        ("dns", "dns", &networking.dns_servers),
-        ("dns_search", "dns-search", &networking.dns_search),
-        ("dns_opt", "dns-option", &networking.dns_options),
-    ] {
-        for value in values {
-            draft.flag(key, flag, value);
-        }
-    }
+    draft.add("dns", networking.dns_servers.iter().cloned().map(Parameter::Dns));
+    draft.add("dns_search", networking.dns_search.iter().cloned().map(Parameter::DnsSearch));
+    draft.add("dns_opt", networking.dns_options.iter().cloned().map(Parameter::DnsOption));
 }

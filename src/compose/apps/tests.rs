@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesita_api::kept_container::{HOOKS, Hooks};
 use mesita_api::marathon::{App, Parameter};
 use mesita_definitions::{
     AppSpec, DependencyCondition, Groups, RestartPolicy, UnknownKeys, check, check_together, read,
@@ -99,7 +100,7 @@ fn included_and_extended_services() {
 }
 
 #[test]
-fn what_no_app_can_express_is_reported_at_its_key() {
+fn long_and_old_forms_of_keys() {
     golden("long");
     golden("legacy");
 }
@@ -327,7 +328,7 @@ fn a_service_can_use_the_network_of_another_one() {
         assert_eq!(apps[name].labels["mesita/depends-on"], "vpn=started:restart");
         assert!(apps[name].mappings().is_empty() && flag(&apps[name], "hostname").is_empty());
     }
-    let warnings: Vec<String> = result.warnings[1..].iter().map(ToString::to_string).collect();
+    let warnings: Vec<String> = result.warnings.iter().map(ToString::to_string).collect();
     assert!(warnings[0].contains("services.web.ports has no effect: publish the port"), "{warnings:?}");
     assert!(warnings[1].contains("services.web.hostname has no effect"), "{warnings:?}");
 }
@@ -351,20 +352,113 @@ fn services_can_have_names_that_marathon_reserves() {
     assert_eq!(apps["web"].labels["mesita/depends-on"], "restart-service=started");
 }
 
+/// Another spelling would be another app, and replace the containers of a service that has not changed.
+#[test]
+fn values_keep_the_spelling_of_the_file() {
+    let app = web("cpus: 0.12345, cap_add: [cap_sys_nice], mac_address: 02-42-AC-11-00-02,
+  networks: {default: {ipv6_address: 'FD00:0::2', interface_name: e, driver_opts: {a: b}}}");
+    assert_eq!((flag(&app, "cpus"), flag(&app, "mac-address")), (vec!["0.12345"], vec!["02-42-AC-11-00-02"]));
+    assert_eq!(flag(&app, "cap-add").last(), Some(&"cap_sys_nice"));
+    let endpoint = "name=project_default,alias=web,ip6=FD00:0::2,driver-opt=com.docker.network.endpoint.ifname=e,driver-opt=a=b";
+    assert_eq!(flag(&app, "network"), [endpoint]);
+}
+
+#[test]
+fn keys_for_the_engine_become_parameters() {
+    let bind = "volumes: [{type: bind, source: /, target: /host, bind: {recursive: disabled}}]";
+    for (keys, key, value) in [
+        ("annotations: [a=b]", "annotation", "a=b"),
+        ("blkio_config: {device_read_bps: [{path: /dev/sda, rate: 1k}]}", "device-read-bps", "/dev/sda:1024"),
+        (
+            "blkio_config: {weight_device: [{path: /dev/sda, weight: 20}]}",
+            "blkio-weight-device",
+            "/dev/sda:20",
+        ),
+        ("cgroup: host", "cgroupns", "host"),
+        ("cpu_rt_runtime: 400ms", "cpu-rt-runtime", "400000"),
+        ("cpu_rt_period: 1400us", "cpu-rt-period", "1400"),
+        ("devices: ['nvidia.com/gpu=all']", "device", "nvidia.com/gpu=all"),
+        ("external_links: ['old:db']", "link", "container:old:db"),
+        ("gpus: [{driver: amd, options: {a: b}}]", "gpus", "all,driver=amd,options=a=b"),
+        ("ipc: 'container:old'", "ipc", "container:old"),
+        ("logging: {driver: syslog}", "log-driver", "syslog"),
+        ("mem_swappiness: 10", "memory-swappiness", "10"),
+        ("network_mode: 'container:old'", "network", "container:old"),
+        ("oom_kill_disable: true", "oom-kill-disable", "true"),
+        ("scale: 2, ports: ['8000-8009:80']", "publish", "8000-8009:80/tcp"),
+        ("storage_opt: {size: 1G}", "storage-opt", "size=1G"),
+        ("uts: host", "uts", "host"),
+        ("volumes: ['/:/host:ro,rslave']", "bind-options", "target=/host,bind-propagation=rslave"),
+        (bind, "bind-options", "target=/host,bind-recursive=disabled"),
+        ("volumes: [{type: image, source: y, target: /y}]", "mount", "type=image,source=y,target=/y"),
+        ("volumes_from: ['container:old:ro']", "volumes-from", "container:old:ro"),
+    ] {
+        assert_eq!(flag(&web(keys), key), [value], "{keys}");
+    }
+}
+
+#[test]
+fn a_profile_for_seccomp_is_part_of_the_app() {
+    let file = ("compose.yaml", "services: {web: {image: x, security_opt: ['seccomp:./profile.json']}}");
+    let loaded = read_compose(&[file, ("profile.json", "{ \"a\": 1 }")]).expect("valid");
+    let apps = map(&loaded).expect("valid").apps;
+    assert_eq!(flag(&apps[0], "security-opt").last(), Some(&r#"seccomp={"a":1}"#));
+    assert!(read_compose(&[file]).expect_err("no file").contains("cannot read profile.json"));
+    assert!(read_compose(&[file, ("profile.json", "{")]).expect_err("no JSON").contains("a profile in JSON"));
+}
+
+#[test]
+fn hooks_become_a_label() {
+    let app =
+        web("pre_start: [{image: y}], post_start: [{command: touch /a, user: root, environment: [A=1]}]");
+    let hooks: Hooks = serde_json::from_str(&app.labels[HOOKS]).expect("JSON");
+    assert_eq!(hooks.pre_start[0].image.as_deref(), Some("y"));
+    let hook = &hooks.post_start[0];
+    assert_eq!((hook.command.join("|"), &*hook.environment["A"]), ("touch|/a".to_owned(), "1"));
+    assert!(!web("pre_stop: []").labels.contains_key(HOOKS));
+}
+
+#[test]
+fn services_share_namespaces_and_volumes_without_a_name() {
+    let text = "services:
+  db: {image: redis:7, ipc: shareable, network_mode: bridge}
+  files: {image: x, volumes: ['./a:/a']}
+  backup: {image: redis:7, volumes_from: ['db:ro', files], pid: 'service:db', network_mode: bridge, links: [db]}";
+    let backup = mapped(text).expect("valid").0.remove("backup").expect("an app");
+    assert_eq!(flag(&backup, "volumes-from"), ["service:db:ro"], "the folder of `files` is copied");
+    assert!(flag(&backup, "mount").is_empty(), "a volume of its own would hide the shared one");
+    assert_eq!((flag(&backup, "pid"), flag(&backup, "link")), (vec!["service:db"], vec!["service:db:db"]));
+    assert_eq!(backup.labels["mesita/depends-on"], "db=started:restart,files=started");
+}
+
+#[test]
+fn keys_that_earlier_versions_accepted_silently_leave_the_app_as_it_was() {
+    let text = |keys: &str| format!("services: {{db: {{image: x}}, web: {{image: x, {keys}}}}}");
+    let keys = "expose: [80, 81-83, 53/udp], cgroup: private, logging: {driver: local},
+  depends_on: {db: {condition: service_started, required: false}}";
+    assert_eq!(mapped(&text(keys)).expect("valid").0, mapped(&text("depends_on: [db]")).expect("valid").0);
+    let project = read_compose(&[("compose.yaml", &text(keys))]).expect("valid").project;
+    let expected = json!({
+        "exposedPorts": [[80, 83, "tcp"], [53, 53, "udp"]],
+        "hasPrivateCgroups": true,
+        "optionalDependencies": ["/project/db"],
+    });
+    assert_eq!(json!(super::extras("project", &project.services["web"])), expected);
+}
+
 #[test]
 fn problems_name_the_key_that_is_wrong() {
     for (keys, problem) in [
-        (
-            "network_mode: 'container:other'",
-            "4:5: services.web.network_mode: the network of a container outside of the project",
-        ),
+        ("network_mode: 'container:a b'", "4:5: services.web.network_mode: the parameter network="),
+        ("provider: {type: cloud}", "4:5: services.web.provider: this key is not supported"),
+        ("models: [llm]", "4:5: services.web.models: this key is not supported"),
         ("environment: {'A=B': x}", "4:5: services.web.environment: \"A=B\" is not a valid name"),
-        ("devices: ['nvidia.com/gpu=all']", "4:5: services.web.devices: the parameter device="),
-        ("security_opt: ['seccomp:./profile.json']", "4:5: services.web.security_opt: the file"),
+        ("devices: [sda]", "4:5: services.web.devices: the parameter device="),
+        ("uts: other", "4:5: services.web.uts: the parameter uts="),
         ("labels: {mesita/kill-unhealthy: perhaps}", "4:5: services.web.labels: "),
         (
-            "volumes: [{type: image, source: x, target: /x}]",
-            "4:15: services.web.volumes: the mount of an image",
+            "volumes: [{type: image, source: 'a b', target: /x}]",
+            "4:15: services.web.volumes: the parameter mount=",
         ),
         ("ports: ['80/sctp']", "4:13: services.web.ports: an SCTP port without a host port"),
     ] {

@@ -1,4 +1,4 @@
-//! The keys of the Compose Specification that have no effect in mesita, each with the reason.
+//! The keys of the Compose Specification that have no effect in mesita or that it refuses, each with the reason.
 
 use super::node::Node;
 
@@ -22,17 +22,11 @@ const fn unless(path: &'static str, harmless: &'static [&'static str], reason: &
 }
 
 const WINDOWS: &str = "it is for containers on Windows";
-const NO_MODELS: &str = "mesita does not run language models";
-const NO_HOOKS: &str = "mesita runs no hooks; use a service that others depend on, or the entry point";
 const SWARM: &str = "it is for Docker Swarm, and docker compose ignores it too";
 const UPDATES: &str =
     "mesita decides how a service is updated: without downtime wherever two instances can coexist";
-const NO_FLAG: &str = "mesita does not pass it to the engine";
-const ENGINE_CHOOSES: &str = "the engine chooses it";
 const ONLY_CONTENT: &str = "mesita uses only the content of secrets and configs";
 
-/// Drivers whose log stays with the engine, where mesita reads it.
-pub(super) const ENGINE_LOG_DRIVERS: &[&str] = &["json-file", "local"];
 /// For a `pull_policy` such as `daily`.
 pub(super) const PULL_INTERVAL: &str =
     "mesita does not record when it pulled an image, and pulls it for each deployment";
@@ -44,59 +38,80 @@ pub(super) const EXTERNAL: &str = "the network is external, so mesita does not c
 pub(super) const SECOND_SUBNET: &str = "mesita uses the first subnet for IPv4, and the first one for IPv6";
 /// For the gateway and the part of a subnet that the file does not name.
 pub(super) const NO_SUBNET: &str = "the engine chooses the addresses of a network without a subnet";
-/// For `volumes_from: [container:…]`.
-pub(super) const FOREIGN_VOLUMES: &str = "mesita does not know that container; name its volumes instead";
-/// For volumes without a name that `volumes_from` would share.
-pub(super) const ANONYMOUS_VOLUMES: &str = "volumes without a name are not shared; give them one";
+/// For the log driver `none`.
+pub(super) const NO_LOG: &str = "mesita needs the engine's log to read the output";
+/// For `use_api_socket`.
+pub(super) const NO_LOGINS: &str =
+    "the container gets the socket of the engine, but not your logins for registries";
+/// For `per_replica: true` in a hook.
+pub(super) const PER_REPLICA: &str = "a hook runs once for its service, also with docker compose";
+/// For mounts of the types `npipe` and `cluster`.
+pub(super) const MOUNT_TYPE: &str = "use a bind mount or a volume";
+/// For an external config, and for a secret that only a driver has.
+pub(super) const EXTERNAL_CONFIG: &str =
+    "mesita has no store for configs, and no drivers; use file or environment";
+/// For devices that are neither GPUs nor named by the Container Device Interface.
+pub(crate) const OTHER_DEVICES: &str =
+    "mesita can ask only for devices with the capability gpu, or of the drivers nvidia and cdi";
+/// For a port of SCTP without a port of the host.
+pub(crate) const ANY_SCTP_PORT: &str = "choose one port of the host";
+/// For a link whose alias is the name of another service.
+pub(crate) const TAKEN_ALIAS: &str = "another service has it in the same network, where all services see it";
+
+/// Keys with which a service cannot run, and why. Commands that do not start it accept them.
+pub(crate) const REFUSED_SERVICE_KEYS: [(&str, &str); 2] = [
+    ("models", "mesita does not run language models; start the model yourself, and pass its address"),
+    (
+        "provider",
+        "mesita starts only containers; run the provider yourself, and pass its results as variables",
+    ),
+];
+
+/// Keys of which only some uses have no effect: the path, the use, and the reason.
+const IGNORED_USES: [(&str, &str, &str); 9] = [
+    ("networks.*", "other keys than `name` beside `external`", EXTERNAL),
+    ("networks.*.ipam.config", "a second subnet of the same kind", SECOND_SUBNET),
+    ("networks.*.ipam.config", "without `subnet`", NO_SUBNET),
+    ("services.*.configs", "`uid`, `gid` and `mode` for a `file`", FILE_OWNER),
+    ("services.*.logging.driver", "`none`", NO_LOG),
+    (
+        "services.*.ports",
+        "a range of host ports for a single container",
+        "it gets the first port of the range",
+    ),
+    ("services.*.pull_policy", "the interval of `daily`, `weekly` and `every_…`", PULL_INTERVAL),
+    ("services.*.secrets", "`uid`, `gid` and `mode` for a `file`", FILE_OWNER),
+    ("services.*.use_api_socket", "the logins", NO_LOGINS),
+];
+
+/// The same for uses that are refused.
+const REFUSED_USES: [(&str, &str, &str); 6] = [
+    ("configs.*.external", "`true`", EXTERNAL_CONFIG),
+    ("services.*.deploy.resources.reservations.devices", "other devices than GPUs", OTHER_DEVICES),
+    ("services.*.links", "an alias that is taken", TAKEN_ALIAS),
+    ("services.*.ports", "SCTP without a host port", ANY_SCTP_PORT),
+    ("services.*.pre_start.per_replica", "`true`", PER_REPLICA),
+    ("services.*.volumes.type", "`npipe`, `cluster`", MOUNT_TYPE),
+];
 
 /// The table. An entry must not be a key that the readers ask for.
 const KEYS: &[Key] = &[
-    key("models", NO_MODELS),
-    key("services.*.annotations", NO_FLAG),
-    key("services.*.blkio_config.device_read_bps", NO_FLAG),
-    key("services.*.blkio_config.device_read_iops", NO_FLAG),
-    key("services.*.blkio_config.device_write_bps", NO_FLAG),
-    key("services.*.blkio_config.device_write_iops", NO_FLAG),
-    key("services.*.blkio_config.weight_device", NO_FLAG),
     unless("services.*.build.isolation", &["default"], WINDOWS),
-    unless("services.*.cgroup", &["private"], NO_FLAG),
     key("services.*.cpu_count", WINDOWS),
     key("services.*.cpu_percent", WINDOWS),
-    key("services.*.cpu_rt_period", NO_FLAG),
-    key("services.*.cpu_rt_runtime", NO_FLAG),
     key("services.*.credential_spec", WINDOWS),
     unless("services.*.deploy.endpoint_mode", &["dnsrr"], SWARM),
     key("services.*.deploy.labels", "they belong to a Swarm service; `labels` are those of the containers"),
     unless("services.*.deploy.mode", &["replicated"], "set the number of instances with `scale`"),
     key("services.*.deploy.placement", SWARM),
-    key("services.*.deploy.resources.reservations.devices.options", NO_FLAG),
     key("services.*.deploy.resources.reservations.generic_resources", SWARM),
     key("services.*.deploy.restart_policy.delay", "the time between two attempts grows by itself"),
     key("services.*.deploy.restart_policy.window", "an attempt counts as soon as the container exits"),
     key("services.*.deploy.rollback_config", UPDATES),
     key("services.*.deploy.update_config", UPDATES),
-    key("services.*.external_links", "use an external network to reach containers of other projects"),
-    key("services.*.gpus.options", NO_FLAG),
     unless("services.*.isolation", &["default"], WINDOWS),
-    unless("services.*.logging.driver", ENGINE_LOG_DRIVERS, "mesita reads the output itself"),
-    key("services.*.mem_swappiness", NO_FLAG),
-    key("services.*.models", NO_MODELS),
-    unless("services.*.oom_kill_disable", &["false"], NO_FLAG),
     key("services.*.ports.app_protocol", "nothing in mesita needs to know it"),
-    key("services.*.post_start", NO_HOOKS),
-    key("services.*.pre_start", NO_HOOKS),
-    key("services.*.pre_stop", NO_HOOKS),
-    key("services.*.provider", "mesita starts only containers"),
     key("services.*.pull_refresh_after", "with `refresh` the image is pulled for each deployment"),
-    key("services.*.storage_opt", NO_FLAG),
-    unless("services.*.use_api_socket", &["false"], "mount /var/run/docker.sock instead"),
-    key("services.*.uts", NO_FLAG),
-    unless("services.*.volumes.bind.recursive", &["enabled"], NO_FLAG),
-    key("services.*.volumes.volume.labels", "set labels in the top-level `volumes`"),
-    unless("networks.*.enable_ipv4", &["true"], ENGINE_CHOOSES),
-    unless("networks.*.ipam.driver", &["default"], NO_FLAG),
-    key("networks.*.ipam.options", NO_FLAG),
-    key("networks.*.ipam.config.aux_addresses", ENGINE_CHOOSES),
     key("secrets.*.driver", ONLY_CONTENT),
     key("secrets.*.driver_opts", ONLY_CONTENT),
     key("secrets.*.labels", ONLY_CONTENT),
@@ -104,6 +119,46 @@ const KEYS: &[Key] = &[
     key("configs.*.labels", ONLY_CONTENT),
     key("configs.*.template_driver", ONLY_CONTENT),
 ];
+
+/// A key for which mesita does not do what the Compose Specification says.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyDifference {
+    /// Path of the key, with `*` for names that the user chose.
+    pub path: String,
+    /// The uses of the key that differ, in Markdown. Empty for all.
+    pub uses: String,
+    /// Whether the service does not start. Otherwise the key leads to a warning.
+    pub is_refused: bool,
+    /// Why, or what to do instead.
+    pub reason: &'static str,
+}
+
+/// All keys that have no effect or are refused, in the order of their paths. The manual lists them.
+#[must_use]
+pub fn key_differences() -> Vec<KeyDifference> {
+    let entry = |path: &str, uses: &str, is_refused: bool, reason: &'static str| KeyDifference {
+        path: path.to_owned(),
+        uses: uses.to_owned(),
+        is_refused,
+        reason,
+    };
+    let mut all = Vec::new();
+    for key in KEYS {
+        let uses = if key.harmless.is_empty() {
+            String::new()
+        } else {
+            format!("all but `{}`", key.harmless.join("`, `"))
+        };
+        all.push(entry(key.path, &uses, false, key.reason));
+    }
+    all.extend(IGNORED_USES.map(|(path, uses, reason)| entry(path, uses, false, reason)));
+    all.extend(REFUSED_USES.map(|(path, uses, reason)| entry(path, uses, true, reason)));
+    all.extend(
+        REFUSED_SERVICE_KEYS.map(|(key, reason)| entry(&format!("services.*.{key}"), "", true, reason)),
+    );
+    all.sort();
+    all
+}
 
 /// What the table says about a key.
 pub(super) enum Entry {

@@ -249,6 +249,12 @@ pub enum WarningKind {
         /// Why not.
         reason: &'static str,
     },
+    /// mesita does only a part of what the key says.
+    #[error("{limit}")]
+    PartlyHonoured {
+        /// What is missing.
+        limit: &'static str,
+    },
     /// A variable without a default is not set, so its value is empty.
     #[error("the variable {name} is not set, so it is empty here")]
     UnsetVariable {
@@ -275,21 +281,19 @@ pub enum WarningKind {
         /// The other service.
         service: String,
     },
-    /// Only the services of the project find a container by its `container_name`.
+    /// A service would wait until an optional one is healthy, which has no health check. Scripts match these words.
     #[error(
-        "other services find it as {name:?}, but `docker` does not; use `mesita exec {service}` and the like"
+        "optional dependency {service:?} failed to start as healthy: it has no health check, so it only has to run"
     )]
-    ContainerName {
-        /// The name in the file.
-        name: String,
-        /// The service.
+    OptionalWithoutHealthCheck {
+        /// The other service.
         service: String,
     },
     /// A container port has a choice of host ports.
-    #[error("{}", chosen_port(*used))]
+    #[error("of this range, only the host port {used} is used")]
     PortRange {
-        /// The port that is used; None if each container gets any free port.
-        used: Option<u16>,
+        /// The port that is used.
+        used: u16,
     },
     /// A command has an operator for a shell, but no shell reads it.
     #[error("{rest:?} has no effect, also with docker compose: no shell reads this command; use sh -c '…'")]
@@ -447,13 +451,6 @@ fn meant(nearest: Option<&String>) -> String {
 
 fn others(found: &[String]) -> String {
     if found.is_empty() { String::new() } else { format!("; name one with --file: {}", found.join(", ")) }
-}
-
-fn chosen_port(used: Option<u16>) -> String {
-    match used {
-        Some(port) => format!("of this range, only the host port {port} is used"),
-        None => "each container gets any free host port, which may be outside of this range".to_owned(),
-    }
 }
 
 fn reason(message: &str) -> String {

@@ -30,7 +30,7 @@ pub fn summaries<'a>(warnings: impl IntoIterator<Item = &'a Warning>) -> Vec<Str
 fn subject(warning: &Warning) -> Option<(String, &str)> {
     let reason = match &warning.kind {
         WarningKind::NotHonoured { reason } => *reason,
-        WarningKind::ContainerName { .. } => "",
+        WarningKind::PartlyHonoured { limit } => *limit,
         _ => return None,
     };
     // The second part of a path is the name of a service, a network or the like.

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use bollard::models::{HostConfig, Mount, MountType};
-use mesita_api::docker::is_name;
+use bollard::models::{HostConfig, Mount, MountBindOptions, MountType};
+use mesita_api::docker::{BindOptions, Recursion, is_name};
 use mesita_api::task_labels::SelinuxLabels;
 use mesita_api::v1;
 
@@ -49,20 +49,29 @@ pub(super) fn absolute(path: &str) -> String {
 /// Adds mounts to the description of a container. `selinux` says which of them the engine labels.
 ///
 /// # Errors
-/// A path with a colon needs a label: no form of the API has both.
-pub(super) fn add(binds: Vec<Bind>, selinux: &SelinuxLabels, host: &mut HostConfig) -> Result<(), String> {
+/// A mount needs a label, and has a path with a colon or a rule for the mounts below it: no form of the API has both.
+pub(super) fn add(
+    binds: Vec<Bind>,
+    selinux: &SelinuxLabels,
+    options: &[BindOptions],
+    host: &mut HostConfig,
+) -> Result<(), String> {
     for bind in binds {
         let label = selinux.get(&bind.target);
-        let has_short_form = bind.has_short_form();
+        let options = options.iter().rfind(|options| options.target == bind.target);
+        let has_short_form =
+            bind.has_short_form() && options.is_none_or(|options| options.recursion.is_none());
         let Bind { source, target, is_read_only } = bind;
         if has_short_form {
             let mode = if is_read_only { "ro" } else { "rw" };
-            let label = label.map(|label| format!(",{}", label.flag())).unwrap_or_default();
-            host.binds.get_or_insert_default().push(format!("{source}:{target}:{mode}{label}"));
+            let propagation = options.and_then(|options| options.propagation);
+            let flags = [Some(mode), label.map(|label| label.flag()), propagation.map(|one| one.name())];
+            let flags = flags.into_iter().flatten().collect::<Vec<_>>().join(",");
+            host.binds.get_or_insert_default().push(format!("{source}:{target}:{flags}"));
         } else if label.is_some() {
             return Err(format!(
-                "the engine cannot label {source} for SELinux, because a path of this mount has a colon; rename it, \
-                 or label it with chcon"
+                "the engine cannot label {source} for SELinux, because this mount has a colon in a path, or the option \
+                 `recursive`; rename it, or label it with chcon"
             ));
         } else {
             host.mounts.get_or_insert_default().push(Mount {
@@ -70,11 +79,24 @@ pub(super) fn add(binds: Vec<Bind>, selinux: &SelinuxLabels, host: &mut HostConf
                 source: Some(source),
                 target: Some(target),
                 read_only: Some(is_read_only),
+                bind_options: options.map(long_options),
                 ..Mount::default()
             });
         }
     }
     Ok(())
+}
+
+fn long_options(options: &BindOptions) -> MountBindOptions {
+    let is = |recursion: Recursion| (options.recursion == Some(recursion)).then_some(true);
+    MountBindOptions {
+        propagation: options.propagation.and_then(|one| one.name().parse().ok()),
+        non_recursive: is(Recursion::Disabled),
+        read_only_non_recursive: is(Recursion::Writable),
+        read_only_force_recursive: is(Recursion::ReadOnly),
+        // As for the short form.
+        create_mountpoint: Some(true),
+    }
 }
 
 /// The data that a container with this description uses.
@@ -84,7 +106,8 @@ pub(super) fn data_of(host: &HostConfig) -> Vec<UsedData> {
         let (source, target) = (parts.next()?, parts.next()?);
         UsedData::new(source, target, !parts.next().unwrap_or_default().split(',').any(|flag| flag == "ro"))
     });
-    let long = host.mounts.iter().flatten().filter_map(|mount| {
+    let long = host.mounts.iter().flatten().filter(|mount| mount.typ != Some(MountType::IMAGE));
+    let long = long.filter_map(|mount| {
         UsedData::new(mount.source.as_deref()?, mount.target.as_deref()?, mount.read_only != Some(true))
     });
     short.chain(long).collect()
@@ -141,15 +164,20 @@ mod tests {
         let bind = |source: &str, target: &str| Bind::new(Path::new(source), target, true);
         let selinux = SelinuxLabels::from([("/private".to_owned(), SelinuxLabel::Private)]);
         let mut host = HostConfig::default();
-        add(vec![bind("/srv", "/private"), bind("/srv", "data"), bind("/a:b", "/c")], &selinux, &mut host)
-            .expect("valid");
+        add(
+            vec![bind("/srv", "/private"), bind("/srv", "data"), bind("/a:b", "/c")],
+            &selinux,
+            &[],
+            &mut host,
+        )
+        .expect("valid");
         let short = host.binds.clone().expect("two");
         assert_eq!(short, ["/srv:/private:ro,Z", "/srv:/mnt/mesos/sandbox/data:ro"]);
         let long = &host.mounts.as_ref().expect("one")[0];
         assert_eq!((long.source.as_deref(), long.read_only), (Some("/a:b"), Some(true)));
         let sources: Vec<String> = data_of(&host).into_iter().map(|data| data.source).collect();
         assert_eq!(sources, ["/srv", "/a:b"]);
-        let problem = add(vec![bind("/a:b", "/private")], &selinux, &mut host).expect_err("no form");
+        let problem = add(vec![bind("/a:b", "/private")], &selinux, &[], &mut host).expect_err("no form");
         assert!(problem.contains("/a:b") && problem.contains("SELinux"), "{problem}");
     }
 }

@@ -6,7 +6,8 @@ use bollard::models::{ContainerCreateBody, HostConfig};
 use mesita_agent::containerizer::limits;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::docker::{
-    DROPPED_CAPABILITIES, NetworkEndpoint, Parameter, PublishedPort, check_image, is_name,
+    BindOptions, DROPPED_CAPABILITIES, NetworkEndpoint, OtherContainer, Parameter, PublishedPort,
+    check_image, is_name,
 };
 use mesita_api::v1;
 use mesita_api::v1::container_info::DockerInfo;
@@ -37,14 +38,35 @@ pub(super) struct ContainerPlan {
     pub(super) endpoints: Vec<NetworkEndpoint>,
     /// The service whose network the container uses, instead of one of its own.
     pub(super) network_of: Option<String>,
-    /// Ports outside of the task's resources.
-    pub(super) published: Vec<PublishedPort>,
+    /// What else it shares with other containers.
+    pub(super) others: SharedWithOthers,
+    /// The parameters that need a permission of the node's operator, which `policy` checks.
+    pub(super) guarded: Vec<Parameter>,
+    /// How host paths are mounted.
+    pub(super) bind_options: Vec<BindOptions>,
+    /// Ports outside of the task's resources, each with the last port of the host if the engine has a choice.
+    pub(super) published: Vec<(PublishedPort, Option<u16>)>,
     /// The DNS servers that the node provides. They belong to the network, so a container that shares one has none.
     pub(super) name_servers: Option<Vec<String>>,
     /// Hardware address in the first network. `plan` moves it there.
     pub(super) mac_address: Option<String>,
     /// The system and the processor of the image, such as `linux/arm64`, if not those of the engine.
     pub(super) platform: Option<String>,
+}
+
+/// What a container shares with others, which `other_containers` finds at its launch.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SharedWithOthers {
+    /// The owner of its shared memory and semaphores.
+    pub(super) ipc: Option<OtherContainer>,
+    /// The owner of its process ids.
+    pub(super) pid: Option<OtherContainer>,
+    /// The name of the container whose network it uses.
+    pub(super) network: Option<String>,
+    /// Containers whose volumes it mounts, and whether it can only read them.
+    pub(super) volumes: Vec<(OtherContainer, bool)>,
+    /// Containers that it finds under a second name.
+    pub(super) links: Vec<(OtherContainer, String)>,
 }
 
 impl ContainerPlan {
@@ -105,7 +127,9 @@ pub(super) fn plan(
         plan.join(NetworkEndpoint { name: network_name.clone(), ..NetworkEndpoint::default() });
     }
     for parameter in &docker.parameters {
-        parameters::apply(Parameter::parse(&parameter.key, &parameter.value)?, &mut plan);
+        let parameter = Parameter::parse(&parameter.key, &parameter.value)?;
+        plan.guarded.extend(parameter.needed_permission().map(|_| parameter.clone()));
+        parameters::apply(parameter, &mut plan);
     }
     // As with `docker run`, the container's input ends when the client that attached to it disconnects.
     let is_attached = plan.body.attach_stdin == Some(true) && plan.body.open_stdin == Some(true);
@@ -125,6 +149,9 @@ pub(super) fn plan(
     host.memory_reservation =
         host.memory_reservation.filter(|least| host.memory.is_none_or(|most| *least <= most));
     ports::bind(spec, network, publish, &mut plan)?;
+    if let Some(kept) = spec.service.as_ref().and_then(|service| service.kept.as_ref()) {
+        parameters::apply_extras(&kept.identity.extras, &mut plan);
+    }
     Ok(plan)
 }
 

@@ -171,7 +171,7 @@ fn binds_of(spec: &LaunchSpec) -> Result<Vec<String>, String> {
     let container = spec.container.as_ref().expect("a container");
     let mut host = HostConfig::default();
     let found = binds::of_volumes(container, &spec.sandbox, &mut |path, _| Ok(path.to_owned()))?;
-    binds::add(found, &Default::default(), &mut host)?;
+    binds::add(found, &Default::default(), &[], &mut host)?;
     Ok(host.binds.unwrap_or_default())
 }
 

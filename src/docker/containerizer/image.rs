@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bollard::models::MountType;
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_agent::containerizer::sandbox::OpenSandbox;
 use mesita_agent::core::container::{LaunchFailure, LaunchSpec};
@@ -13,17 +14,15 @@ use mesita_api::secrets::{SecretValue, registry_login, value_of};
 use mesita_base::time::{Clock, Mono};
 use mesita_os::beneath;
 
+use super::container_plan::{self, ContainerPlan};
 use super::containers::Shared;
-use super::{container_plan, labels};
+use super::labels;
 use crate::engine::{Engine, RegistryLogins, explain, find_image, find_image_for, pull_for};
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
 const PULL_RETRY_DELAY: Duration = Duration::from_secs(30);
 /// How long the search for rebuilt images may take.
 const REBUILT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The docker parameter that chooses the platform of the image.
-const PLATFORM_PARAMETER: &str = "platform";
 
 /// The file in the sandbox with the logins of a task (Mesos docker containerizer). Frameworks fetch it in an archive.
 const LOGIN_FILE: &str = ".docker/config.json";
@@ -38,19 +37,36 @@ type LastFailure = Arc<tokio::sync::Mutex<Option<(Mono, String)>>>;
 pub(super) struct Pulls(Mutex<BTreeMap<String, LastFailure>>);
 
 impl Pulls {
-    /// Gets the image of a task if the engine does not have it, or if the task forces a pull: from the masters if they
-    /// keep it, and otherwise from its registry.
+    /// Gets the image of a task, and those that it mounts.
     pub(super) async fn ensure(
         &self,
         client: &bollard::Docker,
         spec: &LaunchSpec,
+        plan: &ContainerPlan,
+        shared: &Shared,
+    ) -> Result<(), LaunchFailure> {
+        let docker = container_plan::docker_info(spec).map_err(LaunchFailure::Prepare)?;
+        let is_forced = docker.force_pull_image.unwrap_or(false);
+        self.ensure_one(client, spec, (&docker.image, plan.platform.as_deref()), is_forced, shared).await?;
+        for mount in plan.host.mounts.iter().flatten() {
+            if let (Some(MountType::IMAGE), Some(name)) = (mount.typ, &mount.source) {
+                self.ensure_one(client, spec, (name, None), false, shared).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Gets an image for a platform if the engine does not have it, or if the pull is forced: from the masters if they
+    /// keep it, and otherwise from its registry.
+    async fn ensure_one(
+        &self,
+        client: &bollard::Docker,
+        spec: &LaunchSpec,
+        (name, platform): (&str, Option<&str>),
+        is_forced: bool,
         shared: &Shared,
     ) -> Result<(), LaunchFailure> {
         let clock = &shared.clock;
-        let docker = container_plan::docker_info(spec).map_err(LaunchFailure::Prepare)?;
-        let (name, is_forced) = (docker.image.as_str(), docker.force_pull_image.unwrap_or(false));
-        let platform = docker.parameters.iter().rfind(|parameter| parameter.key == PLATFORM_PARAMETER);
-        let platform = platform.map(|parameter| parameter.value.as_str());
         if !is_forced && is_there_for(client, name, platform).await? {
             return Ok(());
         }

@@ -44,6 +44,7 @@ mod mesos_image;
 mod name_servers;
 mod network_errors;
 mod networks;
+mod other_containers;
 mod ownership;
 mod parameters;
 mod policy;

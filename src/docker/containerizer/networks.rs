@@ -19,7 +19,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bollard::models::{ContainerInspectResponse, Ipam, IpamConfig, Network, NetworkCreateRequest};
+use bollard::models::{ContainerInspectResponse, Network, NetworkCreateRequest};
 use bollard::query_parameters::ListNetworksOptionsBuilder;
 use mesita_agent::containerizer::Leftovers;
 use mesita_agent::core::container::LaunchSpec;
@@ -298,7 +298,11 @@ impl Networks {
         let is_plain =
             settings.driver.as_deref().is_none_or(|driver| driver == "bridge") && settings.subnet.is_none();
         let mut probes_left =
-            if chooses_addresses && is_plain && !settings.enable_ipv6 { MAX_SUBNET_PROBES } else { 0 };
+            if chooses_addresses && is_plain && !settings.enable_ipv6 && !settings.has_own_ipam() {
+                MAX_SUBNET_PROBES
+            } else {
+                0
+            };
         let started = self.usage.clock.now().mono;
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         let mut has_cleaned_up = false;
@@ -421,25 +425,13 @@ impl Networks {
             // As long as the names that the engine chooses, which is the maximum.
             options.entry(BRIDGE_NAME.to_owned()).or_insert_with(|| format!("br-{}", digest(name)));
         }
-        let first = settings.subnet.clone().map(|subnet| IpamConfig {
-            subnet: Some(subnet),
-            gateway: settings.gateway.clone(),
-            ip_range: settings.ip_range.clone(),
-            ..IpamConfig::default()
-        });
-        let second = settings.second_range.clone().map(|range| IpamConfig {
-            subnet: Some(range.subnet),
-            gateway: range.gateway,
-            ip_range: range.ip_range,
-            ..IpamConfig::default()
-        });
-        let ranges: Vec<IpamConfig> = first.into_iter().chain(second).collect();
         NetworkCreateRequest {
             name: name.to_owned(),
             driver: Some(driver),
             internal: Some(settings.internal),
             enable_ipv6: Some(settings.enable_ipv6),
-            ipam: (!ranges.is_empty()).then(|| Ipam { config: Some(ranges), ..Ipam::default() }),
+            enable_ipv4: settings.disable_ipv4.then_some(false),
+            ipam: subnets::ipam(settings),
             options: Some(options),
             labels: Some(labels),
             ..NetworkCreateRequest::default()

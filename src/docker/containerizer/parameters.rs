@@ -1,33 +1,35 @@
 //! Translates `docker.parameters`, which are flags of `docker run`, to the engine's API.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use bollard::models::{
-    DeviceMapping, DeviceRequest, HostConfig, HostConfigLogConfig, Mount as EngineMount, MountTmpfsOptions,
-    MountType, MountVolumeOptions, MountVolumeOptionsDriverConfig, ResourcesUlimits,
+    DeviceMapping, DeviceRequest, HostConfig, HostConfigCgroupnsModeEnum, HostConfigLogConfig,
+    Mount as EngineMount, MountImageOptions, MountTmpfsOptions, MountType, MountVolumeOptions,
+    MountVolumeOptionsDriverConfig, ResourcesBlkioWeightDevice, ResourcesUlimits, ThrottleDevice,
 };
-use mesita_api::docker::{Device, Gpus, Mount, MountSource, Parameter};
+use mesita_api::docker::{
+    Device, DiskLimit, ENGINE_LOG_DRIVERS, Gpus, Mount, MountSource, NetworkEndpoint, Parameter, is_protocol,
+};
+use mesita_api::kept_container::ServiceExtras;
 use mesita_os::cgroup::CPU_PERIOD;
 
 use super::container_plan::ContainerPlan;
+use super::logs;
 
 /// Applies one parameter. A later parameter replaces an earlier one, or adds to it, as with `docker run`.
 pub(super) fn apply(parameter: Parameter, plan: &mut ContainerPlan) {
+    let Some(parameter) = apply_limit(parameter, &mut plan.host) else { return };
     let ContainerPlan { body, host, .. } = plan;
     match parameter {
         Parameter::AddHost(text) => add(&mut host.extra_hosts, text),
-        // The agent reads the output in any case.
+        Parameter::Annotation(name, value) => insert(&mut host.annotations, name, value),
         Parameter::Attach(stream) if stream == "stdin" => body.attach_stdin = Some(true),
-        Parameter::Attach(_) | Parameter::LogDriver(_) => {}
-        Parameter::BlkioWeight(weight) => host.blkio_weight = u16::try_from(weight).ok(),
+        Parameter::BindOptions(options) => plan.bind_options.push(options),
         Parameter::CapAdd(name) => add_capability(name, host),
         Parameter::CapDrop(text) => add(&mut host.cap_drop, text),
+        Parameter::CdiDevice(name) => add(&mut host.device_requests, cdi_device(name)),
         Parameter::CgroupParent(text) => host.cgroup_parent = Some(text),
-        Parameter::CpuPeriod(period) => host.cpu_period = Some(period),
-        Parameter::CpuQuota(quota) => host.cpu_quota = Some(quota),
-        Parameter::CpuShares(shares) => host.cpu_shares = Some(shares),
-        Parameter::Cpus(milli) => (host.cpu_period, host.cpu_quota) = cpu_limit(milli),
-        Parameter::CpusetCpus(text) => host.cpuset_cpus = Some(text),
+        Parameter::Cgroupns(mode) => host.cgroupns_mode = mode.parse().ok(),
         Parameter::Device(device) => add(&mut host.devices, device_mapping(device)),
         Parameter::DeviceCgroupRule(text) => add(&mut host.device_cgroup_rules, text),
         Parameter::Dns(text) => add(&mut host.dns, text),
@@ -43,36 +45,86 @@ pub(super) fn apply(parameter: Parameter, plan: &mut ContainerPlan) {
         Parameter::Hostname(text) => body.hostname = Some(text),
         Parameter::Init(on) => host.init = Some(on),
         Parameter::Interactive(on) => body.open_stdin = Some(on),
-        Parameter::Ipc(text) => host.ipc_mode = Some(text),
+        Parameter::Ipc(text) => (host.ipc_mode, plan.others.ipc) = (Some(text), None),
+        Parameter::IpcOf(other) => plan.others.ipc = Some(other),
         Parameter::Label(name, value) => insert(&mut body.labels, name, value),
+        Parameter::Link(other, alias) => plan.others.links.push((other, alias)),
+        Parameter::LogDriver(driver) => set_log_driver(driver, host),
         Parameter::LogOpt(name, value) => set_log_option(name, value, host),
         Parameter::MacAddress(text) => plan.mac_address = Some(text),
-        Parameter::Memory(bytes) => host.memory = Some(bytes).filter(|bytes| *bytes > 0),
-        Parameter::MemorySwap(bytes) => host.memory_swap = Some(bytes),
         Parameter::Mount(mount) => add(&mut host.mounts, engine_mount(mount)),
-        Parameter::Network(endpoint) => plan.join(endpoint),
+        Parameter::Network(endpoint) => plan.join(endpoint.for_engine()),
+        Parameter::NetworkOfContainer(name) => plan.others.network = Some(name),
         Parameter::NetworkOfService(service) => plan.network_of = Some(service),
-        Parameter::OomScoreAdj(score) => host.oom_score_adj = Some(score),
-        Parameter::Pid(text) => host.pid_mode = Some(text),
-        Parameter::PidsLimit(limit) => host.pids_limit = Some(if limit > 0 { limit } else { -1 }),
+        Parameter::NoNetwork => plan.join(NetworkEndpoint { name: "none".to_owned(), ..Default::default() }),
+        Parameter::Pid(text) => (host.pid_mode, plan.others.pid) = (Some(text), None),
+        Parameter::PidOf(other) => plan.others.pid = Some(other),
         Parameter::Platform(text) => plan.platform = Some(text),
-        Parameter::Publish(port) => plan.published.push(port),
+        Parameter::Publish(port) => plan.published.push((port, None)),
+        Parameter::PublishInRange(port, last) => plan.published.push((port, Some(last))),
         Parameter::ReadOnly(on) => host.readonly_rootfs = Some(on),
         Parameter::Runtime(text) => host.runtime = Some(text),
         Parameter::SecurityOpt(text) => add_security_option(text, host),
-        Parameter::ShmSize(bytes) => host.shm_size = Some(bytes),
         Parameter::StopSignal(text) => body.stop_signal = Some(text),
         Parameter::StopTimeout(seconds) => body.stop_timeout = Some(seconds),
         Parameter::Sysctl(name, value) => insert(&mut host.sysctls, name, value),
         Parameter::Tmpfs(path, options) => insert(&mut host.tmpfs, path, options),
         Parameter::Tty(on) => body.tty = Some(on),
+        Parameter::User(text) => body.user = Some(text),
+        Parameter::Userns(text) => host.userns_mode = Some(text),
+        Parameter::Uts(text) => host.uts_mode = Some(text),
+        Parameter::VolumesFrom { source, read_only } => plan.others.volumes.push((source, read_only)),
+        Parameter::Workdir(text) => body.working_dir = Some(text),
+        // The agent reads the output in any case.
+        Parameter::Attach(_) => {}
+        limit => unreachable!("apply_limit takes {limit:?}"),
+    }
+}
+
+/// Applies a parameter that limits resources. Returns any other one.
+fn apply_limit(parameter: Parameter, host: &mut HostConfig) -> Option<Parameter> {
+    match parameter {
+        Parameter::BlkioWeight(weight) => host.blkio_weight = u16::try_from(weight).ok(),
+        Parameter::CpuPeriod(period) => host.cpu_period = Some(period),
+        Parameter::CpuQuota(quota) => host.cpu_quota = Some(quota),
+        Parameter::CpuRtPeriod(period) => host.cpu_realtime_period = Some(period),
+        Parameter::CpuRtRuntime(runtime) => host.cpu_realtime_runtime = Some(runtime),
+        Parameter::CpuShares(shares) => host.cpu_shares = Some(shares),
+        Parameter::Cpus(milli) => (host.cpu_period, host.cpu_quota) = cpu_limit(milli.value()),
+        Parameter::CpusetCpus(text) => host.cpuset_cpus = Some(text),
+        Parameter::DiskLimit(limit, path, amount) => limit_disk(limit, path, amount, host),
+        Parameter::Memory(bytes) => host.memory = Some(bytes).filter(|bytes| *bytes > 0),
+        Parameter::MemorySwap(bytes) => host.memory_swap = Some(bytes),
+        Parameter::MemorySwappiness(percent) => host.memory_swappiness = Some(percent),
+        Parameter::OomKillDisable(on) => host.oom_kill_disable = Some(on),
+        Parameter::OomScoreAdj(score) => host.oom_score_adj = Some(score),
+        Parameter::PidsLimit(limit) => host.pids_limit = Some(if limit > 0 { limit } else { -1 }),
+        Parameter::ShmSize(bytes) => host.shm_size = Some(bytes),
+        Parameter::StorageOpt(name, value) => insert(&mut host.storage_opt, name, value),
         Parameter::Ulimit { name, soft, hard } => {
             let limit = ResourcesUlimits { name: Some(name), soft: Some(soft), hard: Some(hard) };
             add(&mut host.ulimits, limit);
         }
-        Parameter::User(text) => body.user = Some(text),
-        Parameter::Userns(text) => host.userns_mode = Some(text),
-        Parameter::Workdir(text) => body.working_dir = Some(text),
+        other => return Some(other),
+    }
+    None
+}
+
+/// Applies what a compose service says besides its parameters.
+pub(super) fn apply_extras(extras: &ServiceExtras, plan: &mut ContainerPlan) {
+    // A set bounds the list, however many ranges overlap.
+    let ports: BTreeSet<(u16, &str)> = extras
+        .exposed_ports
+        .iter()
+        .filter(|(.., protocol)| is_protocol(protocol))
+        .flat_map(|(first, last, protocol)| (*first..=*last).map(move |port| (port, protocol.as_str())))
+        .collect();
+    for (port, protocol) in ports {
+        add(&mut plan.body.exposed_ports, format!("{port}/{protocol}"));
+    }
+    plan.host.memory_reservation = extras.memory_reservation_bytes.or(plan.host.memory_reservation);
+    if extras.has_private_cgroups {
+        plan.host.cgroupns_mode = Some(HostConfigCgroupnsModeEnum::PRIVATE);
     }
 }
 
@@ -111,7 +163,48 @@ fn add_security_option(text: String, host: &mut HostConfig) {
     options.push(text);
 }
 
+fn limit_disk(limit: DiskLimit, path: String, amount: i64, host: &mut HostConfig) {
+    let list = match limit {
+        DiskLimit::Weight => {
+            let weight =
+                ResourcesBlkioWeightDevice { path: Some(path), weight: usize::try_from(amount).ok() };
+            return add(&mut host.blkio_weight_device, weight);
+        }
+        DiskLimit::ReadBytes => &mut host.blkio_device_read_bps,
+        DiskLimit::WrittenBytes => &mut host.blkio_device_write_bps,
+        DiskLimit::Reads => &mut host.blkio_device_read_iops,
+        DiskLimit::Writes => &mut host.blkio_device_write_iops,
+    };
+    add(list, ThrottleDevice { path: Some(path), rate: Some(amount) });
+}
+
+/// Whether the log of a container goes to a driver that the task has chosen.
+pub(super) fn has_own_log_driver(host: &HostConfig) -> bool {
+    let driver = host.log_config.as_ref().and_then(|config| config.typ.as_deref());
+    driver.is_some_and(|driver| !ENGINE_LOG_DRIVERS.contains(&driver))
+}
+
+/// Sends the log to a driver such as `syslog`. The engine then keeps a copy (dual logging), from which the agent reads.
+fn set_log_driver(driver: String, host: &mut HostConfig) {
+    if ENGINE_LOG_DRIVERS.contains(&driver.as_str()) {
+        return;
+    }
+    let given = host.log_config.take().filter(|config| config.typ.as_deref() == Some("json-file"));
+    let mut options = given.and_then(|config| config.config).unwrap_or_default();
+    let limits = logs::driver().config.into_iter().flatten();
+    options.extend(limits.map(|(name, value)| (format!("cache-{name}"), value)));
+    options.insert("cache-disabled".to_owned(), "false".to_owned());
+    host.log_config = Some(HostConfigLogConfig { typ: Some(driver), config: Some(options) });
+}
+
 fn set_log_option(name: String, value: String, host: &mut HostConfig) {
+    if has_own_log_driver(host) {
+        // The agent needs the engine's copy of the log as it is.
+        if !name.starts_with("cache-") {
+            insert(&mut host.log_config.get_or_insert_default().config, name, value);
+        }
+        return;
+    }
     // Ignore limits of the engine's log: it has its own, and the agent must be able to copy all of it.
     if matches!(name.as_str(), "max-size" | "max-file" | "compress") {
         return;
@@ -132,13 +225,18 @@ fn device_mapping(device: Device) -> DeviceMapping {
     }
 }
 
-fn gpus(Gpus { count, ids, capabilities }: Gpus) -> DeviceRequest {
+fn cdi_device(name: String) -> DeviceRequest {
+    DeviceRequest { driver: Some("cdi".to_owned()), device_ids: Some(vec![name]), ..DeviceRequest::default() }
+}
+
+fn gpus(Gpus { count, ids, capabilities, driver, options }: Gpus) -> DeviceRequest {
     DeviceRequest {
+        driver,
         count,
         device_ids: Some(ids).filter(|ids| !ids.is_empty()),
         // The engine wants one of the inner lists, all of it.
         capabilities: Some(vec![capabilities]),
-        ..DeviceRequest::default()
+        options: (!options.is_empty()).then(|| options.into_iter().collect()),
     }
 }
 
@@ -149,7 +247,7 @@ fn engine_mount(mount: Mount) -> EngineMount {
         ..EngineMount::default()
     };
     match mount.source {
-        MountSource::Volume { name, driver, options, labels, is_empty } => EngineMount {
+        MountSource::Volume { name, driver, options, labels, is_empty, subpath } => EngineMount {
             typ: Some(MountType::VOLUME),
             source: name,
             volume_options: Some(MountVolumeOptions {
@@ -162,8 +260,14 @@ fn engine_mount(mount: Mount) -> EngineMount {
                         options,
                     }
                 }),
-                ..MountVolumeOptions::default()
+                subpath,
             }),
+            ..base
+        },
+        MountSource::Image { name, subpath } => EngineMount {
+            typ: Some(MountType::IMAGE),
+            source: Some(name),
+            image_options: Some(MountImageOptions { subpath }),
             ..base
         },
         MountSource::Tmpfs { size, mode } => EngineMount {
@@ -236,6 +340,29 @@ mod tests {
         let host = applied(&[("cpus", "1.5"), ("memory", "1g"), ("cpus", "0"), ("memory", "0")]).host;
         assert_eq!((host.cpu_period, host.cpu_quota, host.memory), (None, None, None));
         assert_eq!(applied(&[("cpu-shares", "0")]).host.cpu_shares, Some(0), "the engine's default");
+    }
+
+    #[test]
+    fn the_engine_keeps_a_copy_of_a_log_that_goes_elsewhere() {
+        let options = [("log-opt", "tag=a"), ("log-driver", "syslog"), ("log-opt", "cache-disabled=true")];
+        let log = applied(&options).host.log_config.expect("a driver");
+        let options = log.config.expect("options");
+        assert_eq!(log.typ.as_deref(), Some("syslog"));
+        assert_eq!(
+            ["tag", "cache-disabled", "cache-max-file"].map(|name| &*options[name]),
+            ["a", "false", "2"]
+        );
+        assert_eq!(applied(&[("log-driver", "none")]).host.log_config, None);
+    }
+
+    #[test]
+    fn disks_and_namespaces_reach_the_engine() {
+        let host =
+            applied(&[("device-write-bps", "/dev/sda:1k"), ("cgroupns", "host"), ("uts", "host")]).host;
+        let limit = ThrottleDevice { path: Some("/dev/sda".to_owned()), rate: Some(1_024) };
+        assert_eq!((host.blkio_device_write_bps, host.blkio_device_read_bps), (Some(vec![limit]), None));
+        assert_eq!(host.cgroupns_mode, Some(HostConfigCgroupnsModeEnum::HOST));
+        assert_eq!(host.uts_mode.as_deref(), Some("host"));
     }
 
     #[test]

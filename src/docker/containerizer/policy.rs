@@ -13,7 +13,6 @@ use mesita_agent::containerizer::sandbox::{OpenSandbox, outermost};
 use mesita_agent::core::container::{LaunchSpec, SharedDirectory};
 use mesita_api::config::ENGINE_SOCKETS;
 use mesita_api::docker::{Parameter, Permission};
-use mesita_api::v1;
 use mesita_os::{beneath, processes};
 
 use super::DockerConfig;
@@ -27,11 +26,15 @@ type FileId = (u64, u64);
 pub(super) struct Mounts(Vec<(String, FileId)>);
 
 /// Refuses paths and privileges that the node does not allow. Returns the checked mounts of the sandbox and the
-/// volumes.
+/// volumes. `guarded` has the parameters of the task that need a permission.
 ///
 /// # Errors
 /// The container is refused; the text names the configuration key that would allow it.
-pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(Vec<Bind>, Mounts), String> {
+pub(super) async fn check(
+    spec: &LaunchSpec,
+    guarded: Vec<Parameter>,
+    config: &DockerConfig,
+) -> Result<(Vec<Bind>, Mounts), String> {
     let (spec, config) = (spec.clone(), config.clone());
     // Looking up a path can block, for example on a network file system.
     let checking = tokio::task::spawn_blocking(move || {
@@ -47,14 +50,10 @@ pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(V
             let found = std::fs::metadata(real).ok();
             mounts.extend(found.map(|found| (inside.to_owned(), (found.dev(), found.ino()))));
         };
-        for parameter in &docker.parameters {
-            let parsed = Parameter::parse(&parameter.key, &parameter.value)?;
-            if let Some(permission) = parsed.needed_permission() {
-                check_permission(parameter, permission, &config)?;
-            }
-            if let (Some(Permission::HostPath(path)), Parameter::Mount(mount)) =
-                (parsed.needed_permission(), &parsed)
-            {
+        for parameter in &guarded {
+            let Some(permission) = parameter.needed_permission() else { continue };
+            check_permission(parameter, permission, &config)?;
+            if let (Permission::HostPath(path), Parameter::Mount(mount)) = (permission, parameter) {
                 note(path, &mount.target);
             }
         }
@@ -90,7 +89,7 @@ pub(super) async fn check(spec: &LaunchSpec, config: &DockerConfig) -> Result<(V
 
 /// Refuses a parameter if the node does not give the permission that it needs.
 fn check_permission(
-    parameter: &v1::Parameter,
+    parameter: &Parameter,
     permission: Permission<'_>,
     config: &DockerConfig,
 ) -> Result<(), String> {
@@ -103,10 +102,12 @@ fn check_permission(
                 "this node does not allow the capability {name}; its operator can add it to docker.capabilities"
             ))
         }
-        Permission::Privileged if !allowed.privileged => Err(format!(
-            "this node does not allow the parameter {}={:?}, because it gives a container power over the host; its operator can set docker.privileged",
-            parameter.key, parameter.value
-        )),
+        Permission::Privileged if !allowed.privileged => {
+            let (key, value) = parameter.to_flag();
+            Err(format!(
+                "this node does not allow the parameter {key}={value:?}, because it gives a container power over the host; its operator can set docker.privileged"
+            ))
+        }
         Permission::HostPath(path) => {
             let real = host_path(path, &allowed.host_paths, &config.owner.directory)?;
             // The engine gets the path as it is written, and would follow its links again.
@@ -336,10 +337,9 @@ mod tests {
     #[test]
     fn parameters_need_the_permission_of_the_operator() {
         let check = |key: &str, value: &str, allowed: HostAccess| {
-            let parameter = v1::Parameter { key: key.to_owned(), value: value.to_owned() };
             let parsed = Parameter::parse(key, value).expect("valid");
             let permission = parsed.needed_permission().expect("it needs one");
-            check_permission(&parameter, permission, &config(allowed))
+            check_permission(&parsed, permission, &config(allowed))
         };
         let (device, admin) = (("device", "/dev/fuse"), ("cap-add", "NET_ADMIN"));
         let nothing = HostAccess::default;

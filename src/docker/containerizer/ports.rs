@@ -38,8 +38,8 @@ pub(super) fn bind(
     let is_in =
         |ranges: &[(u64, u64)], port: u64| ranges.iter().any(|(begin, end)| (*begin..=*end).contains(&port));
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
-    let mut bind = |container_port: String, address: IpAddr, host: u32| {
-        let binding = PortBinding { host_ip: Some(address.to_string()), host_port: Some(host.to_string()) };
+    let mut bind = |container_port: String, address: IpAddr, host: String| {
+        let binding = PortBinding { host_ip: Some(address.to_string()), host_port: Some(host) };
         bindings.entry(container_port).or_default().get_or_insert_default().push(binding);
     };
     // The mappings of a container of type MESOS also have the place of the parameter `publish`.
@@ -50,17 +50,23 @@ pub(super) fn bind(
         if !is_published && !is_in(&spec.ports, u64::from(host)) {
             return Err(format!("the host port {host} is not among the task's resources"));
         }
-        bind(container_port(mapping)?, spec.host_addresses.get(&host).copied().unwrap_or(publish), host);
+        bind(
+            container_port(mapping)?,
+            spec.host_addresses.get(&host).copied().unwrap_or(publish),
+            host.to_string(),
+        );
     }
-    for port in &plan.published {
-        let host = u64::from(port.host);
-        if is_in(&spec.offered_ports, host) && !is_in(&spec.ports, host) {
+    for (port, last) in &plan.published {
+        let mut hosts = (port.host..=last.unwrap_or(port.host)).map(u64::from);
+        if let Some(host) = hosts.find(|host| is_in(&spec.offered_ports, *host) && !is_in(&spec.ports, *host))
+        {
             return Err(format!(
                 "the agent offers the host port {host} to all frameworks, so a task needs it among its resources; use a port mapping instead of the parameter publish"
             ));
         }
         let container_port = format!("{}/{}", port.container, port.protocol);
-        bind(container_port, port.address.unwrap_or(publish), u32::from(port.host));
+        let last = last.map(|last| format!("-{last}")).unwrap_or_default();
+        bind(container_port, port.address.unwrap_or(publish), format!("{}{last}", port.host));
     }
     plan.body.exposed_ports = Some(bindings.keys().cloned().collect());
     plan.host.port_bindings = Some(bindings);

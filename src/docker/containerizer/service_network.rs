@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::models::{ContainerInspectResponse, HostConfig};
+use bollard::models::ContainerInspectResponse;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use mesita_base::id::ContainerId;
@@ -43,30 +43,9 @@ impl Shared {
         GroupMember::of_owner(plan, owner, &name).map(Some)
     }
 
-    /// Replaces `service:NAME` by a container of that service where the plan shares its processes or its shared memory.
-    ///
-    /// # Errors
-    /// No container of that service runs on this machine.
-    pub(super) async fn share_namespaces(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) -> Result<(), String> {
-        let HostConfig { ipc_mode, pid_mode, .. } = &mut plan.host;
-        for (mode, what) in [(ipc_mode, "IPC namespace"), (pid_mode, "PID namespace")] {
-            let Some(service) = mode.as_deref().and_then(|mode| mode.strip_prefix("service:")) else {
-                continue;
-            };
-            let (_, name) = self.container_of_service(client, spec, service, what).await?;
-            *mode = Some(format!("container:{name}"));
-        }
-        Ok(())
-    }
-
     /// The container of another service whose namespace a new container uses, and the name by which it refers to that. A
     /// container that outlives its task goes by its id, so that the plans of its users change when it is replaced.
-    async fn container_of_service(
+    pub(super) async fn container_of_service(
         &self,
         client: &Docker,
         spec: &LaunchSpec,

@@ -25,8 +25,8 @@ use super::kept_start::KeptStart;
 use super::networks::NetworkUse;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
-use super::{binds, hooks, kept_plan, logs, mesos_image, policy, ports};
-use crate::engine::{add_proxies, explain, sets_mac_addresses};
+use super::{binds, hooks, kept_plan, logs, mesos_image, parameters, policy, ports};
+use crate::engine::{add_proxies, explain, mounts_subpaths, sets_mac_addresses};
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
 /// from the previous container. After the last pause, the engine chooses the address.
@@ -62,7 +62,7 @@ impl Shared {
         sandbox::prepare(&spec, account).await?;
         // Pull first, because that can take long: another agent of this machine may remove a network that no container
         // has joined yet.
-        self.pulls.ensure(client, &spec, &self).await?;
+        self.pulls.ensure(client, &spec, &plan, &self).await?;
         self.unpack_mounted_files(&mut spec).await?;
         if spec.container.as_ref().is_some_and(|container| container.mesos.is_some()) {
             mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::Prepare)?;
@@ -73,7 +73,9 @@ impl Shared {
         let mut services = Box::pin(self.find_services(client, &spec, &defined, &mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
         services.extend(Box::pin(self.add_name_servers(client, &spec, &mut plan)).await);
-        Box::pin(self.share_namespaces(client, &spec, &mut plan)).await.map_err(LaunchFailure::Prepare)?;
+        Box::pin(self.find_other_containers(client, &spec, &mut plan))
+            .await
+            .map_err(LaunchFailure::Prepare)?;
         let shared = Box::pin(self.join_service(client, &spec, &mut plan)).await;
         let group = match shared.map_err(LaunchFailure::Prepare)? {
             Some(member) => Some(member),
@@ -132,11 +134,12 @@ impl Shared {
         let Prepared { spec, account, mut plan, mut networks, chosen } = prepared;
         let mut permit = StartPermit::acquire(&self.starts, cancelled).await?;
         let client = self.engine.client().await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
-        let (mut binds, mut mounts) =
-            policy::check(&spec, &self.config).await.map_err(LaunchFailure::Start)?;
+        let (mut binds, mut mounts) = policy::check(&spec, std::mem::take(&mut plan.guarded), &self.config)
+            .await
+            .map_err(LaunchFailure::Start)?;
         let links = kept_plan::adapt_binds(&spec, &mut binds, &self.config.log_checkpoint_dir);
         let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
-        binds::add(binds, &selinux, &mut plan.host).map_err(LaunchFailure::Start)?;
+        binds::add(binds, &selinux, &plan.bind_options, &mut plan.host).map_err(LaunchFailure::Start)?;
         let claim = Box::pin(self.claim(client, &spec, binds::data_of(&plan.host))).await;
         let (guard, others) = claim.map_err(LaunchFailure::Prepare)?;
         networks.services.extend(guard);
@@ -250,7 +253,17 @@ pub(super) async fn create(
     if has_mac_address && !takes_all {
         return Err("this Docker engine cannot set the hardware address of a container; upgrade it to version 25 or newer".to_owned());
     }
+    let mut volumes = host.mounts.iter().flatten().filter_map(|mount| mount.volume_options.as_ref());
+    if volumes.any(|options| options.subpath.is_some()) && !mounts_subpaths().await? {
+        return Err("this Docker engine cannot mount a part of a volume; upgrade it to version 26 or newer"
+            .to_owned());
+    }
+    let has_own_log_driver = parameters::has_own_log_driver(&host);
     let mut first: Endpoints = endpoints.into_iter().map(settings).collect();
+    // Only the network `bridge` takes the links from the description of the container.
+    for (_, endpoint) in first.iter_mut().filter(|(network, _)| network != "bridge") {
+        endpoint.links.clone_from(&host.links);
+    }
     let others = if takes_all || first.is_empty() { Vec::new() } else { first.split_off(1) };
     if let Some((network, _)) = first.first() {
         host.network_mode = Some(network.clone());
@@ -261,7 +274,7 @@ pub(super) async fn create(
     let options =
         CreateContainerOptionsBuilder::new().name(name).platform(&platform.unwrap_or_default()).build();
     let created = match client.create_container(Some(options.clone()), body.clone()).await {
-        Err(error) if explain(&error).contains("log driver") => {
+        Err(error) if !has_own_log_driver && explain(&error).contains("log driver") => {
             tracing::warn!(
                 "this engine has no log driver 'local': it may change binary output of containers"
             );

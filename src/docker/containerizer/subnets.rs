@@ -5,10 +5,11 @@ use std::net::IpAddr;
 
 use bollard::Docker;
 use bollard::models::{
-    EndpointIpamConfig, EndpointSettings, Ipam, Network, NetworkConnectRequest, NetworkCreateRequest,
-    NetworkDisconnectRequest,
+    EndpointIpamConfig, EndpointSettings, Ipam, IpamConfig, Network, NetworkConnectRequest,
+    NetworkCreateRequest, NetworkDisconnectRequest,
 };
 use ipnet::IpNet;
+use mesita_api::task_labels::NetworkSettings;
 
 use super::networks::{BRIDGE_NAME, remove};
 use crate::engine::{explain, is_absent};
@@ -60,6 +61,32 @@ pub(super) async fn free_subnet(
         Ok(config.map(|config| Ipam { config: Some(config), ..Ipam::default() }))
     });
     probing.await.map_err(|error| error.to_string())?
+}
+
+/// How the engine assigns the addresses of a new network. None for its usual way.
+pub(super) fn ipam(settings: &NetworkSettings) -> Option<Ipam> {
+    let pairs = |pairs: &std::collections::BTreeMap<String, String>| {
+        (!pairs.is_empty()).then(|| pairs.clone().into_iter().collect())
+    };
+    let first = settings.subnet.clone().map(|subnet| IpamConfig {
+        subnet: Some(subnet),
+        gateway: settings.gateway.clone(),
+        ip_range: settings.ip_range.clone(),
+        auxiliary_addresses: pairs(&settings.aux_addresses),
+    });
+    let second = settings.second_range.clone().map(|range| IpamConfig {
+        auxiliary_addresses: pairs(&range.aux_addresses),
+        subnet: Some(range.subnet),
+        gateway: range.gateway,
+        ip_range: range.ip_range,
+    });
+    let ranges: Vec<IpamConfig> = first.into_iter().chain(second).collect();
+    let ipam = Ipam {
+        driver: settings.ipam_driver.clone(),
+        config: Some(ranges).filter(|ranges| !ranges.is_empty()),
+        options: pairs(&settings.ipam_options),
+    };
+    Some(ipam).filter(|ipam| *ipam != Ipam::default())
 }
 
 /// Replaces a network by one with other settings. Its containers keep running, and keep their names and addresses there.

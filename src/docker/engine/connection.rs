@@ -14,6 +14,8 @@ use super::version::ApiVersion;
 
 /// The first version of the API with a hardware address for each network of a container.
 const MAC_ADDRESS_VERSION: ApiVersion = ApiVersion(1, 44);
+/// The first version of the API that mounts a folder of a volume.
+const SUBPATH_VERSION: ApiVersion = ApiVersion(1, 45);
 
 /// A Docker engine, which may not run yet.
 #[derive(Debug, Default)]
@@ -128,6 +130,14 @@ pub async fn sets_mac_addresses(client: &bollard::Docker) -> Result<bool, Engine
     // The answer reveals an engine that was upgraded since the last request.
     client.ping().await?;
     Ok(transport()?.agreement().await.map_err(EngineError::Unreachable)?.version >= MAC_ADDRESS_VERSION)
+}
+
+/// Whether the engine can mount a folder of a volume. Older engines silently mount all of the volume.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn mounts_subpaths() -> Result<bool, EngineError> {
+    Ok(transport()?.agreement().await.map_err(EngineError::Unreachable)?.version >= SUBPATH_VERSION)
 }
 
 /// The engine's error message, in one line.

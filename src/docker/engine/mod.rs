@@ -36,7 +36,7 @@ mod whole_images;
 
 pub use connection::{
     Engine, add_proxies, address, explain, find_image, has_named_contexts, is_absent, is_conflict, is_podman,
-    proxy_variables, sets_mac_addresses,
+    mounts_subpaths, proxy_variables, sets_mac_addresses,
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use error::EngineError;

@@ -24,7 +24,8 @@ impl Services {
 
     fn is_absent(&self, dependency: &Dependency) -> bool {
         let id = dependency.app_id.as_str();
-        let is_needed = dependency.condition != DependencyCondition::Completed
+        let is_needed = !dependency.is_optional
+            && dependency.condition != DependencyCondition::Completed
             && self.definitions(id).is_some_and(|definitions| definitions.current.app.instances() > 0);
         is_needed && !self.instances_of(id).any(|(_, status)| is_present(status, dependency.condition))
     }

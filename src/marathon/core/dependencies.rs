@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use mesita_definitions::{Dependency, DependencyCondition, RestartPolicy};
 
 use super::definitions::AppDefinitions;
-use super::instance_status::InstanceStatus;
+use super::instance_status::{Health, InstanceStatus};
 use super::state::Services;
 
 /// Whether a dependency fulfils its condition.
@@ -47,9 +47,13 @@ impl Services {
     ) -> impl Iterator<Item = (&'a Dependency, ConditionState)> + use<'a> {
         let waiting = self.unstarted(id).into_iter();
         let dependencies = waiting.flat_map(|definitions| &definitions.current.app.depends_on);
-        dependencies
-            .map(|dependency| (dependency, self.condition_state(dependency)))
-            .filter(|(_, state)| *state != ConditionState::Met)
+        dependencies.map(|dependency| (dependency, self.condition_state(dependency))).filter(
+            |(dependency, state)| match state {
+                ConditionState::Met => false,
+                ConditionState::Open => true,
+                ConditionState::Impossible(_) => !dependency.is_optional,
+            },
+        )
     }
 
     fn condition_state(&self, dependency: &Dependency) -> ConditionState {
@@ -73,7 +77,9 @@ impl Services {
         }
         let is_met = |status: &&InstanceStatus| match dependency.condition {
             DependencyCondition::Started => status.running_since.is_some() || status.has_ended(),
-            DependencyCondition::Healthy => status.is_healthy(),
+            DependencyCondition::Healthy => {
+                status.is_healthy() || dependency.is_optional && status.health() == Health::Unhealthy
+            }
             DependencyCondition::Completed => status.instance.end.is_some(),
         };
         let count = statuses.iter().filter(|status| is_met(status)).count();
@@ -87,6 +93,7 @@ impl Services {
             app_id: id.to_owned(),
             condition: DependencyCondition::Completed,
             is_followed: false,
+            is_optional: false,
         };
         let needs_it = |other: &&String| {
             let mut needed = self.app(other).into_iter().flat_map(|app| &app.depends_on);

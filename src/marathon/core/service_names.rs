@@ -3,7 +3,6 @@
 //! The names are no part of an app's definition: otherwise, a new service would replace the instances of all others. So
 //! a launch tells an instance about the services that the project has then. Its agent adds those that appear later.
 
-use mesita_api::marathon::App;
 use mesita_api::service_names::{NetworkNames, names_of_others, network_names};
 use mesita_api::task_labels::{NETWORKS, ONE_OFF, PROJECT, SERVICE, SERVICE_NAMES, ServiceNames, networks};
 use mesita_api::v1;
@@ -46,7 +45,7 @@ impl Services {
         let is_service = labels.contains_key(PROJECT) && !labels.contains_key(ONE_OFF);
         self.has_one_node
             && is_service
-            && (is_named_in_external_network(&app.definition) || !self.service_names(app.id()).is_empty())
+            && (is_named_in_external_network(app) || !self.service_names(app.id()).is_empty())
     }
 
     fn service_names(&self, app_id: &str) -> ServiceNames {
@@ -58,29 +57,28 @@ impl Services {
         let beginning = format!("{group}/");
         let neighbours = self.apps.range(beginning.clone()..).map(|(id, _)| id);
         let neighbours = neighbours.take_while(|id| id.starts_with(&beginning)).filter(|id| *id != app_id);
-        names_of(&own.definition, neighbours.filter_map(|id| Some(&self.app(id)?.definition)))
+        names_of(own, neighbours.filter_map(|id| self.app(id)))
     }
 }
 
 /// The names that other services of the same project have in the networks of an app.
-fn names_of<'a>(own: &App, others: impl Iterator<Item = &'a App>) -> ServiceNames {
-    let others = others.filter(|other| other.labels.get(PROJECT) == own.labels.get(PROJECT));
-    let others: Vec<(&str, NetworkNames)> =
-        others.filter_map(|other| Some((other.labels.get(SERVICE)?.as_str(), own_names(other)))).collect();
-    names_of_others(&own_names(own), others.iter().map(|(service, names)| (*service, names)))
+fn names_of<'a>(own: &AppSpec, others: impl Iterator<Item = &'a AppSpec>) -> ServiceNames {
+    let others =
+        others.filter(|other| other.definition.labels.get(PROJECT) == own.definition.labels.get(PROJECT));
+    let others: Vec<(&str, NetworkNames)> = others
+        .filter_map(|other| {
+            Some((other.definition.labels.get(SERVICE)?.as_str(), network_names(other.parameters())))
+        })
+        .collect();
+    names_of_others(&network_names(own.parameters()), others.iter().map(|(service, names)| (*service, names)))
 }
 
 /// Whether containers outside of its project, such as a common proxy, can find an app by name.
-fn is_named_in_external_network(app: &App) -> bool {
-    let own = app.labels.get(NETWORKS).and_then(|text| networks(text).ok()).unwrap_or_default();
-    own_names(app).iter().any(|(network, names)| !names.is_empty() && !own.contains_key(network))
-}
-
-/// The networks that an app joins, with its names there.
-fn own_names(app: &App) -> NetworkNames {
-    let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
-    let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
-    network_names(parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str())))
+fn is_named_in_external_network(app: &AppSpec) -> bool {
+    let own = app.definition.labels.get(NETWORKS).and_then(|text| networks(text).ok()).unwrap_or_default();
+    network_names(app.parameters())
+        .iter()
+        .any(|(network, names)| !names.is_empty() && !own.contains_key(network))
 }
 
 #[cfg(test)]
@@ -88,7 +86,7 @@ mod tests {
     use super::*;
 
     /// An app with the names of a service in each of its networks.
-    fn app(project: &str, service: &str, networks: &[&str]) -> App {
+    fn app(project: &str, service: &str, networks: &[&str]) -> AppSpec {
         let network = |value: &&str| json!({ "key": "network", "value": value });
         let parameters: Vec<_> = networks.iter().map(network).collect();
         let definition = json!({
@@ -96,7 +94,7 @@ mod tests {
             "labels": { PROJECT: project, SERVICE: service },
             "container": { "type": "DOCKER", "docker": { "image": "i", "parameters": parameters } },
         });
-        serde_json::from_value(definition).expect("an app")
+        AppSpec::new(serde_json::from_value(definition).expect("an app"))
     }
 
     #[test]

@@ -7,7 +7,7 @@ use mesita_api::marathon::{App, Docker, LinuxInfo, Network, Volume};
 use mesita_api::resources::{Ranges, Resources};
 use mesita_api::v1;
 use mesita_api::v1::container_info::{DockerInfo, MesosInfo, Type, docker_info};
-use mesita_definitions::{AppSpec, Instance, NetworkMode, PortSpec, value_for_instance};
+use mesita_definitions::{AppSpec, Instance, NetworkMode, PortSpec};
 
 use super::secrets;
 
@@ -83,9 +83,9 @@ fn docker_part(
     volume_number: u32,
 ) -> DockerInfo {
     let parameter = |key: &str, value: String| v1::Parameter { key: key.to_owned(), value };
-    let own = docker.parameters.iter();
+    let own = app.flags_of_instance(volume_number).into_iter();
     let mut parameters: Vec<v1::Parameter> =
-        own.map(|one| parameter(&one.key, value_for_instance(one, volume_number))).collect();
+        own.map(|one| v1::Parameter { key: one.key, value: one.value }).collect();
     let managed = Ranges::new(resources.ranges("ports")).unwrap_or_default();
     let mut port_mappings = Vec::new();
     for MappedPort { spec, host, container, protocol } in mapped_ports(app, instance) {

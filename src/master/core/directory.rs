@@ -240,14 +240,14 @@ fn label<'a>(labels: &'a v1::Labels, name: &str) -> Option<&'a str> {
 }
 
 /// The parameters of a task's Docker container.
-fn docker_parameters(task: &Task) -> impl Iterator<Item = (&str, &str)> {
+fn docker_parameters(task: &Task) -> impl Iterator<Item = Parameter> {
     let docker = task.wire.container.iter().filter_map(|container| container.docker.as_ref());
     let parameters = docker.flat_map(|docker| &docker.parameters);
-    parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str()))
+    parameters.filter_map(|parameter| Parameter::parse(&parameter.key, &parameter.value).ok())
 }
 
 fn names_in_networks(task: &Task) -> NetworkNames {
-    network_names(docker_parameters(task))
+    network_names(docker_parameters(task).collect::<Vec<_>>().iter())
 }
 
 /// The ports in the task's own network to which ports of its host lead, by the numbers and protocols of those.
@@ -259,8 +259,8 @@ fn mapped_ports(task: &Task) -> BTreeMap<(u32, Protocol), u32> {
         .into_iter()
         .flat_map(|container| &container.network_infos)
         .flat_map(|network| &network.port_mappings);
-    let published = docker_parameters(task).filter_map(|(key, value)| match Parameter::parse(key, value) {
-        Ok(Parameter::Publish(port)) => {
+    let published = docker_parameters(task).filter_map(|parameter| match parameter {
+        Parameter::Publish(port) => {
             Some(((u32::from(port.host), Protocol::of_name(&port.protocol)), u32::from(port.container)))
         }
         _ => None,

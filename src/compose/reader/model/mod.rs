@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use build::{BaseService, Build, BuildContext, BuildSecret, Dockerfile, NamedContext};
+pub use mesita_api::docker::{Propagation, Recursion};
 use mesita_api::task_labels::AddressRange;
-pub use mount::{BindMount, FileMount, Mount, MountSource, Propagation, SelinuxLabel};
+pub use mount::{BindMount, FileMount, Mount, MountSource, SelinuxLabel, VolumesFrom};
 pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Protocol, ServiceNetwork};
 pub use resources::{Device, DeviceCount, DeviceRequest, Resources, Security, SharedNamespace, Ulimit};
 pub(in crate::reader) use service::KeyPositions;
@@ -44,7 +45,7 @@ pub struct Project {
 }
 
 /// A network of the engine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {
     /// Where it is defined. None for the implicit `default`.
     pub position: Option<Position>,
@@ -64,6 +65,12 @@ pub struct Network {
     pub ranges: Vec<AddressRange>,
     /// Whether containers also get IPv6 addresses.
     pub has_ipv6: bool,
+    /// Whether containers get no IPv4 addresses.
+    pub lacks_ipv4: bool,
+    /// The driver that assigns the addresses; None for that of the engine.
+    pub ipam_driver: Option<String>,
+    /// Options of that driver.
+    pub ipam_options: BTreeMap<String, String>,
 }
 
 /// A named volume of the engine.

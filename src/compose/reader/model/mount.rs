@@ -1,6 +1,9 @@
 //! What containers mount.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+use mesita_api::docker::{OtherContainer, Propagation, Recursion};
 
 use crate::reader::problem::Position;
 
@@ -30,6 +33,8 @@ pub enum MountSource {
         no_copy: bool,
         /// Folder in the volume, instead of all of it.
         subpath: Option<String>,
+        /// Labels of an anonymous volume.
+        labels: BTreeMap<String, String>,
     },
     /// A file system in memory.
     Tmpfs {
@@ -54,25 +59,21 @@ pub struct BindMount {
     pub is_created: bool,
     /// Whether mounts below it are seen on the other side.
     pub propagation: Option<Propagation>,
+    /// What the container gets of the mounts below it. None for all of them.
+    pub recursion: Option<Recursion>,
     /// How SELinux labels the files.
     pub selinux: Option<SelinuxLabel>,
 }
 
-/// Whether mounts that appear later below a bind mount are seen on the other side.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Propagation {
-    /// Not at all.
-    Private,
-    /// Not at all, also for mounts below it.
-    RecursivePrivate,
-    /// In both directions.
-    Shared,
-    /// In both directions, also for mounts below it.
-    RecursiveShared,
-    /// From the host to the container.
-    Slave,
-    /// From the host to the container, also for mounts below it.
-    RecursiveSlave,
+/// An entry of `volumes_from`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumesFrom {
+    /// Where it is defined.
+    pub position: Position,
+    /// The owner of the volumes. The host paths and the named volumes of a service are also in `Service::mounts`.
+    pub source: OtherContainer,
+    /// Whether the container cannot write to them.
+    pub is_read_only: bool,
 }
 
 /// How SELinux labels the files of a bind mount.

@@ -22,6 +22,8 @@ pub struct Networking {
     pub mac_address: Option<String>,
     /// Second names for other services.
     pub links: Vec<Link>,
+    /// Containers outside of the project, each with a second name.
+    pub external_links: Vec<(String, String)>,
     /// Additional host names, each with its addresses.
     pub extra_hosts: BTreeMap<String, Vec<String>>,
     /// Name servers.
@@ -126,6 +128,12 @@ impl Protocol {
     /// Every protocol, with the name that Docker gives it.
     pub const NAMES: [(&'static str, Self); 3] =
         [("tcp", Self::Tcp), ("udp", Self::Udp), ("sctp", Self::Sctp)];
+
+    /// The name that Docker gives it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|(_, protocol)| *protocol == self).map_or("", |(name, _)| name)
+    }
 }
 
 /// A second name for another service, which only this service sees.

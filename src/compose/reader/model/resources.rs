@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::docker::DiskLimit;
+
 /// Limits and reservations for each container. None means no limit.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Resources {
@@ -23,10 +25,22 @@ pub struct Resources {
     pub cpu_quota_us: Option<i64>,
     /// Length of such a period, in microseconds.
     pub cpu_period_us: Option<u64>,
+    /// Processor time of real-time processes in each of their periods, in microseconds.
+    pub cpu_realtime_runtime_us: Option<i64>,
+    /// Length of such a period, in microseconds.
+    pub cpu_realtime_period_us: Option<i64>,
     /// Processors that can be used, such as `0-3`.
     pub cpuset: Option<String>,
     /// Weight for disk access, from 10 to 1000.
     pub blkio_weight: Option<u16>,
+    /// Limits for single disks: what is limited, the path of the disk, and the limit.
+    pub disk_limits: Vec<(DiskLimit, String, i64)>,
+    /// Options of the storage driver, such as `size`.
+    pub storage_options: BTreeMap<String, String>,
+    /// How readily the kernel swaps its memory, from 1 to 100.
+    pub swappiness: Option<u8>,
+    /// Whether the kernel does not kill it when memory is short.
+    pub is_oom_kill_disabled: bool,
     /// How soon the kernel kills it when memory is short, from -1000 to 1000.
     pub oom_score_adjustment: Option<i16>,
     /// Size of `/dev/shm`, in bytes.
@@ -70,6 +84,8 @@ pub struct DeviceRequest {
     pub count: DeviceCount,
     /// What the devices must be able to do, such as `gpu`.
     pub capabilities: Vec<String>,
+    /// Options of the driver.
+    pub options: BTreeMap<String, String>,
 }
 
 /// Which devices of a driver.
@@ -94,7 +110,7 @@ pub struct Security {
     pub cap_add: Vec<String>,
     /// Removed capabilities.
     pub cap_drop: Vec<String>,
-    /// Options such as `no-new-privileges:true`.
+    /// Options such as `no-new-privileges:true`. The option `seccomp` has the text of its profile, not the path.
     pub security_options: Vec<String>,
     /// Kernel parameters.
     pub sysctls: BTreeMap<String, String>,
@@ -104,6 +120,12 @@ pub struct Security {
     pub pid: Option<SharedNamespace>,
     /// User namespace, such as `host`.
     pub user_namespace: Option<String>,
+    /// Namespace of the host name: `host`.
+    pub uts: Option<String>,
+    /// Namespace of the control groups: [`SharedNamespace::Host`] or [`SharedNamespace::Private`].
+    pub cgroup: Option<SharedNamespace>,
+    /// Annotations for the OCI runtime.
+    pub annotations: BTreeMap<String, String>,
     /// Control group above that of the container.
     pub cgroup_parent: Option<String>,
     /// OCI runtime, such as `runsc`.

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use super::{Build, FileMount, Mount, Networking, Resources, Security};
+use mesita_api::kept_container::Hooks;
+
+use super::{Build, FileMount, Mount, Networking, Resources, Security, VolumesFrom};
 use crate::reader::problem::Position;
 
 /// A service: containers that run the same program.
@@ -41,10 +43,14 @@ pub struct Service {
     pub labels: BTreeMap<String, String>,
     /// The program in the container.
     pub process: Process,
+    /// Commands that run around that program.
+    pub hooks: Option<Hooks>,
     /// Networks, ports and names.
     pub networking: Networking,
     /// Volumes, host paths and temporary file systems.
     pub mounts: Vec<Mount>,
+    /// Services and containers whose volumes it also mounts.
+    pub volumes_from: Vec<VolumesFrom>,
     /// Secrets that are mounted as files.
     pub secrets: Vec<FileMount>,
     /// Configs that are mounted as files.
@@ -53,7 +59,9 @@ pub struct Service {
     pub resources: Resources,
     /// Privileges and isolation.
     pub security: Security,
-    /// Options for the engine's log.
+    /// The driver that gets the log. None if the log stays with the engine.
+    pub log_driver: Option<String>,
+    /// Options for the log.
     pub log_options: BTreeMap<String, String>,
     /// Whether foreground commands show the service's output.
     pub shows_output: bool,
@@ -156,6 +164,8 @@ pub struct Dependency {
     pub condition: Condition,
     /// Whether the service restarts with that one.
     pub is_followed: bool,
+    /// Whether the service also starts if that one fails (`required: false`).
+    pub is_optional: bool,
 }
 
 /// What a service waits for before it starts.

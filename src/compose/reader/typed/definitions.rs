@@ -1,7 +1,5 @@
 //! Reads the top-level `networks`, `volumes`, `secrets` and `configs`.
 
-use std::collections::BTreeMap;
-
 use mesita_api::task_labels::AddressRange;
 
 use super::references::Target;
@@ -40,6 +38,15 @@ pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Netw
     let (is_external, name) = engine_name(key, project, fields);
     // Only overlay networks of Docker Swarm need this.
     fields.flag("attachable");
+    let ipam = |fields: &mut Fields<'_>| {
+        (
+            fields.text("driver").filter(|driver| driver != "default"),
+            fields.text_pairs("options"),
+            ranges(fields),
+        )
+    };
+    let (ipam_driver, ipam_options, ranges) =
+        fields.get("ipam").and_then(|cursor| cursor.fields(ipam)).unwrap_or_default();
     let network = Network {
         position: Some(fields.cursor.place.position()),
         name,
@@ -48,11 +55,11 @@ pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Netw
         driver_options: fields.text_pairs("driver_opts"),
         is_internal: fields.flag("internal"),
         labels: fields.text_pairs("labels"),
-        ranges: fields
-            .get("ipam")
-            .and_then(|cursor| cursor.fields(|fields| ranges(fields)))
-            .unwrap_or_default(),
+        ranges,
         has_ipv6: fields.flag("enable_ipv6"),
+        lacks_ipv4: fields.non_empty("enable_ipv4").and_then(|cursor| cursor.boolean()) == Some(false),
+        ipam_driver,
+        ipam_options,
     };
     if !is_external {
         return network;
@@ -60,15 +67,7 @@ pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Netw
     for (_, key) in other_keys(&fields.cursor) {
         key.has_no_effect(not_honoured::EXTERNAL);
     }
-    Network {
-        driver: None,
-        driver_options: BTreeMap::new(),
-        is_internal: false,
-        labels: BTreeMap::new(),
-        ranges: Vec::new(),
-        has_ipv6: false,
-        ..network
-    }
+    Network { position: network.position, name: network.name, is_external, ..Network::default() }
 }
 
 /// Reads the address ranges in `ipam`.
@@ -77,18 +76,19 @@ fn ranges(fields: &mut Fields<'_>) -> Vec<AddressRange> {
     for entry in fields.get("config").map(|cursor| cursor.items()).unwrap_or_default() {
         let read = |fields: &mut Fields<'_>| {
             let given = fields.non_empty("subnet").and_then(|cursor| subnet(&cursor));
-            (given, fields.text("gateway"), fields.text("ip_range"))
+            (given, fields.text("gateway"), fields.text("ip_range"), fields.text_pairs("aux_addresses"))
         };
         match entry.fields(read) {
-            Some((Some(subnet), gateway, ip_range)) => {
+            Some((Some(subnet), gateway, ip_range, aux_addresses)) => {
                 let is_ipv6 = subnet.contains(':');
                 if ranges.iter().any(|other| other.subnet.contains(':') == is_ipv6) {
                     entry.has_no_effect(not_honoured::SECOND_SUBNET);
                 } else {
-                    ranges.push(AddressRange { subnet, gateway, ip_range });
+                    ranges.push(AddressRange { subnet, gateway, ip_range, aux_addresses });
                 }
             }
-            Some((None, None, None)) | None => {}
+            Some((None, None, None, aux_addresses)) if aux_addresses.is_empty() => {}
+            None => {}
             Some((None, ..)) => entry.has_no_effect(not_honoured::NO_SUBNET),
         }
     }
@@ -156,7 +156,7 @@ pub(super) fn file(key: &str, fields: &mut Fields<'_>, has_text: bool) -> Result
         let key = if has_text { "file, environment or content" } else { "file or environment" };
         fields.cursor.missing(key);
     }
-    let reason = "mesita has no store for configs, and no drivers; use file or environment";
+    let reason = not_honoured::EXTERNAL_CONFIG;
     Err(ProblemKind::Unsupported { what: "external content".to_owned(), reason })
 }
 

@@ -21,7 +21,6 @@ pub(super) use mounts::target as mount_target;
 pub(super) use order::start_order;
 
 use self::references::{Definitions, References, Target};
-use self::volumes_from::VolumesFrom;
 use super::cursor::{Cursor, Fields};
 use super::model::{Config, FileContent, FileMount, Network, NetworkMode, Project, Secret, Service};
 use super::node::Node;
@@ -48,8 +47,9 @@ pub(super) fn project(
 ) -> Option<Project> {
     let cursor = Cursor::new(document, diagnostics);
     cursor.fields(|fields| {
-        // `version` means nothing since the Compose Specification; `name` was read before.
-        for known in ["version", "name"] {
+        // `version` means nothing since the Compose Specification; `name` was read before; `models` matters only
+        // to the services that use one.
+        for known in ["version", "name", "models"] {
             let _ = fields.get(known);
         }
         let mut definitions = Definitions::default();
@@ -144,28 +144,26 @@ fn read_services(
         let target = if is_enabled(&profiles) { Target::Usable } else { Target::Unusable(disabled) };
         definitions.add(Definition::Service, name, target);
     }
-    let mut sources: BTreeMap<String, Vec<VolumesFrom>> = BTreeMap::new();
     for (name, entry) in entries {
         let are_checked = is_enabled(&profiles(entry.node));
         let references = References { definitions, are_checked };
         let read = |fields: &mut Fields<'_>| {
-            let from = fields.get("volumes_from");
-            let from = from.map(|list| volumes_from::read(&list, &references)).unwrap_or_default();
             let mut service = service::service(fields, &references, Some(texts).filter(|_| are_checked));
-            volumes_from::add_dependencies(&mut service, &from);
-            (service, from)
+            if let Some(list) = fields.get("volumes_from") {
+                volumes_from::read(&list, &references, &mut service);
+            }
+            service
         };
-        let Some((service, from)) = entry.fields(read) else { continue };
+        let Some(service) = entry.fields(read) else { continue };
         if are_checked {
             project.services.insert((*name).to_owned(), service);
-            sources.insert((*name).to_owned(), from);
         } else {
             project.disabled_services.insert((*name).to_owned(), service);
         }
     }
     network::find_containers(&mut project.services);
     match order::start_order(&project.services) {
-        Ok(order) => volumes_from::copy_mounts(&mut project.services, &order, &sources, diagnostics),
+        Ok(order) => volumes_from::copy_mounts(&mut project.services, &order, diagnostics),
         Err(chain) => report_cycle(chain, &project.services, diagnostics),
     }
 }
@@ -216,17 +214,10 @@ fn add_default_network(project: &mut Project) {
     });
     if is_used {
         let name = format!("{}_{}", project.name, network::DEFAULT_NETWORK);
-        project.networks.entry(network::DEFAULT_NETWORK.to_owned()).or_insert_with(|| Network {
-            position: None,
-            name,
-            is_external: false,
-            driver: None,
-            driver_options: BTreeMap::new(),
-            is_internal: false,
-            labels: BTreeMap::new(),
-            ranges: Vec::new(),
-            has_ipv6: false,
-        });
+        project
+            .networks
+            .entry(network::DEFAULT_NETWORK.to_owned())
+            .or_insert_with(|| Network { name, ..Network::default() });
     }
 }
 

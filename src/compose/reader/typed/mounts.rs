@@ -1,22 +1,17 @@
 //! Reads `volumes` and `tmpfs` of a service, and the files that it mounts from `secrets` and `configs`.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use super::references::References;
 use crate::reader::cursor::{Cursor, Fields};
-use crate::reader::model::{BindMount, FileMount, Mount, MountSource, Propagation, SelinuxLabel};
+use crate::reader::model::{BindMount, FileMount, Mount, MountSource, Propagation, Recursion, SelinuxLabel};
 use crate::reader::node::Node;
 use crate::reader::problem::{Definition, ProblemKind, WarningKind};
-use crate::reader::units;
+use crate::reader::{not_honoured, units};
 
-const PROPAGATIONS: [(&str, Propagation); 6] = [
-    ("private", Propagation::Private),
-    ("rprivate", Propagation::RecursivePrivate),
-    ("shared", Propagation::Shared),
-    ("rshared", Propagation::RecursiveShared),
-    ("slave", Propagation::Slave),
-    ("rslave", Propagation::RecursiveSlave),
-];
+/// Where containers with `use_api_socket` find the socket of the engine, and where the host has it.
+const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 const SELINUX_LABELS: [(&str, SelinuxLabel); 2] = [("z", SelinuxLabel::Shared), ("Z", SelinuxLabel::Private)];
 
 /// Hints for Docker Desktop. They change nothing on Linux.
@@ -110,12 +105,9 @@ fn short(entry: &Cursor<'_>) -> Option<Mount> {
         return None;
     }
     let target = container_path(entry, target)?;
-    let mut bind = source.filter(|source| source.starts_with(['/', '.', '~'])).map(|source| BindMount {
-        path: entry.node.at.path(source),
-        is_created: true,
-        propagation: None,
-        selinux: None,
-    });
+    let mut bind = source
+        .filter(|source| source.starts_with(['/', '.', '~']))
+        .map(|source| plain_bind(entry.node.at.path(source)));
     let (mut is_read_only, mut no_copy) = (false, false);
     for option in options.split(',').filter(|option| !option.is_empty()) {
         match option {
@@ -124,7 +116,7 @@ fn short(entry: &Cursor<'_>) -> Option<Mount> {
             "nocopy" => no_copy = true,
             _ if find(&CONSISTENCIES, option).is_some() => {}
             _ => {
-                let (propagation, selinux) = (find(&PROPAGATIONS, option), find(&SELINUX_LABELS, option));
+                let (propagation, selinux) = (find(&propagations(), option), find(&SELINUX_LABELS, option));
                 if propagation.is_none() && selinux.is_none() {
                     entry.warning(WarningKind::UnknownOption { option: option.to_owned() });
                 }
@@ -137,9 +129,18 @@ fn short(entry: &Cursor<'_>) -> Option<Mount> {
     }
     let source = match bind {
         Some(bind) => MountSource::Bind(bind),
-        None => MountSource::Volume { name: source.map(str::to_owned), no_copy, subpath: None },
+        None => MountSource::Volume {
+            name: source.map(str::to_owned),
+            no_copy,
+            subpath: None,
+            labels: BTreeMap::new(),
+        },
     };
     Some(Mount { position: entry.node.at.position(), target, source, is_read_only })
+}
+
+fn propagations() -> [(&'static str, Propagation); 6] {
+    Propagation::ALL.map(|one| (one.name(), one))
 }
 
 fn find<T: Copy>(choices: &[(&str, T)], name: &str) -> Option<T> {
@@ -160,9 +161,9 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     let is_read_only = fields.flag("read_only");
     fields.read("consistency", |cursor| cursor.choice(&CONSISTENCIES));
     let bind = fields.get("bind").and_then(|cursor| cursor.fields(|fields| bind_options(fields)));
-    let volume = fields
-        .get("volume")
-        .and_then(|cursor| cursor.fields(|fields| (fields.flag("nocopy"), fields.text("subpath"))));
+    let volume = fields.get("volume").and_then(|cursor| {
+        cursor.fields(|fields| (fields.flag("nocopy"), fields.text("subpath"), fields.text_pairs("labels")))
+    });
     let tmpfs = fields.get("tmpfs").and_then(|cursor| cursor.fields(|fields| tmpfs_options(fields)));
     let subpath =
         fields.get("image").and_then(|cursor| cursor.fields(|fields| fields.text("subpath")).flatten());
@@ -173,17 +174,17 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     let at = &fields.cursor.node.at;
     let source = match kind? {
         Kind::Bind => {
-            let (is_created, propagation, selinux) = bind.unwrap_or((true, None, None));
-            MountSource::Bind(BindMount { path: at.path(&name?), is_created, propagation, selinux })
+            let options = bind.unwrap_or_else(|| plain_bind(PathBuf::new()));
+            MountSource::Bind(BindMount { path: at.path(&name?), ..options })
         }
         Kind::Volume => {
-            let (no_copy, subpath) = volume.unwrap_or_default();
-            MountSource::Volume { name, no_copy, subpath }
+            let (no_copy, subpath, labels) = volume.unwrap_or_default();
+            MountSource::Volume { name, no_copy, subpath, labels }
         }
         Kind::Tmpfs => MountSource::Tmpfs { options: tmpfs.unwrap_or_default() },
         Kind::Image => MountSource::Image { name: name?, subpath },
         Kind::Unsupported => {
-            let reason = "use a bind mount or a volume";
+            let reason = not_honoured::MOUNT_TYPE;
             fields.cursor.problem(ProblemKind::Unsupported { what: "this type of mount".to_owned(), reason });
             return None;
         }
@@ -191,12 +192,38 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     Some(Mount { position: at.position(), target: target?, source, is_read_only })
 }
 
-fn bind_options(fields: &mut Fields<'_>) -> (bool, Option<Propagation>, Option<SelinuxLabel>) {
-    (
-        fields.read("create_host_path", Cursor::boolean).unwrap_or(true),
-        fields.read("propagation", |cursor| cursor.choice(&PROPAGATIONS)),
-        fields.read("selinux", |cursor| cursor.choice(&SELINUX_LABELS)),
-    )
+fn plain_bind(path: PathBuf) -> BindMount {
+    BindMount { path, is_created: true, propagation: None, recursion: None, selinux: None }
+}
+
+/// Reads `bind`. The result has no path.
+fn bind_options(fields: &mut Fields<'_>) -> BindMount {
+    let recursions = Recursion::ALL.into_iter().map(|one| (one.name(), Some(one)));
+    let recursions: Vec<(&str, Option<Recursion>)> = recursions.chain([("enabled", None)]).collect();
+    BindMount {
+        path: PathBuf::new(),
+        is_created: fields.read("create_host_path", Cursor::boolean).unwrap_or(true),
+        propagation: fields.read("propagation", |cursor| cursor.choice(&propagations())),
+        recursion: fields.non_empty("recursive").and_then(|cursor| cursor.choice(&recursions)).flatten(),
+        selinux: fields.read("selinux", |cursor| cursor.choice(&SELINUX_LABELS)),
+    }
+}
+
+/// Reads `use_api_socket`, which mounts the socket of the engine.
+pub(super) fn add_engine_socket(fields: &mut Fields<'_>, mounts: &mut Vec<Mount>) {
+    let Some(cursor) = fields.non_empty("use_api_socket").filter(|cursor| cursor.boolean() == Some(true))
+    else {
+        return;
+    };
+    cursor.warning(WarningKind::PartlyHonoured { limit: not_honoured::NO_LOGINS });
+    if !mounts.iter().any(|mount| mount.target == ENGINE_SOCKET) {
+        mounts.push(Mount {
+            position: cursor.place.position(),
+            target: ENGINE_SOCKET.to_owned(),
+            source: MountSource::Bind(plain_bind(ENGINE_SOCKET.into())),
+            is_read_only: false,
+        });
+    }
 }
 
 fn tmpfs_options(fields: &mut Fields<'_>) -> String {

@@ -30,6 +30,7 @@ pub(super) fn networking(fields: &mut Fields<'_>, references: &References<'_>) -
         domain: fields.text("domainname"),
         mac_address: fields.text("mac_address"),
         links: fields.get("links").map(|cursor| links(&cursor, references)).unwrap_or_default(),
+        external_links: fields.texts("external_links").iter().map(|text| external_link(text)).collect(),
         extra_hosts: fields.get("extra_hosts").map(|cursor| hosts(&cursor)).unwrap_or_default(),
         dns_servers: fields.texts("dns"),
         dns_search: fields.texts("dns_search"),
@@ -68,7 +69,7 @@ pub(super) fn find_containers(services: &mut BTreeMap<String, Service>) {
     }
 }
 
-/// Lets a service start after the one whose network it uses, and restart with it: a new container has a new network.
+/// Lets a service start after the one whose namespace it uses, and restart with it: a new container has new namespaces.
 pub(super) fn follow_owner(service: &mut Service, owner: String) {
     let dependency = started(service.position.clone());
     service.depends_on.entry(owner).or_insert(dependency).is_followed = true;
@@ -150,6 +151,12 @@ fn links(list: &Cursor<'_>, references: &References<'_>) -> Vec<Link> {
         links.push(Link { service: service.to_owned(), alias: alias.to_owned() });
     }
     links
+}
+
+/// Reads `CONTAINER[:ALIAS]`.
+fn external_link(text: &str) -> (String, String) {
+    let (container, alias) = text.split_once(':').unwrap_or((text, text));
+    (container.to_owned(), alias.to_owned())
 }
 
 /// Reads `extra_hosts`: a mapping from names to addresses, or a list of `name=address` or `name:address`.

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::kept_container::{Hook, Hooks};
+
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::env_file::EnvFile;
 use crate::reader::model::{HealthTest, Healthcheck, Process};
 use crate::reader::problem::{ProblemKind, WarningKind};
 use crate::reader::texts::{FileError, Texts};
-use crate::reader::units;
+use crate::reader::{not_honoured, units};
 
 /// Maximum number of characters of a command that a warning shows.
 const MAX_SHOWN_CHARACTERS: usize = 30;
@@ -26,6 +28,40 @@ pub(super) fn process(fields: &mut Fields<'_>, texts: Option<&Texts<'_>>) -> Pro
         has_init: fields.read("init", Cursor::boolean),
         stop_signal: fields.text("stop_signal"),
         stop_grace_period_ms: fields.read("stop_grace_period", Cursor::duration_ms),
+    }
+}
+
+/// Reads `pre_start`, `post_start` and `pre_stop`. None if the service has no hooks.
+pub(super) fn hooks(fields: &mut Fields<'_>) -> Option<Hooks> {
+    let mut list = |key: &'static str, has_own_container: bool| -> Vec<Hook> {
+        let entries = fields.get(key).map(|list| list.items()).unwrap_or_default();
+        entries.iter().filter_map(|entry| entry.fields(|fields| hook(fields, has_own_container))).collect()
+    };
+    let hooks = Hooks {
+        pre_start: list("pre_start", true),
+        post_start: list("post_start", false),
+        pre_stop: list("pre_stop", false),
+    };
+    Some(hooks).filter(|hooks| *hooks != Hooks::default())
+}
+
+/// Reads a hook, or the command of a rule in `develop.watch`.
+pub(super) fn hook(fields: &mut Fields<'_>, has_own_container: bool) -> Hook {
+    let image = if has_own_container { fields.text("image") } else { None };
+    if has_own_container && fields.flag("per_replica") {
+        let what = "per_replica".to_owned();
+        fields.cursor.problem(ProblemKind::Unsupported { what, reason: not_honoured::PER_REPLICA });
+    }
+    // A container of its own can run the command of its image.
+    let words = if has_own_container { fields.get("command") } else { fields.required("command") };
+    let variables = fields.get("environment").map(|cursor| cursor.variables()).unwrap_or_default();
+    Hook {
+        command: words.and_then(|cursor| command(&cursor)).unwrap_or_default(),
+        image,
+        user: fields.text("user"),
+        privileged: fields.flag("privileged"),
+        working_dir: fields.text("working_dir"),
+        environment: variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
     }
 }
 

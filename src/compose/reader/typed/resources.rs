@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::docker::DiskLimit;
+
 use super::references::References;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
     Device, DeviceCount, DeviceRequest, Resources, Restart, Security, SharedNamespace, Ulimit,
 };
 use crate::reader::problem::{Definition, ProblemKind};
+use crate::reader::texts::Texts;
 use crate::reader::units;
 
 /// What the `deploy` section says. Most of it has a second key outside of that section.
@@ -112,10 +115,6 @@ pub(super) fn resources(fields: &mut Fields<'_>, deploy: Deploy) -> Resources {
         cpu_quota_us: fields.read("cpu_quota", |cursor| cursor.integer("a number of microseconds")),
         cpu_period_us: fields.read("cpu_period", |cursor| cursor.integer("a number of microseconds")),
         cpuset: fields.text("cpuset"),
-        blkio_weight: fields
-            .get("blkio_config")
-            .and_then(|cursor| cursor.fields(|fields| blkio_weight(fields)))
-            .flatten(),
         oom_score_adjustment: fields.read("oom_score_adj", |cursor| {
             let expected = "an integer from -1000 to 1000";
             cursor.parsed(expected, |text| text.parse().ok().filter(|value| (-1000..=1000).contains(value)))
@@ -125,7 +124,64 @@ pub(super) fn resources(fields: &mut Fields<'_>, deploy: Deploy) -> Resources {
         devices: fields.get("devices").map(|list| devices(&list)).unwrap_or_default(),
         device_rules: fields.texts("device_cgroup_rules"),
         device_requests,
+        ..kernel_settings(fields)
     }
+}
+
+/// Reads the keys for real-time processes, swapping and disks.
+fn kernel_settings(fields: &mut Fields<'_>) -> Resources {
+    let blkio = fields.get("blkio_config");
+    let blkio = blkio.and_then(|cursor| cursor.fields(|fields| (blkio_weight(fields), disk_limits(fields))));
+    let (blkio_weight, disk_limits) = blkio.unwrap_or_default();
+    // As with docker compose, 0 means the default of the engine.
+    let mut microseconds = |key: &'static str| {
+        let length =
+            fields.non_empty(key)?.parsed("a number of microseconds, or a duration such as 400ms", |text| {
+                let of_duration = || i64::try_from(units::duration_ms(text)?).ok()?.checked_mul(1_000);
+                text.strip_suffix("us").unwrap_or(text).parse().ok().or_else(of_duration)
+            });
+        length.filter(|length: &i64| *length != 0)
+    };
+    let (runtime, period) = (microseconds("cpu_rt_runtime"), microseconds("cpu_rt_period"));
+    let percent = |text: &str| text.parse::<u8>().ok().filter(|percent| *percent <= 100);
+    let swappiness = fields
+        .non_empty("mem_swappiness")
+        .and_then(|cursor| cursor.parsed("a number from 0 to 100", percent));
+    Resources {
+        cpu_realtime_runtime_us: runtime,
+        cpu_realtime_period_us: period,
+        blkio_weight,
+        disk_limits,
+        storage_options: fields.text_pairs("storage_opt"),
+        swappiness: swappiness.filter(|percent| *percent > 0),
+        is_oom_kill_disabled: fields.non_empty("oom_kill_disable").and_then(|cursor| cursor.boolean())
+            == Some(true),
+        ..Resources::default()
+    }
+}
+
+fn disk_limits(fields: &mut Fields<'_>) -> Vec<(DiskLimit, String, i64)> {
+    let mut limits = Vec::new();
+    for (key, limit, amount_key) in [
+        ("weight_device", DiskLimit::Weight, "weight"),
+        ("device_read_bps", DiskLimit::ReadBytes, "rate"),
+        ("device_write_bps", DiskLimit::WrittenBytes, "rate"),
+        ("device_read_iops", DiskLimit::Reads, "rate"),
+        ("device_write_iops", DiskLimit::Writes, "rate"),
+    ] {
+        let read = |fields: &mut Fields<'_>| {
+            let path = fields.required("path").and_then(|cursor| cursor.text());
+            let amount = fields.required(amount_key).and_then(|cursor| {
+                cursor.parsed("a number, or a size such as 12mb", |text| {
+                    i64::try_from(units::bytes(text)?).ok()
+                })
+            });
+            Some((limit, path?, amount?))
+        };
+        let entries = fields.get(key).map(|list| list.items()).unwrap_or_default();
+        limits.extend(entries.iter().filter_map(|entry| entry.fields(read).flatten()));
+    }
+    limits
 }
 
 /// The value of two keys that mean the same. They must not differ.
@@ -204,9 +260,14 @@ fn devices(list: &Cursor<'_>) -> Vec<Device> {
 fn gpus(cursor: &Cursor<'_>) -> Vec<DeviceRequest> {
     let mut requests = if cursor.node.scalar().is_some() {
         let all = cursor.parsed("all, or a list", |text| Some(()).filter(|()| text == "all"));
-        all.map(|()| DeviceRequest { driver: None, count: DeviceCount::All, capabilities: Vec::new() })
-            .into_iter()
-            .collect()
+        all.map(|()| DeviceRequest {
+            driver: None,
+            count: DeviceCount::All,
+            capabilities: Vec::new(),
+            options: BTreeMap::new(),
+        })
+        .into_iter()
+        .collect()
     } else {
         requests(cursor)
     };
@@ -235,24 +296,55 @@ fn requests(list: &Cursor<'_>) -> Vec<DeviceRequest> {
             driver: fields.text("driver"),
             count: count.unwrap_or(if ids.is_empty() { DeviceCount::All } else { DeviceCount::Ids(ids) }),
             capabilities: fields.texts("capabilities"),
+            options: fields.text_pairs("options"),
         }
     };
     list.items().iter().filter_map(|entry| entry.fields(read)).collect()
 }
 
-pub(super) fn security(fields: &mut Fields<'_>, references: &References<'_>) -> Security {
+/// Reads the privileges of a service. `texts` has the profiles for seccomp; None leaves their paths.
+pub(super) fn security(
+    fields: &mut Fields<'_>,
+    references: &References<'_>,
+    texts: Option<&Texts<'_>>,
+) -> Security {
+    let options = fields.get("security_opt").map(|list| list.one_or_more()).unwrap_or_default();
+    let cgroup =
+        fields.non_empty("cgroup").and_then(|cursor| cursor.choice(&[("host", true), ("private", false)]));
     Security {
         is_privileged: fields.flag("privileged"),
         is_read_only: fields.flag("read_only"),
         cap_add: fields.texts("cap_add"),
         cap_drop: fields.texts("cap_drop"),
-        security_options: fields.texts("security_opt"),
+        security_options: options.iter().filter_map(|entry| security_option(entry, texts)).collect(),
         sysctls: fields.text_pairs("sysctls"),
         ipc: fields.read("ipc", |cursor| namespace(cursor, references)),
         pid: fields.read("pid", |cursor| namespace(cursor, references)),
         user_namespace: fields.text("userns_mode"),
+        uts: fields.text("uts"),
+        cgroup: cgroup.map(|is_host| if is_host { SharedNamespace::Host } else { SharedNamespace::Private }),
+        annotations: fields.text_pairs("annotations"),
         cgroup_parent: fields.text("cgroup_parent"),
         runtime: fields.text("runtime"),
+    }
+}
+
+/// Reads an entry of `security_opt`. The engine wants the text of a profile for seccomp, not its path.
+fn security_option(entry: &Cursor<'_>, texts: Option<&Texts<'_>>) -> Option<String> {
+    let option = entry.text()?;
+    let path = option.strip_prefix("seccomp").and_then(|rest| rest.strip_prefix([':', '=']));
+    let (Some(path), Some(texts)) = (path.filter(|path| !["unconfined", "builtin"].contains(path)), texts)
+    else {
+        return Some(option);
+    };
+    let path = entry.node.at.path(path);
+    let text = texts.read(&path).map_err(|error| entry.problem(texts.unreadable(&path, &error))).ok()?;
+    match serde_json::from_str::<serde_json::Value>(&text) {
+        Ok(profile) => Some(format!("seccomp={profile}")),
+        Err(error) => {
+            entry.invalid(&format!("the path of a profile in JSON ({error})"));
+            None
+        }
     }
 }
 

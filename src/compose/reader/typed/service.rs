@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::docker::ENGINE_LOG_DRIVERS;
+
 use super::references::{References, Target};
 use super::{build, mounts, network, process, resources};
 use crate::reader::cursor::{Cursor, Fields};
@@ -32,11 +34,13 @@ pub(super) fn service(
         }
         mounts.push(mount);
     }
+    mounts::add_engine_socket(fields, &mut mounts);
     let mut files = |key, kind, folder| {
         fields.get(key).map(|list| mounts::files(&list, kind, folder, references)).unwrap_or_default()
     };
     let secrets = files("secrets", Definition::Secret, "/run/secrets/");
     let configs = files("configs", Definition::Config, "/");
+    let (log_driver, log_options) = logging(fields);
     let mut service = Service {
         position: fields.cursor.place.position(),
         keys: key_positions(fields.cursor.node),
@@ -58,17 +62,23 @@ pub(super) fn service(
             .and_then(|cursor| cursor.fields(|fields| process::healthcheck(fields))),
         labels: process::labels(fields, texts),
         process: process::process(fields, texts),
+        hooks: process::hooks(fields),
         networking: network::networking(fields, references),
         mounts,
+        volumes_from: Vec::new(),
         secrets,
         configs,
         resources: resources::resources(fields, deploy),
-        security: resources::security(fields, references),
-        log_options: log_options(fields),
+        security: resources::security(fields, references, texts),
+        log_driver,
+        log_options,
         shows_output: fields.read("attach", Cursor::boolean).unwrap_or(true),
         watch: watch(fields),
     };
     fields.get("extends");
+    for (key, _) in not_honoured::REFUSED_SERVICE_KEYS {
+        fields.get(key);
+    }
     add_implied_dependencies(&mut service);
     if references.are_checked {
         check(&service, fields);
@@ -85,7 +95,8 @@ fn key_positions(service: &Node) -> KeyPositions {
 fn check(service: &Service, fields: &Fields<'_>) {
     // `extends` is still there if it could not be resolved. Then the image may be what is missing.
     let is_complete = fields.cursor.node.get("extends").is_none();
-    if service.image.is_none() && service.build.is_none() && is_complete {
+    let is_container = service.position_of("provider").is_none();
+    if service.image.is_none() && service.build.is_none() && is_complete && is_container {
         fields.cursor.missing("image or build");
     }
     if service.replicas > 1 && service.container_name.is_some() {
@@ -135,6 +146,7 @@ fn dependencies(cursor: &Cursor<'_>, references: &References<'_>) -> BTreeMap<St
         for (name, entry) in cursor.entries() {
             let mut dependency = started(entry.place.position());
             let is_required = entry.fields(|fields| read_dependency(fields, &mut dependency)).unwrap_or(true);
+            dependency.is_optional = !is_required;
             if can_wait_for(&entry, name, is_required, references) {
                 dependencies.insert(name.to_owned(), dependency);
             }
@@ -152,7 +164,7 @@ fn dependencies(cursor: &Cursor<'_>, references: &References<'_>) -> BTreeMap<St
 
 /// A service that must only have started.
 pub(super) fn started(position: Position) -> Dependency {
-    Dependency { position, condition: Condition::Started, is_followed: false }
+    Dependency { position, condition: Condition::Started, is_followed: false, is_optional: false }
 }
 
 /// Reads the condition. Returns whether the other service must exist.
@@ -186,15 +198,15 @@ fn can_wait_for(entry: &Cursor<'_>, name: &str, is_required: bool, references: &
 
 /// Adds the services whose networks or processes this one uses: they must have started.
 fn add_implied_dependencies(service: &mut Service) {
-    let mut names: Vec<String> = service.networking.links.iter().map(|link| link.service.clone()).collect();
-    for namespace in [&service.security.ipc, &service.security.pid] {
-        if let Some(SharedNamespace::Service(name)) = namespace {
-            names.push(name.clone());
-        }
-    }
-    for name in names {
+    for link in &service.networking.links {
         let dependency = started(service.position.clone());
-        service.depends_on.entry(name).or_insert(dependency);
+        service.depends_on.entry(link.service.clone()).or_insert(dependency);
+    }
+    let namespaces = [service.security.ipc.clone(), service.security.pid.clone()];
+    for namespace in namespaces {
+        if let Some(SharedNamespace::Service(owner)) = namespace {
+            network::follow_owner(service, owner);
+        }
     }
     if let NetworkMode::Service(owner) = &service.networking.mode {
         let owner = owner.clone();
@@ -202,14 +214,17 @@ fn add_implied_dependencies(service: &mut Service) {
     }
 }
 
-/// Reads the options of `logging`. Those of other drivers than the engine's own are left out with the driver.
-fn log_options(fields: &mut Fields<'_>) -> BTreeMap<String, String> {
+/// Reads `logging`: the driver, unless the log stays with the engine, and the options.
+fn logging(fields: &mut Fields<'_>) -> (Option<String>, BTreeMap<String, String>) {
     let read = |fields: &mut Fields<'_>| {
         let options = fields.text_pairs("options");
-        let driver = fields.cursor.node.get("driver").and_then(|driver| driver.scalar());
-        let is_of_engine =
-            driver.is_none_or(|driver| not_honoured::ENGINE_LOG_DRIVERS.contains(&driver.text.as_str()));
-        if is_of_engine { options } else { BTreeMap::new() }
+        let Some(cursor) = fields.non_empty("driver") else { return (None, options) };
+        let driver = cursor.text();
+        if driver.as_deref() == Some("none") {
+            cursor.has_no_effect(not_honoured::NO_LOG);
+            return (None, BTreeMap::new());
+        }
+        (driver.filter(|driver| !ENGINE_LOG_DRIVERS.contains(&driver.as_str())), options)
     };
     fields.get("logging").and_then(|cursor| cursor.fields(read)).unwrap_or_default()
 }
@@ -230,7 +245,7 @@ fn watch(fields: &mut Fields<'_>) -> Vec<WatchRule> {
 }
 
 fn watch_rule(fields: &mut Fields<'_>) -> Option<WatchRule> {
-    let command = fields.get("exec").and_then(|cursor| cursor.fields(|fields| watch_command(fields)));
+    let command = fields.get("exec").and_then(|cursor| cursor.fields(|fields| process::hook(fields, false)));
     let names = ["rebuild", "restart", "sync", "sync+restart", "sync+exec"].map(|name| (name, name));
     let action = fields.required("action").and_then(|cursor| cursor.choice(&names));
     let path = fields.required("path").and_then(|cursor| Some(cursor.node.at.path(&cursor.text()?)));
@@ -252,16 +267,4 @@ fn watch_rule(fields: &mut Fields<'_>) -> Option<WatchRule> {
         fields.cursor.missing("exec.command");
     }
     Some(WatchRule { path: path?, action, target, ignore, include, initial_sync, has_old_initial_sync })
-}
-
-fn watch_command(fields: &mut Fields<'_>) -> mesita_api::kept_container::Hook {
-    let variables = fields.get("environment").map(|cursor| cursor.variables()).unwrap_or_default();
-    mesita_api::kept_container::Hook {
-        command: fields.required("command").and_then(|cursor| process::command(&cursor)).unwrap_or_default(),
-        image: None,
-        user: fields.text("user"),
-        privileged: fields.flag("privileged"),
-        working_dir: fields.text("working_dir"),
-        environment: variables.into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
-    }
 }

@@ -127,7 +127,8 @@ impl Services {
     fn dependency_failure(&self, id: &str, release: &OpenRelease, now: Now) -> Option<ReleaseFailure> {
         let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
         while let Some(definitions) = waiting.pop().map(|id| self.unstarted(id)) {
-            for dependency in definitions.iter().flat_map(|definitions| &definitions.current.app.depends_on) {
+            let dependencies = definitions.iter().flat_map(|definitions| &definitions.current.app.depends_on);
+            for dependency in dependencies.filter(|dependency| !dependency.is_optional) {
                 let other = dependency.app_id.as_str();
                 if self.app(other).is_none() {
                     let message = format!("{id} depends on {other}, which does not exist");

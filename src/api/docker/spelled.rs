@@ -1,0 +1,38 @@
+//! Values that remember how the user wrote them.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A value that has several spellings, such as an IPv6 address. It is written as it was read, because another spelling
+/// would change the definition of an app, and so replace its tasks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Spelled<T> {
+    value: T,
+    text: String,
+}
+
+impl<T: Copy> Spelled<T> {
+    pub(super) fn new(value: T, text: &str) -> Self {
+        Self { value, text: text.to_owned() }
+    }
+
+    /// The value itself.
+    #[must_use]
+    pub fn value(&self) -> T {
+        self.value
+    }
+}
+
+impl<T: FromStr> FromStr for Spelled<T> {
+    type Err = T::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        Ok(Self { value: text.parse()?, text: text.to_owned() })
+    }
+}
+
+impl<T> fmt::Display for Spelled<T> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.text)
+    }
+}
