@@ -194,6 +194,13 @@ pub struct NetworkSettings {
 }
 
 impl NetworkSettings {
+    /// Whether this is a bridge whose only addresses are those of IPv4 that the engine chooses.
+    #[must_use]
+    pub fn is_plain_bridge(&self) -> bool {
+        let is_bridge = self.driver.as_deref().is_none_or(|driver| driver == "bridge");
+        is_bridge && self.subnet.is_none() && !self.enable_ipv6 && !self.has_own_ipam()
+    }
+
     /// Whether the engine does not assign IPv4 addresses in its usual way.
     #[must_use]
     pub fn has_own_ipam(&self) -> bool {

@@ -93,6 +93,8 @@ impl Parameter {
         }
     }
 
+    // Formatted, each of the many alternatives would take a line.
+    #[rustfmt::skip]
     fn value(&self) -> String {
         match self {
             Self::Annotation(name, value)
@@ -126,47 +128,20 @@ impl Parameter {
             Self::Ulimit { name, soft, hard } => format!("{name}={soft}:{hard}"),
             Self::VolumesFrom { source, read_only: true } => format!("{source}:ro"),
             Self::VolumesFrom { source, read_only: false } => format!("{source}:rw"),
-            Self::AddHost(text)
-            | Self::Attach(text)
-            | Self::CapAdd(text)
-            | Self::CapDrop(text)
-            | Self::CdiDevice(text)
-            | Self::CgroupParent(text)
-            | Self::Cgroupns(text)
-            | Self::CpusetCpus(text)
-            | Self::DeviceCgroupRule(text)
-            | Self::Dns(text)
-            | Self::DnsOption(text)
-            | Self::DnsSearch(text)
-            | Self::Domainname(text)
-            | Self::Entrypoint(text)
-            | Self::Env(text)
-            | Self::GroupAdd(text)
-            | Self::Hostname(text)
-            | Self::Ipc(text)
-            | Self::LogDriver(text)
-            | Self::MacAddress(text)
-            | Self::Pid(text)
-            | Self::Platform(text)
-            | Self::Runtime(text)
-            | Self::SecurityOpt(text)
-            | Self::StopSignal(text)
-            | Self::User(text)
-            | Self::Userns(text)
-            | Self::Uts(text)
-            | Self::Workdir(text) => text.clone(),
-            Self::BlkioWeight(number)
-            | Self::CpuPeriod(number)
-            | Self::CpuQuota(number)
-            | Self::CpuRtPeriod(number)
-            | Self::CpuRtRuntime(number)
-            | Self::CpuShares(number)
-            | Self::Memory(number)
-            | Self::MemorySwap(number)
-            | Self::MemorySwappiness(number)
-            | Self::OomScoreAdj(number)
-            | Self::PidsLimit(number)
-            | Self::ShmSize(number)
+            Self::AddHost(text) | Self::Attach(text) | Self::CapAdd(text)
+            | Self::CapDrop(text) | Self::CdiDevice(text) | Self::CgroupParent(text)
+            | Self::Cgroupns(text) | Self::CpusetCpus(text) | Self::DeviceCgroupRule(text)
+            | Self::Dns(text) | Self::DnsOption(text) | Self::DnsSearch(text)
+            | Self::Domainname(text) | Self::Entrypoint(text) | Self::Env(text)
+            | Self::GroupAdd(text) | Self::Hostname(text) | Self::Ipc(text)
+            | Self::LogDriver(text) | Self::MacAddress(text) | Self::Pid(text)
+            | Self::Platform(text) | Self::Runtime(text) | Self::SecurityOpt(text)
+            | Self::StopSignal(text) | Self::User(text) | Self::Userns(text)
+            | Self::Uts(text) | Self::Workdir(text) => text.clone(),
+            Self::BlkioWeight(number) | Self::CpuPeriod(number) | Self::CpuQuota(number)
+            | Self::CpuRtPeriod(number) | Self::CpuRtRuntime(number) | Self::CpuShares(number)
+            | Self::Memory(number) | Self::MemorySwap(number) | Self::MemorySwappiness(number)
+            | Self::OomScoreAdj(number) | Self::PidsLimit(number) | Self::ShmSize(number)
             | Self::StopTimeout(number) => number.to_string(),
         }
     }

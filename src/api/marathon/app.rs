@@ -292,6 +292,12 @@ impl Parameter {
     pub fn parsed(&self) -> Option<crate::docker::Parameter> {
         crate::docker::Parameter::parse(&self.key, &self.value).ok()
     }
+
+    /// What the flags in the JSON of an app say.
+    pub fn all_of(app: &serde_json::Value) -> impl Iterator<Item = crate::docker::Parameter> {
+        let flags = app["container"]["docker"]["parameters"].as_array().into_iter().flatten();
+        flags.filter_map(|flag| Self::deserialize(flag).ok()?.parsed())
+    }
 }
 
 impl From<&crate::docker::Parameter> for Parameter {

@@ -202,6 +202,11 @@ async fn definition(
     }
     // The cluster itself knows when the secrets in its store have changed.
     inputs.extend(changed_at.as_ref().and_then(Value::as_str).map(str::to_owned));
+    let extras = service.map(|service| apps::extras(&project.name, service)).unwrap_or_default();
+    // The app does not show these, but only a new container gets them.
+    if !extras.exposed_ports.is_empty() || extras.has_private_cgroups {
+        inputs.push(json!([extras.exposed_ports, extras.has_private_cgroups]).to_string());
+    }
     let mut labels = options.labels.clone();
     labels.insert(compose_labels::WORKING_DIR.to_owned(), project.folder.display().to_string());
     labels.insert(compose_labels::DEPENDS_ON.to_owned(), graph.label(&name));
@@ -213,7 +218,7 @@ async fn definition(
     Ok(ServiceDefinition {
         app,
         inputs: inputs.join(" "),
-        identity: ComposeIdentity { labels, networks, volumes },
+        identity: ComposeIdentity { labels, networks, volumes, extras },
         recreate: if is_named { options.recreate } else { options.recreate_dependencies },
         renews_volumes: options.renews_volumes,
         stays_completed: false,

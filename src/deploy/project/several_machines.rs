@@ -15,7 +15,7 @@ use std::{fs, io};
 
 use mesita_agent::containerizer::pack_reproducibly;
 use mesita_api::archives::{SnapshotPath, pin_of};
-use mesita_api::docker::{Parameter, repository, with_tag};
+use mesita_api::docker::{OtherContainer, Parameter, repository, with_tag};
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_compose::apps::{
     HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
@@ -152,10 +152,14 @@ impl<'a> Shipment<'a> {
             return Ok(());
         }
         let service = labels[SERVICE].as_str().unwrap_or_default().to_owned();
-        if let Some(owner) = network_owner(app) {
-            let problem = format!("{service} uses the network of {owner}, so both must run on one machine");
-            return Err(ClientError::with(Exit::Usage, problem)
-                .hint("give both a network of the project, or run the project on a single machine"));
+        if let Some((shared, owner)) = shared_with_service(app) {
+            let problem = format!("{service} uses the {shared} of {owner}, so both must run on one machine");
+            let hint = if shared.ends_with("network") {
+                "give both a network of the project, or run the project on a single machine"
+            } else {
+                "run the project on a single machine"
+            };
+            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
         }
         let volumes = app.pointer_mut("/container/volumes").and_then(Value::as_array_mut);
         for volume in volumes.into_iter().flatten() {
@@ -284,14 +288,17 @@ impl<'a> Shipment<'a> {
     }
 }
 
-/// The service whose network an app uses (`network_mode: service:…`).
-fn network_owner(app: &Value) -> Option<String> {
-    let parameters = app.pointer("/container/docker/parameters")?.as_array()?;
-    parameters.iter().find_map(|parameter| {
-        match Parameter::parse(parameter["key"].as_str()?, parameter["value"].as_str()?) {
-            Ok(Parameter::NetworkOfService(service)) => Some(service),
-            _ => None,
+/// What an app shares with another service on its machine, and that service.
+fn shared_with_service(app: &Value) -> Option<(&'static str, String)> {
+    mesita_api::marathon::Parameter::all_of(app).find_map(|parameter| match parameter {
+        Parameter::NetworkOfService(service) => Some(("network", service)),
+        Parameter::IpcOf(OtherContainer::Service(service)) => Some(("IPC namespace", service)),
+        Parameter::PidOf(OtherContainer::Service(service)) => Some(("PID namespace", service)),
+        Parameter::VolumesFrom { source: OtherContainer::Service(service), .. } => {
+            Some(("unnamed volumes", service))
         }
+        Parameter::Link(OtherContainer::Service(service), _) => Some(("bridge network", service)),
+        _ => None,
     })
 }
 

@@ -8,6 +8,7 @@ use futures_util::stream;
 use futures_util::stream::StreamExt as _;
 use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::interfaces::OperatorApi as _;
+use mesita_api::marathon;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_api::v1::{self, master};
 use mesita_definitions::AppSpec;
@@ -145,16 +146,21 @@ impl TemporaryVolumes {
 
     /// Gives the apps volumes that no other cluster has.
     pub fn give_to(&self, apps: &mut [Value]) {
-        let own = |part: &str| match part.starts_with("source=") {
-            true => format!("{part}_{},volume-label={}", self.id, self.label()),
-            false => part.to_owned(),
+        let own = |flag: &Value| {
+            let flag: marathon::Parameter = serde_json::from_value(flag.clone()).ok()?;
+            let Parameter::Mount(mut mount) = flag.parsed()? else { return None };
+            let MountSource::Volume { name: Some(name), labels, .. } = &mut mount.source else { return None };
+            labels.get(SERVICE)?;
+            *name = format!("{name}_{}", self.id);
+            let label = self.label();
+            labels.extend(label.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())));
+            Some(Parameter::Mount(mount).to_flag().1)
         };
         let lists =
             apps.iter_mut().filter_map(|app| app.pointer_mut("/container/docker/parameters")?.as_array_mut());
         for parameter in lists.flatten() {
-            if volume_of(parameter).is_some_and(|(_, labels)| labels.contains(SERVICE)) {
-                let parts = parameter["value"].as_str().unwrap_or_default().split(',');
-                parameter["value"] = parts.map(own).collect::<Vec<_>>().join(",").into();
+            if let Some(value) = own(parameter) {
+                parameter["value"] = value.into();
             }
         }
     }
@@ -198,22 +204,14 @@ pub async fn remove_from_engine(names: &[String]) -> Result<Vec<String>, ClientE
     mesita_docker::containerizer::Reaper::default().remove_volumes(names).await.map_err(ClientError::new)
 }
 
-/// The name of the volume that a parameter of an app mounts, and the names of its labels.
-fn volume_of(parameter: &Value) -> Option<(String, BTreeSet<String>)> {
-    let parsed = Parameter::parse(parameter["key"].as_str()?, parameter["value"].as_str()?).ok()?;
-    let Parameter::Mount(mount) = parsed else { return None };
-    let MountSource::Volume { name, labels, .. } = mount.source else { return None };
-    Some((name?, labels.into_keys().collect()))
-}
-
 /// The volumes of an app that its compose file names and creates.
 fn named_volumes(definition: &Value) -> Vec<String> {
-    let parameters = definition["container"]["docker"]["parameters"].as_array().into_iter().flatten();
-    let volumes = parameters.filter_map(volume_of);
-    volumes
-        .filter(|(_, labels)| labels.contains(PROJECT) && !labels.contains(SERVICE))
-        .map(|(name, _)| name)
-        .collect()
+    let name = |parameter: Parameter| {
+        let Parameter::Mount(mount) = parameter else { return None };
+        let MountSource::Volume { name, labels, .. } = mount.source else { return None };
+        name.filter(|_| labels.contains_key(PROJECT) && !labels.contains_key(SERVICE))
+    };
+    marathon::Parameter::all_of(definition).filter_map(name).collect()
 }
 
 /// The names of the volumes that only the instances of an app have, because its compose file gives them no name.

@@ -295,14 +295,8 @@ impl Networks {
                 .extend(project.iter().flat_map(|project| project.labels(name)));
             request
         };
-        let is_plain =
-            settings.driver.as_deref().is_none_or(|driver| driver == "bridge") && settings.subnet.is_none();
         let mut probes_left =
-            if chooses_addresses && is_plain && !settings.enable_ipv6 && !settings.has_own_ipam() {
-                MAX_SUBNET_PROBES
-            } else {
-                0
-            };
+            if chooses_addresses && settings.is_plain_bridge() { MAX_SUBNET_PROBES } else { 0 };
         let started = self.usage.clock.now().mono;
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         let mut has_cleaned_up = false;

@@ -152,10 +152,8 @@ fn is_of_project(secret: &str, app: &Value) -> bool {
 
 /// The driver and the options of each volume of the engine that an app mounts, by the name of the volume.
 fn volumes_of(app: &Value) -> BTreeMap<String, (String, BTreeMap<String, String>)> {
-    let parameters = app["container"]["docker"]["parameters"].as_array().into_iter().flatten();
-    let volumes = parameters.filter_map(|parameter| {
-        let parsed = Parameter::parse(parameter["key"].as_str()?, parameter["value"].as_str()?);
-        let Ok(Parameter::Mount(mount)) = parsed else { return None };
+    let volumes = mesita_api::marathon::Parameter::all_of(app).filter_map(|parameter| {
+        let Parameter::Mount(mount) = parameter else { return None };
         let MountSource::Volume { name, driver, options, .. } = mount.source else { return None };
         Some((name?, (driver.unwrap_or_else(|| "local".to_owned()), options)))
     });

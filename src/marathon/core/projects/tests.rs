@@ -193,6 +193,21 @@ fn a_release_fails_as_soon_as_a_dependency_has() {
 }
 
 #[test]
+fn a_service_starts_although_an_optional_dependency_has_failed() {
+    let mut script = Script::new();
+    let mut web = service("web", 1, "setup=completed");
+    web.identity.extras.optional_dependencies.insert("/shop/setup".to_owned());
+    let release = script.release(&apply(&[service("setup", 1, ""), web])).release;
+    script.subscribe();
+    script.start_all();
+    assert!(script.tasks_of("/shop/web").is_empty(), "it still waits for the end");
+    script.exit(&script.tasks_of("/shop/setup")[0], 3);
+    script.commit();
+    script.start_all();
+    assert_eq!((script.tasks_of("/shop/web").len(), script.verdict(release)), (1, Some(Verdict::Succeeded)));
+}
+
+#[test]
 fn the_goal_decides_whether_a_failed_service_fails_the_release() {
     for (goal, has_succeeded) in [(Goal::Started, true), (Goal::Healthy, false)] {
         let mut script = Script::new();
