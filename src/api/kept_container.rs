@@ -65,6 +65,9 @@ pub struct ComposeIdentity {
     pub networks: BTreeMap<String, String>,
     /// The same for volumes.
     pub volumes: BTreeMap<String, String>,
+    /// Whether containers are named `PROJECT_SERVICE_NUMBER`, as by Docker Compose v1. The inputs must change with it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_v1_names: bool,
     /// What the service says besides its app.
     pub extras: ServiceExtras,
 }
@@ -130,7 +133,8 @@ impl KeptContainer {
     #[must_use]
     pub fn name(&self, project: &str, service: &str, given: Option<&str>, number: u32) -> String {
         let chosen = self.one_off.as_ref().map(|one_off| one_off.name.as_str()).or(given);
-        chosen.map_or_else(|| format!("{project}-{service}-{number}"), str::to_owned)
+        let separator = if self.identity.has_v1_names { '_' } else { '-' };
+        chosen.map_or_else(|| format!("{project}{separator}{service}{separator}{number}"), str::to_owned)
     }
 }
 

@@ -16,6 +16,7 @@ mod compose_config;
 mod compose_folder;
 mod compose_images;
 mod compose_keys;
+mod compose_lifecycle;
 mod compose_stacks;
 mod config;
 mod conformance;

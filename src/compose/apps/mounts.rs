@@ -109,7 +109,7 @@ fn add_volumes_from<'a>(draft: &mut Draft<'a>) -> BTreeSet<&'a str> {
 fn unnamed_paths<'a>(context: &Context<'a>, name: &'a str) -> BTreeSet<&'a str> {
     let (mut paths, mut seen, mut open) = (BTreeSet::new(), BTreeSet::new(), vec![name]);
     while let Some(name) = open.pop() {
-        let Some(service) = context.project.services.get(name).filter(|_| seen.insert(name)) else {
+        let Some(service) = context.project.any_service(name).filter(|_| seen.insert(name)) else {
             continue;
         };
         let is_unnamed = |mount: &&Mount| matches!(mount.source, MountSource::Volume { name: None, .. });

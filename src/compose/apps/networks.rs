@@ -94,7 +94,7 @@ impl<'a> LinkNames<'a> {
 /// Whether two services are in the engine's network `bridge`, where only a link gives a container a name.
 fn are_in_bridge(project: &Project, service: &Service, other: &str) -> bool {
     let is_in_bridge = |service: &Service| service.networking.mode == NetworkMode::Bridge;
-    is_in_bridge(service) && project.services.get(other).is_some_and(is_in_bridge)
+    is_in_bridge(service) && project.any_service(other).is_some_and(is_in_bridge)
 }
 
 /// Adds the links that the engine makes. The others are names in the networks of the project ([`LinkNames`]).

@@ -24,6 +24,8 @@ pub struct Need {
     pub condition: Condition,
     /// Whether the other one restarts with it.
     pub is_followed: bool,
+    /// Whether the other one also starts if it fails. Labels do not say that.
+    pub is_optional: bool,
 }
 
 /// The services of a project, each with those that it depends on.
@@ -38,6 +40,7 @@ impl ServiceGraph {
                 service: other.clone(),
                 condition: dependency.condition,
                 is_followed: dependency.is_followed,
+                is_optional: dependency.is_optional,
             });
             (name.clone(), needs.collect())
         });
@@ -131,7 +134,7 @@ fn parse(label: &str) -> Vec<Need> {
         let service = parts.next().filter(|name| !name.is_empty())?.to_owned();
         let condition = parts.next().and_then(|text| CONDITIONS.iter().find(|(name, _)| *name == text));
         let condition = condition.map_or(Condition::Started, |(_, condition)| *condition);
-        Some(Need { service, condition, is_followed: parts.next() != Some("false") })
+        Some(Need { service, condition, is_followed: parts.next() != Some("false"), is_optional: false })
     });
     needs.collect()
 }

@@ -20,7 +20,7 @@ use mesita_docker::engine::{Engine, find_image};
 use mesita_os::host;
 use serde_json::{Value, json};
 
-use super::compose_apps::{config_hash, mounted_files};
+use super::compose_apps::{config_hash, images_of_volume_owners, mounted_files};
 use super::sources::Definitions;
 use crate::cluster::target::Target;
 use crate::containers::ServiceGraph;
@@ -57,6 +57,8 @@ pub struct ReleaseOptions {
     pub stop_timeout_seconds: Option<u32>,
     /// Whether each container ends before its successor starts, and those of Docker Compose are replaced.
     pub acts_as_compose: bool,
+    /// Whether containers are named `PROJECT_SERVICE_NUMBER`, as by Docker Compose v1.
+    pub has_v1_names: bool,
     /// Whether the cluster is the project's own. Then reservations that would not fit on this machine become minimal.
     pub fits_machine: bool,
     /// Labels of all new containers, such as [`compose_labels::CONFIG_FILES`].
@@ -77,7 +79,10 @@ pub fn select(project: &mut Project, named: &[String], has_dependencies: bool) {
     for (name, mut service) in std::mem::take(&mut project.services) {
         if kept.contains(&name) {
             service.depends_on.retain(|other, _| kept.contains(other));
-            service.networking.links.retain(|link| kept.contains(&link.service));
+            // In the network `bridge`, a link is an option of the container.
+            if service.networking.mode != NetworkMode::Bridge {
+                service.networking.links.retain(|link| kept.contains(&link.service));
+            }
             project.services.insert(name, service);
         } else {
             project.disabled_services.insert(name, service);
@@ -130,7 +135,8 @@ pub async fn prepare(
 pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply, ClientError> {
     let project = &loaded.project;
     check_container_names(project)?;
-    let images = image_builder::known(&project.name, &project.services).await;
+    let mut images = image_builder::known(&project.name, &project.services).await;
+    images.extend(images_of_volume_owners(project).await);
     let mapping = ProjectState::mapping_options(project)?;
     let mut mapped = apps::apps(project, &images, &mapping).map_err(|found| folder::problems(&found))?;
     mounted_files::preview(project, &mapping, &mut mapped);
@@ -207,6 +213,7 @@ async fn definition(
     if !extras.exposed_ports.is_empty() || extras.has_private_cgroups {
         inputs.push(json!([extras.exposed_ports, extras.has_private_cgroups]).to_string());
     }
+    inputs.extend(options.has_v1_names.then(|| "v1-names".to_owned()));
     let mut labels = options.labels.clone();
     labels.insert(compose_labels::WORKING_DIR.to_owned(), project.folder.display().to_string());
     labels.insert(compose_labels::DEPENDS_ON.to_owned(), graph.label(&name));
@@ -218,7 +225,7 @@ async fn definition(
     Ok(ServiceDefinition {
         app,
         inputs: inputs.join(" "),
-        identity: ComposeIdentity { labels, networks, volumes, extras },
+        identity: ComposeIdentity { labels, networks, volumes, has_v1_names: options.has_v1_names, extras },
         recreate: if is_named { options.recreate } else { options.recreate_dependencies },
         renews_volumes: options.renews_volumes,
         stays_completed: false,
@@ -329,6 +336,16 @@ mod tests {
         let mut part = whole.clone();
         select(&mut part, &["db".to_owned()], true);
         assert_eq!(app_of(&part, "db"), app_of(&whole, "db"));
+    }
+
+    #[test]
+    fn a_service_has_the_same_app_without_those_whose_containers_it_uses() {
+        let db = "{image: a, network_mode: bridge, volumes: [/data]}";
+        let web = "{image: a, network_mode: bridge, links: [db], volumes_from: [db]}";
+        let whole = project(&format!("services: {{db: {db}, web: {web}}}"));
+        let mut part = whole.clone();
+        select(&mut part, &["web".to_owned()], false);
+        assert_eq!(app_of(&part, "web")["container"], app_of(&whole, "web")["container"]);
     }
 
     #[test]

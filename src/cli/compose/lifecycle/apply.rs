@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::LocalBoxFuture;
 use mesita_api::kept_container::{KeptContainer, compose_labels};
 use mesita_api::projects::{Apply, Goal, Leftovers, ProjectChange, Removal, ServiceAction};
-use mesita_compose::reader::model::{NetworkMode, SharedNamespace};
 use mesita_compose::reader::{self, Loaded};
 use mesita_deploy::ClientError;
 use mesita_deploy::containers::{
@@ -27,7 +26,7 @@ use super::existing::{ExistingProject, finder};
 use super::follow::{self, Follower};
 use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
 use super::unowned::Unowned;
-use super::{resources, terminal};
+use super::{prerequisites, resources, terminal};
 use crate::compose::context::Context;
 use crate::compose::images::{self, ImageFlags};
 use crate::interaction::data_loss;
@@ -61,6 +60,8 @@ pub(in crate::compose) struct PreparedApply<'a> {
     graph: ServiceGraph,
     apply: Apply,
     files: Option<GeneratedFiles>,
+    /// A service without a health check for whose health others would wait. These are not in the request.
+    unchecked: Option<String>,
 }
 
 /// The cluster for a request, and the state of the project before it.
@@ -97,13 +98,17 @@ impl<'a> PreparedApply<'a> {
         let running = finder(context, &project, &containers).running().await?;
         let target = running.as_ref().map(|found| &found.cluster.target);
         if target.is_none_or(cluster_search::uses_this_engine) {
-            check_shared_namespaces(&loaded.project, &containers)?;
+            prerequisites::check_shared(&loaded.project, &containers)?;
         }
         Box::pin(images::prepare(context, &mut loaded.project, options.images)).await?;
         if target.is_none_or(cluster_search::uses_this_engine) {
             Box::pin(replace_volumes(context, &engine, &loaded.project, options.replaces_volumes)).await?;
         }
-        options.release.acts_as_compose = true;
+        let unchecked = match options.release.goal == Goal::Created || context.flags.dry_run {
+            true => None,
+            false => Box::pin(prerequisites::without_unchecked(&mut loaded, context.printer)).await?,
+        };
+        (options.release.acts_as_compose, options.release.has_v1_names) = (true, context.flags.compatibility);
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
         options.release.labels.extend(file_labels(context, &loaded));
         let files = (!context.flags.dry_run).then(|| GeneratedFiles::hold(project.clone())).flatten();
@@ -112,7 +117,7 @@ impl<'a> PreparedApply<'a> {
             false => Box::pin(release::prepare(&loaded, target, &options.release, &context.printer)).await?,
         };
         let graph = ServiceGraph::of_project(&loaded.project);
-        Ok(Self { context, options, loaded, engine, project, graph, apply, files })
+        Ok(Self { context, options, loaded, engine, project, graph, apply, files, unchecked })
     }
 
     /// Sends the request, and prints the progress until the release has reached its goal.
@@ -167,7 +172,8 @@ impl<'a> PreparedApply<'a> {
         follower.steps = self.steps(&follower.receipt.actions, connection);
         let following = async move {
             let verdict = follower.verdict().await?;
-            follower.conclude(verdict, self.apply.goal == Goal::Healthy).await
+            follower.conclude(verdict, self.apply.goal == Goal::Healthy).await?;
+            self.report_dependencies(client).await
         };
         Ok(Box::pin(follow::within(self.options.wait_timeout_seconds, Box::pin(following))))
     }
@@ -183,6 +189,20 @@ impl<'a> PreparedApply<'a> {
             .await?
             .stop(services, timeout)
             .await
+    }
+
+    /// Reports the dependencies that are not ready although the release has succeeded.
+    async fn report_dependencies(&self, client: &ProjectClient) -> Result<(), ClientError> {
+        if let Some(service) = &self.unchecked {
+            return Err(prerequisites::unchecked_error(&self.engine, service).await);
+        }
+        if !prerequisites::optional(&self.loaded.project).is_empty()
+            && let Some(status) = client.status().await?
+        {
+            let failures = prerequisites::optional_failures(&self.loaded.project, &status);
+            failures.iter().for_each(|text| self.context.printer.warning(text));
+        }
+        Ok(())
     }
 
     /// The cluster for the request. `None` if there is none and nothing would need one.
@@ -282,36 +302,6 @@ fn file_labels(context: &Context, loaded: &Loaded) -> BTreeMap<String, String> {
         .filter(|(_, paths)| !paths.is_empty())
         .map(|(label, paths)| (label.to_owned(), paths))
         .collect()
-}
-
-/// Refuses a service that shares a namespace with one that is neither selected nor has a container.
-fn check_shared_namespaces(
-    files: &reader::Project,
-    containers: &[ServiceContainer],
-) -> Result<(), ClientError> {
-    let is_there = |name: &str| {
-        files.services.contains_key(name)
-            || containers.iter().any(|one| !one.is_one_off && one.service == name)
-    };
-    for service in files.services.values() {
-        let mut shared = Vec::new();
-        if let NetworkMode::Service(owner) = &service.networking.mode {
-            shared.push(("network namespace", owner));
-        }
-        for (what, namespace) in
-            [("IPC namespace", &service.security.ipc), ("PID namespace", &service.security.pid)]
-        {
-            if let Some(SharedNamespace::Service(owner)) = namespace {
-                shared.push((what, owner));
-            }
-        }
-        if let Some((what, owner)) = shared.into_iter().find(|(_, owner)| !is_there(owner)) {
-            return Err(ClientError::new(format!(
-                "cannot share {what} with service {owner}: container missing"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Removes the volumes whose definitions have changed, with the services that mount them, if the user agrees.

@@ -12,6 +12,7 @@ use mesita_api::projects::{Leftovers, ProjectChange, Removal};
 use mesita_compose::apps::image_name;
 use mesita_deploy::ClientError;
 use mesita_deploy::containers::{ContainerChange, ResourceKind, ServiceContainer};
+use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::local::project_state::{DeploymentRecord, ProjectState};
 use mesita_deploy::local::stop::end_process;
 use mesita_deploy::project::{cluster_search, release, volume_origin};
@@ -128,13 +129,10 @@ async fn remove_containers(
     };
     let removal = Removal { services: Some(names), leftovers, stop_timeout_seconds: timeout };
     // The request goes first, so that the cluster has it even if this command is killed.
-    let follower = existing.send(&ProjectChange::Delete(removal)).await?;
-    let following = async {
-        let Some(mut follower) = follower else { return Ok(()) };
+    if let Some(mut follower) = existing.send(&ProjectChange::Delete(removal)).await? {
         existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
-        follower.finish().await
-    };
-    following.await?;
+        follower.finish().await?;
+    }
     let changes =
         [ContainerChange::Stop(timeout), ContainerChange::Remove { with_volumes: arguments.volumes }];
     existing.through_engine(|one| is_meant(one) && !existing.is_owned(one)).end(&changes).await
@@ -201,7 +199,7 @@ async fn doomed_resources(
 /// Ends the project's own cluster and removes the project's state, unless services stay.
 async fn end_cluster(
     existing: &ExistingProject<'_>,
-    lock: Option<mesita_deploy::local::project_lock::ProjectLock>,
+    lock: Option<ProjectLock>,
     has_volumes: bool,
 ) -> Result<(), ClientError> {
     let project = &existing.project;

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use clap::Args;
 use mesita_api::projects::{ProjectChange, Selection};
 use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ContainerChange, ServiceContainer};
 
 use super::existing::ExistingProject;
 use super::steps::KILL;
@@ -43,18 +42,20 @@ pub(super) async fn run(arguments: Kill, context: &Context) -> Result<(), Client
         ))
         .hint("send the signal with `mesita exec`"));
     }
-    // After a SIGKILL through the engine, the cluster would follow the restart policy.
-    let selection =
-        Selection { services: Some(services), stop_timeout_seconds: Some(0), ..Selection::default() };
-    if is_fatal && let Some(mut follower) = existing.send(&ProjectChange::Stop(selection)).await? {
-        existing
-            .expect(&mut follower, |_, member| if member.is_running { KILL.to_vec() } else { Vec::new() });
-        follower.finish().await?;
-    }
     if running.is_empty() {
         context.printer.note("No container to kill");
     }
-    let is_done = |one: &ServiceContainer| is_fatal && !one.is_one_off && existing.is_owned(one);
-    let rest = existing.through_engine(|one| running.contains(one.name.as_str()) && !is_done(one));
-    rest.end(&[ContainerChange::Signal(&arguments.signal)]).await
+    // The engine sends the signal, because a stop would begin with the stop signal and the `pre_stop` hooks.
+    let here = existing.through_engine(|one| running.contains(one.name.as_str()));
+    here.signal(&arguments.signal).await?;
+    // Without a stop, the cluster would follow the restart policy.
+    let selection =
+        Selection { services: Some(services), stop_timeout_seconds: Some(0), ..Selection::default() };
+    if is_fatal && let Some(mut follower) = existing.send(&ProjectChange::Stop(selection)).await? {
+        existing.expect(&mut follower, |_, member| {
+            if member.is_running && is_elsewhere(&&member.name.as_str()) { KILL.to_vec() } else { Vec::new() }
+        });
+        follower.finish().await?;
+    }
+    Ok(())
 }

@@ -11,6 +11,7 @@ mod down;
 mod existing;
 mod follow;
 mod kill;
+mod prerequisites;
 mod resources;
 mod restart;
 mod rm;

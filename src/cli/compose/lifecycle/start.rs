@@ -1,5 +1,7 @@
 //! `mesita compose start`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use mesita_deploy::ClientError;
 use mesita_deploy::containers::ContainerChange;
@@ -25,30 +27,27 @@ pub(in crate::compose) struct Start {
 pub(super) async fn run(arguments: Start, context: &Context) -> Result<(), ClientError> {
     let existing = ExistingProject::find(context, &arguments.services).await?;
     let services = existing.graph.with_dependencies(existing.selected(&arguments.services));
-    let name = existing.project.title();
-    let Some(files) = &existing.files else {
-        if existing.members.is_empty() {
-            return Err(ClientError::new(format!("no container found for project {name:?}")));
-        }
-        if let Some(unknown) = services.difference(&existing.graph.services()).next() {
-            return Err(ClientError::new(format!("no such service: {unknown}")));
-        }
-        return start(&existing, &services, &arguments).await;
-    };
-    let needs_container =
-        |name: &&String| files.services.get(*name).is_some_and(|service| service.replicas > 0);
-    match services.iter().find(needs_container).filter(|_| existing.members.iter().all(|one| one.is_one_off))
-    {
-        Some(service) => Err(ClientError::new(format!("service {service:?} has no container to start"))),
-        None => start(&existing, &services, &arguments).await,
+    if let Some(problem) = problem(&existing, &services) {
+        return Err(ClientError::new(problem).hint("`up` creates the containers"));
     }
+    let starting = Box::pin(existing.start(&services, ContainerChange::Start, arguments.wait));
+    follow::within(arguments.wait_timeout, starting).await
 }
 
-async fn start(
-    existing: &ExistingProject<'_>,
-    services: &std::collections::BTreeSet<String>,
-    arguments: &Start,
-) -> Result<(), ClientError> {
-    let starting = Box::pin(existing.start(services, ContainerChange::Start, arguments.wait));
-    follow::within(arguments.wait_timeout, starting).await
+/// Why there is nothing to start, in Compose's words.
+fn problem(existing: &ExistingProject<'_>, services: &BTreeSet<String>) -> Option<String> {
+    let is_empty = existing.members.iter().all(|member| member.is_one_off);
+    match &existing.files {
+        None if is_empty => Some(format!("no container found for project {:?}", existing.project.title())),
+        None => services
+            .difference(&existing.graph.services())
+            .next()
+            .map(|name| format!("no such service: {name}")),
+        Some(files) => {
+            let needs_container =
+                |name: &&String| files.services.get(*name).is_some_and(|one| one.replicas > 0);
+            let service = services.iter().find(needs_container).filter(|_| is_empty)?;
+            Some(format!("service {service:?} has no container to start"))
+        }
+    }
 }

@@ -161,7 +161,9 @@ impl Steps {
         let starting = self.scripts.iter().filter(|script| awaits_all || script.steps.contains(&"Started"));
         let mut conditions = BTreeMap::new();
         for service in starting.map(|script| &script.service) {
-            for need in graph.needs(service).filter(|need| need.condition != Condition::Started) {
+            for need in
+                graph.needs(service).filter(|need| need.condition != Condition::Started && !need.is_optional)
+            {
                 self.awaited.entry(service.clone()).or_default().insert(need.service.clone());
                 conditions.insert(need.service.as_str(), need.condition);
             }

@@ -36,6 +36,13 @@ impl Unowned<'_> {
         Ok(())
     }
 
+    /// Sends a signal to all containers at once.
+    pub(super) async fn signal(&self, signal: &str) -> Result<(), ClientError> {
+        let sending =
+            self.containers.iter().map(|container| self.change(container, ContainerChange::Signal(signal)));
+        try_join_all(sending).await.map(drop)
+    }
+
     /// Starts or restarts each container, once the services that it depends on are ready. With `awaits_all`, this also waits
     /// until all are healthy.
     pub(super) async fn start(
@@ -48,8 +55,16 @@ impl Unowned<'_> {
             for need in layer.iter().flat_map(|service| self.graph.needs(service)) {
                 if need.condition != Condition::Started && awaited.insert(need.service.clone()) {
                     let waited = self.wait(&BTreeSet::from([need.service.clone()]), need.condition).await;
-                    waited
-                        .map_err(|error| ClientError::new(format!("dependency failed to start: {error}")))?;
+                    match waited {
+                        Err(error) if need.is_optional => self.context.printer.warning(&format!(
+                            "optional dependency {:?} failed to start: {error}",
+                            need.service
+                        )),
+                        Err(error) => {
+                            return Err(ClientError::new(format!("dependency failed to start: {error}")));
+                        }
+                        Ok(()) => {}
+                    }
                 }
             }
             let is_restart = matches!(change, ContainerChange::Restart(_));

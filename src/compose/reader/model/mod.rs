@@ -44,6 +44,14 @@ pub struct Project {
     pub configs: BTreeMap<String, Config>,
 }
 
+impl Project {
+    /// A service, whether it is enabled or not. An enabled one can use the container of one that a command leaves alone.
+    #[must_use]
+    pub fn any_service(&self, name: &str) -> Option<&Service> {
+        self.services.get(name).or_else(|| self.disabled_services.get(name))
+    }
+}
+
 /// A network of the engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Network {

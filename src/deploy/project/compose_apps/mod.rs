@@ -1,12 +1,15 @@
 //! Turns a compose project into apps that a cluster can run: prepares its images, checks what it needs, and writes the
 //! files that its containers mount.
 
-use mesita_compose::apps::{self, RequiredThing, Requirement};
-use mesita_compose::reader::{Loaded, summaries};
+use std::collections::BTreeMap;
+
+use mesita_api::docker::OtherContainer;
+use mesita_compose::apps::{self, ImageFacts, RequiredThing, Requirement};
+use mesita_compose::reader::{Loaded, Project, summaries};
 use mesita_docker::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
 use serde_json::Value;
 
-use crate::image_builder::{ImageEvent, ImageRequest, prepare};
+use crate::image_builder::{ImageEvent, ImageRequest, known, prepare};
 use crate::local::folder;
 use crate::local::project_state::ProjectState;
 use crate::{ClientError, Exit, Reporter};
@@ -22,8 +25,7 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
     let mut compose = loaded.project;
     let options = ProjectState::mapping_options(&compose)?;
     // Mistakes and warnings that do not depend on the images come first: an ignored key may be why a build fails.
-    let early = apps::apps(&compose, &std::collections::BTreeMap::new(), &options)
-        .map_err(|found| folder::problems(&found))?;
+    let early = apps::apps(&compose, &BTreeMap::new(), &options).map_err(|found| folder::problems(&found))?;
     for warning in summaries(loaded.warnings.iter().chain(&early.warnings)) {
         reporter.warning(&warning);
     }
@@ -47,7 +49,8 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
     };
     let prepared = prepare(&request, &show).await;
     display.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).finish();
-    let images = prepared.map_err(|error| error.for_client(repeats_output))?;
+    let mut images = prepared.map_err(|error| error.for_client(repeats_output))?;
+    images.extend(images_of_volume_owners(&compose).await);
     let engine = Engine::default();
     let kept = kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::new)?;
     let mut mapped = apps::apps(&compose, &images, &options).map_err(|found| folder::problems(&found))?;
@@ -60,6 +63,17 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
         .iter()
         .map(|app| serde_json::to_value(app).map_err(|error| ClientError::new(error.to_string())))
         .collect()
+}
+
+/// What the images say of the services that are left alone, but whose volumes others mount (`volumes_from`).
+pub(super) async fn images_of_volume_owners(project: &Project) -> BTreeMap<String, ImageFacts> {
+    let sources = project.services.values().flat_map(|service| &service.volumes_from);
+    let owners = sources.filter_map(|from| match &from.source {
+        OtherContainer::Service(name) => Some((name.clone(), project.disabled_services.get(name)?.clone())),
+        OtherContainer::Named(_) => None,
+    });
+    let owners: BTreeMap<_, _> = owners.collect();
+    if owners.is_empty() { BTreeMap::new() } else { known(&project.name, &owners).await }
 }
 
 /// The hash that Docker Compose gives to the definition of a service. `hashed_text` is from [`Loaded::hashed_texts`].
