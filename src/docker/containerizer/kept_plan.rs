@@ -58,7 +58,33 @@ pub(super) fn complete(spec: &LaunchSpec, plan: &mut ContainerPlan, chosen: &[Ip
     for mount in plan.host.mounts.iter_mut().flatten() {
         complete_volume(mount, service, kept);
     }
+    require_mounted_files(&mut plan.host);
     Some(digest)
+}
+
+/// Gives read-only files, such as secrets and configs, the long form of a mount, as Docker Compose does. With the short form,
+/// a later start would create a directory in the place of a file that is gone.
+fn require_mounted_files(host: &mut HostConfig) {
+    let HostConfig { binds: Some(binds), mounts, .. } = host else { return };
+    binds.retain(|bind| {
+        let Some((source, target)) = bind.strip_suffix(":ro").and_then(|paths| paths.split_once(':')) else {
+            return true;
+        };
+        let is_file = source.starts_with('/')
+            && Path::new(source).symlink_metadata().is_ok_and(|found| found.is_file());
+        if is_file {
+            let (source, target) = (Some(source.to_owned()), Some(target.to_owned()));
+            let mount = Mount {
+                typ: Some(MountType::BIND),
+                source,
+                target,
+                read_only: Some(true),
+                ..Mount::default()
+            };
+            mounts.get_or_insert_default().push(mount);
+        }
+        !is_file
+    });
 }
 
 /// Stands for everything that makes two containers differ for their programs. The cluster's hash does not cover what only
@@ -67,6 +93,12 @@ fn digest(plan: &ContainerPlan, kept: &KeptContainer, chosen: &[Ipv4Addr]) -> St
     let ContainerPlan { mut body, mut host, mut endpoints, platform, .. } = plan.clone();
     body.labels.iter_mut().for_each(|own| own.retain(|name, _| !is_own_label(name)));
     body.exposed_ports.iter_mut().for_each(|ports| ports.sort_unstable());
+    if host.network_mode.as_deref() != Some("host") {
+        // These change with an upgrade or a new start of the node, and lead nowhere from a network of the container's own.
+        let is_of_node =
+            |text: &str| text.starts_with("MESITA_EXE=") || text.starts_with("MESITA_ADDR=http://127.");
+        body.env.iter_mut().for_each(|variables| variables.retain(|variable| !is_of_node(variable)));
+    }
     // These follow from the reservations of the task, which change without a new container.
     (host.cpu_shares, host.memory_reservation, host.console_size) = (None, None, None);
     for endpoint in &mut endpoints {

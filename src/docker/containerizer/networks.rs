@@ -12,7 +12,8 @@
 //! network at the same time, one gets an error, looks again, and finds the network of the other.
 //!
 //! If the settings of a network change, new tasks join a new one. If the engine cannot have both, because they have the
-//! same subnet, the new one replaces the old one with all its containers (`subnets::replace`).
+//! same subnet, the new one replaces the old one with all its containers (`subnets::replace`). It always does so
+//! for containers that outlive their tasks (`project_networks`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::Ipv4Addr;
@@ -285,15 +286,11 @@ impl Networks {
         settings: &NetworkSettings,
         spec: &LaunchSpec,
     ) -> Result<String, String> {
-        let (chooses_addresses, project) =
-            (spec.service.is_some(), ProjectNetwork::of(spec, &key.name, &self.owner));
+        let chooses_addresses = spec.service.is_some();
+        let project = ProjectNetwork::of(spec, &key.name, &self.owner);
         let request = |name: &str| {
-            let mut request = self.request(key, name, settings);
-            request
-                .labels
-                .get_or_insert_default()
-                .extend(project.iter().flat_map(|project| project.labels(name)));
-            request
+            // The labels depend on the name that the network gets.
+            self.request(key, name, settings, project.as_ref())
         };
         let mut probes_left =
             if chooses_addresses && settings.is_plain_bridge() { MAX_SUBNET_PROBES } else { 0 };
@@ -302,27 +299,8 @@ impl Networks {
         let mut has_cleaned_up = false;
         loop {
             let existing = list(client, "name", &key.name).await?;
-            if let Some(found) = existing.iter().find(|network| Key::of(network).as_ref() == Some(key)) {
-                return Ok(found.name.clone().unwrap_or_default());
-            }
-            let left =
-                project.as_ref().and_then(|project| existing.iter().find(|one| project.may_take_over(one)));
-            if left.is_some_and(|left| project_networks::fits(left, &request(&key.name))) {
-                return Ok(key.name.clone());
-            }
-            let wanted = request(&key.other_name());
-            let is_earlier = |network: &&Network| {
-                let is_own = Key::of(network)
-                    .is_some_and(|own| own.framework == key.framework && own.name == key.name);
-                // The services of a project must stay in one network, also those that do not change.
-                is_own && (project.is_some() || subnets::excludes(network, &wanted))
-            };
-            if let Some(old) = existing.iter().find(is_earlier).or(left) {
-                let name = old.name.clone().unwrap_or_default();
-                return match self.replace(client, key, old.clone(), request(&name)).await {
-                    Ok(()) => Ok(name),
-                    Err(problem) => Err(describe(client, &key.name, settings, &problem).await),
-                };
+            if let Some(name) = self.find(client, key, settings, project.as_ref(), &existing).await? {
+                return Ok(name);
             }
             let is_taken = existing.iter().any(|network| network.name.as_ref() == Some(&key.name));
             if is_taken && !has_cleaned_up {
@@ -333,8 +311,9 @@ impl Networks {
             }
             let name = if is_taken { key.other_name() } else { key.name.clone() };
             let has_probed = probes_left > 0;
+            let created = self.create(client, request(&name), probes_left).await;
             probes_left = probes_left.saturating_sub(1);
-            let Err(problem) = self.create(client, request(&name), has_probed).await else {
+            let Err(problem) = created else {
                 if is_taken {
                     tracing::warn!(network = %key.name, engine_name = %name, "the name of a network is taken; using another name");
                 }
@@ -353,16 +332,58 @@ impl Networks {
         }
     }
 
-    /// Creates a network. With `probes`, it gets a free subnet as if the user had chosen that.
+    /// Finds a network among the existing ones, or replaces one that has earlier settings. Returns its name.
+    async fn find(
+        &self,
+        client: &bollard::Docker,
+        key: &Key,
+        settings: &NetworkSettings,
+        project: Option<&ProjectNetwork<'_>>,
+        existing: &[Network],
+    ) -> Result<Option<String>, String> {
+        if let Some(found) = existing.iter().find(|network| Key::of(network).as_ref() == Some(key)) {
+            return Ok(found.name.clone());
+        }
+        let wanted = self.request(key, &key.other_name(), settings, project);
+        let left = project.and_then(|project| existing.iter().find(|one| project.may_take_over(one)));
+        if left.is_some_and(|left| project_networks::fits(left, &wanted)) {
+            return Ok(Some(key.name.clone()));
+        }
+        let is_earlier = |network: &&Network| {
+            let is_own =
+                Key::of(network).is_some_and(|own| own.framework == key.framework && own.name == key.name);
+            // The services of a project must stay in one network, also those that do not change.
+            is_own && (project.is_some() || subnets::excludes(network, &wanted))
+        };
+        let Some(old) = existing.iter().find(is_earlier).or(left) else { return Ok(None) };
+        let name = old.name.clone().unwrap_or_default();
+        match self.replace(client, key, old.clone(), self.request(key, &name, settings, project)).await {
+            Ok(()) => Ok(Some(name)),
+            Err(problem) => Err(describe(client, &key.name, settings, &problem).await),
+        }
+    }
+
+    /// Creates a network. While probes are left, it gets a free subnet as if the user had chosen that.
     async fn create(
         &self,
         client: &bollard::Docker,
         mut request: NetworkCreateRequest,
-        probes: bool,
+        probes_left: u32,
     ) -> Result<(), String> {
-        if probes {
-            request.ipam =
-                subnets::free_subnet(client, labels::of_owner(&self.owner, self.run_id.as_deref())).await?;
+        if probes_left > 0 {
+            // If the engine refuses a guess, the next attempt asks it.
+            let guessed = if probes_left == MAX_SUBNET_PROBES {
+                Box::pin(subnets::next_default_subnet(client)).await
+            } else {
+                None
+            };
+            request.ipam = match guessed {
+                Some(ipam) => Some(ipam),
+                None => {
+                    subnets::free_subnet(client, labels::of_owner(&self.owner, self.run_id.as_deref()))
+                        .await?
+                }
+            };
             let label = request.ipam.is_some().then(|| (labels::FREE_SUBNET.to_owned(), "true".to_owned()));
             request.labels.get_or_insert_default().extend(label);
         }
@@ -405,9 +426,16 @@ impl Networks {
         Ok(())
     }
 
-    fn request(&self, key: &Key, name: &str, settings: &NetworkSettings) -> NetworkCreateRequest {
+    fn request(
+        &self,
+        key: &Key,
+        name: &str,
+        settings: &NetworkSettings,
+        project: Option<&ProjectNetwork<'_>>,
+    ) -> NetworkCreateRequest {
         let mut labels = labels::of_owner(&self.owner, self.run_id.as_deref());
         labels.extend(settings.labels.clone());
+        labels.extend(project.iter().flat_map(|project| project.labels(name)));
         labels.extend([
             (labels::FRAMEWORK.to_owned(), key.framework.clone()),
             (labels::NETWORK.to_owned(), key.name.clone()),

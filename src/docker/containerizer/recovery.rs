@@ -166,6 +166,7 @@ impl Shared {
 }
 
 fn names_of(containers: Vec<ContainerSummary>) -> Vec<String> {
-    let names = containers.into_iter().filter_map(|container| container.names?.into_iter().next());
-    names.map(|name| name.trim_start_matches('/').to_owned()).collect()
+    let names = containers.into_iter().flat_map(|container| container.names.unwrap_or_default());
+    // The engine also lists the names by which links lead to a container, such as `/web/db`.
+    names.map(|name| name.trim_start_matches('/').to_owned()).filter(|name| !name.contains('/')).collect()
 }

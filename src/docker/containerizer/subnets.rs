@@ -34,6 +34,49 @@ pub(super) fn excludes(old: &Network, new: &NetworkCreateRequest) -> bool {
     has_same_bridge || overlap(&subnets_of(old.ipam.as_ref()), &subnets_of(new.ipam.as_ref()))
 }
 
+/// The subnet that Docker would choose next, found without the network that [`free_subnet`] creates and removes, which
+/// takes as long as the start of a container. `None` unless the engine has its default pools and the routes of this machine.
+pub(super) async fn next_default_subnet(client: &Docker) -> Option<Ipam> {
+    let (info, networks) = tokio::try_join!(client.info(), client.list_networks(None)).ok()?;
+    if info.default_address_pools.is_some_and(|pools| !pools.is_empty()) {
+        return None;
+    }
+    let bridge = networks.iter().find(|network| network.name.as_deref() == Some("bridge"))?;
+    let device = bridge.options.as_ref()?.get(BRIDGE_NAME)?.clone();
+    let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let routes = routes_in(&read("/proc/net/route"));
+    let own = subnets_of(bridge.ipam.as_ref());
+    if !routes.iter().any(|(name, route)| *name == device && own.contains(route)) {
+        return None;
+    }
+    // Docker also avoids the name servers of its machine.
+    let resolvers = read("/etc/resolv.conf") + &read("/run/systemd/resolve/resolv.conf");
+    let servers =
+        resolvers.split_whitespace().filter_map(|word| word.parse::<IpAddr>().ok()).map(IpNet::from);
+    let mut taken: Vec<IpNet> =
+        networks.iter().flat_map(|network| subnets_of(network.ipam.as_ref())).collect();
+    taken.extend(routes.into_iter().map(|(_, route)| route).chain(servers));
+    let mut pool =
+        (17..=31).filter_map(|part| Some((part, format!("172.{part}.0.0/16").parse::<IpNet>().ok()?)));
+    let (part, subnet) = pool.find(|(_, subnet)| !overlap(&[*subnet], &taken))?;
+    let (subnet, gateway) = (Some(subnet.to_string()), Some(format!("172.{part}.0.1")));
+    Some(Ipam {
+        config: Some(vec![IpamConfig { subnet, gateway, ..IpamConfig::default() }]),
+        ..Ipam::default()
+    })
+}
+
+/// The devices and destinations in the kernel's table of IPv4 routes, without default routes.
+fn routes_in(table: &str) -> Vec<(String, IpNet)> {
+    let address = |hex: &str| u32::from_str_radix(hex, 16).ok().map(|bits| IpAddr::from(bits.to_ne_bytes()));
+    let route = |line: &str| {
+        let fields: Vec<&str> = line.split_whitespace().collect();
+        let destination = IpNet::with_netmask(address(fields.get(1)?)?, address(fields.get(7)?)?).ok()?;
+        Some((fields[0].to_owned(), destination)).filter(|_| destination.prefix_len() > 0)
+    };
+    table.lines().filter_map(route).collect()
+}
+
 /// Asks the engine which addresses it would give to a new network. Docker lets a container choose its address only in a
 /// network that was created with a subnet, and only the engine knows its pools and the routes of its machine.
 ///
@@ -196,6 +239,15 @@ fn request_of(network: Network) -> NetworkCreateRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn routes_are_read_from_the_table_of_the_kernel() {
+        let hex = |bytes: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(bytes));
+        let (destination, mask) = (hex([172, 17, 0, 0]), hex([255, 255, 0, 0]));
+        let table =
+            format!("Iface Destination\neth0 0 1 3 0 0 0 0\ndocker0 {destination} 0 1 0 0 0 {mask} 0\n");
+        assert_eq!(routes_in(&table), [("docker0".to_owned(), "172.17.0.0/16".parse().expect("a subnet"))]);
+    }
 
     #[test]
     fn subnets_of_both_kinds_overlap() {
