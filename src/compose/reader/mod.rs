@@ -195,12 +195,16 @@ pub fn describe(
     assembler.keeps_variables = skipped.interpolation;
     let merged = merge_files(request, &assembler);
     let mut project = None;
-    if let Some(merged) = merged.as_ref().filter(|_| !skipped.interpolation && !diagnostics.has_problems()) {
+    if let Some(merged) = merged.as_ref().filter(|_| !diagnostics.has_problems()) {
         let request = Request { creates_no_containers: skipped.env_files, ..request.clone() };
         project = typed_project(&request, merged, &texts, &diagnostics);
         diagnostics.forget(|problem| {
             is_limit_of_mesita(problem, &merged.document) || skipped.consistency && is_inconsistency(problem)
         });
+    }
+    if project.take_if(|_| skipped.interpolation).is_some() {
+        // A value with a variable cannot be checked, but its key can.
+        diagnostics.forget(|problem| !matches!(problem.kind, ProblemKind::UnknownKey { .. }));
     }
     let warnings = diagnostics.finish()?;
     let merged = merged.ok_or_else(Vec::new)?;

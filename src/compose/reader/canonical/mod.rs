@@ -22,6 +22,7 @@ pub use self::fields::Notation;
 use self::long_form::LongForm;
 use super::model::Project;
 use super::node::Node;
+use super::variables::Variables;
 use super::substitute::{self, VariableUse};
 
 /// The top-level sections whose entries services refer to by name.
@@ -64,7 +65,8 @@ impl Canonical {
         if let Some(top) = value.as_object_mut() {
             top.shift_remove("version");
             if !skipped.normalization {
-                defaults::add(top, name, &document.at.source.variables);
+                let none = Variables::default();
+                defaults::add(top, name, if skipped.interpolation { &none } else { &document.at.source.variables });
             }
         }
         let services = entries(&value["services"]);
