@@ -60,7 +60,7 @@ pub(super) struct ComposeFlags {
     /// Include networks, volumes, secrets and configs that no service uses.
     #[arg(long)]
     pub(super) all_resources: bool,
-    /// Name containers as Compose v1 did.
+    /// Name new containers as Compose v1 did: `PROJECT_SERVICE_NUMBER`.
     #[arg(long)]
     pub(super) compatibility: bool,
     /// Applies only to compose files in a registry, which are refused.

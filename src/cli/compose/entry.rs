@@ -20,7 +20,7 @@ use super::progress::Progress;
 use super::{config, images, inspect, lifecycle, sessions, usage};
 use crate::args::Cli;
 use crate::options::global::Global;
-use crate::output::formats::Format;
+use crate::output::formats::{Color, Format};
 use crate::output::{self, Printer};
 use crate::own_cluster::setup;
 use crate::{config_layers, own_log};
@@ -140,7 +140,7 @@ fn start(
 ) -> Result<Exit, ClientError> {
     complete_environment(&flags)?;
     flags.add_variables(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
-    let (global, settings) = own_options(own, flags.docker.is_verbose())?;
+    let (global, settings) = own_options(own, &flags)?;
     own_log::start(&global)?;
     let (printer, has_warned) = (Printer::new(Format::Table), AtomicBool::new(flags.docker.hides_warnings()));
     let progress = Progress::new(flags.progress.as_deref());
@@ -180,14 +180,13 @@ fn complete_environment(flags: &ComposeFlags) -> Result<(), ClientError> {
 }
 
 /// mesita's flags, variables and configuration files apply as they do for `mesita up`.
-fn own_options(own: &Cli, is_verbose: bool) -> Result<(Global, Settings), ClientError> {
+fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings), ClientError> {
     if own.global.json
         || own.global.quiet
         || own.global.flags.has(&settings::OUTPUT)
-        || own.global.flags.has(&settings::COLOR)
     {
         return Err(ClientError::new(
-            "--json, --output, --quiet and --color of mesita do not apply to this command of Compose",
+            "--json, --output and --quiet of mesita do not apply to this command of Compose",
         )
         .hint("its --help lists its own flags, such as --format"));
     }
@@ -196,7 +195,12 @@ fn own_options(own: &Cli, is_verbose: bool) -> Result<(Global, Settings), Client
     config_layers::add_environment(own, &mut layers)?;
     config_layers::add_files(own, &mut layers)?;
     let mut global = Global::new(&own.global, &layers.effective(NodeCommand::Node));
-    if is_verbose {
+    match flags.ansi.as_deref() {
+        Some("never") => global.color = Color::Never,
+        Some("always") => global.color = Color::Always,
+        _ => {}
+    }
+    if flags.docker.is_verbose() {
         global.log_level = ("debug".to_owned(), "--verbose".to_owned());
     }
     Ok((global, layers.effective(NodeCommand::Dev)))

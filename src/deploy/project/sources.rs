@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::{PullPolicy, Service};
-use mesita_compose::reader::{Loaded, Request, read_document};
+use mesita_compose::reader::{Loaded, Request, needed_services, read_document};
 use mesita_definitions::is_pod_document;
 use serde_json::Value;
 
@@ -144,7 +144,7 @@ impl Definitions {
             // Neither the file nor its folder gives a name, but `up` was told one.
             request.project_name = folder::meant()?.name;
         }
-        let defined = folder::load(&request)?.project;
+        let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() })?.project;
         if !defined.services.contains_key(name) && !defined.disabled_services.contains_key(name) {
             return Ok(None);
         }
@@ -352,7 +352,7 @@ fn means_service(word: &Path, request: &Request) -> bool {
     }
     // A pipe can be read only once.
     let is_readable_twice = request.files.iter().all(|file| file.is_file());
-    let defined = is_readable_twice.then(|| folder::load(request).ok()).flatten();
+    let defined = is_readable_twice.then(|| folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok()).flatten();
     let name = word.to_string_lossy();
     match defined.map(|loaded| loaded.project) {
         Some(project) => {
@@ -394,18 +394,7 @@ fn is_marathon(path: &Path) -> bool {
 
 /// Keeps the services that the user chose, and those that they depend on. Without a choice, keeps all.
 fn keep_chosen(services: &mut BTreeMap<String, Service>, chosen: &[String]) {
-    if chosen.is_empty() {
-        return;
-    }
-    let mut needed: BTreeSet<String> = BTreeSet::new();
-    let mut next = chosen.to_vec();
-    while let Some(name) = next.pop() {
-        if let Some(service) = services.get(&name)
-            && needed.insert(name)
-        {
-            next.extend(service.depends_on.keys().cloned());
-        }
-    }
+    let needed = needed_services(services, chosen);
     services.retain(|name, _| needed.contains(name));
 }
 

@@ -42,7 +42,7 @@ impl Subject {
             None if files.is_empty() => of_current_folder(&request, records)?,
             None => of_files(&request)?,
         };
-        let request = Request { project_name: project.name.clone(), ..request };
+        let request = Request { project_name: project.name.clone(), creates_no_containers: true, ..request };
         // The file of another project would name the wrong volumes.
         let is_own_file = folder::locate(&request).is_some_and(|found| found.folder == project.folder);
         let definition =
