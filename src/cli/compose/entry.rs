@@ -181,10 +181,7 @@ fn complete_environment(flags: &ComposeFlags) -> Result<(), ClientError> {
 
 /// mesita's flags, variables and configuration files apply as they do for `mesita up`.
 fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings), ClientError> {
-    if own.global.json
-        || own.global.quiet
-        || own.global.flags.has(&settings::OUTPUT)
-    {
+    if own.global.json || own.global.quiet || own.global.flags.has(&settings::OUTPUT) {
         return Err(ClientError::new(
             "--json, --output and --quiet of mesita do not apply to this command of Compose",
         )

@@ -352,7 +352,9 @@ fn means_service(word: &Path, request: &Request) -> bool {
     }
     // A pipe can be read only once.
     let is_readable_twice = request.files.iter().all(|file| file.is_file());
-    let defined = is_readable_twice.then(|| folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok()).flatten();
+    let defined = is_readable_twice
+        .then(|| folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok())
+        .flatten();
     let name = word.to_string_lossy();
     match defined.map(|loaded| loaded.project) {
         Some(project) => {

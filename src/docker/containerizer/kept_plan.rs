@@ -118,12 +118,14 @@ fn compose_labels_of(service: &TaskService, kept: &KeptContainer) -> HashMap<Str
         Some(_) => (compose_labels::SLUG, hex_digest(&kept.hash)),
         None => (compose_labels::CONTAINER_NUMBER, service.number.to_string()),
     };
+    // Docker Compose and `config --hash` compare with the hash of the files. The agent finds a one-off container by its own.
+    let of_files = kept.identity.labels.get(compose_labels::CONFIG_HASH).filter(|_| kept.one_off.is_none());
     let known = [
         own,
         (compose_labels::PROJECT, service.own.project.clone()),
         (compose_labels::SERVICE, service.own.service.clone()),
         (compose_labels::ONE_OFF, if kept.one_off.is_some() { "True" } else { "False" }.to_owned()),
-        (compose_labels::CONFIG_HASH, kept.hash.clone()),
+        (compose_labels::CONFIG_HASH, of_files.unwrap_or(&kept.hash).clone()),
         (compose_labels::VERSION, COMPOSE_VERSION.to_owned()),
     ];
     let given = kept.identity.labels.clone().into_iter().filter(|(name, _)| !is_own_label(name));

@@ -22,8 +22,8 @@ pub use self::fields::Notation;
 use self::long_form::LongForm;
 use super::model::Project;
 use super::node::Node;
-use super::variables::Variables;
 use super::substitute::{self, VariableUse};
+use super::variables::Variables;
 
 /// The top-level sections whose entries services refer to by name.
 const RESOURCE_SECTIONS: [&str; 5] = ["networks", "volumes", "secrets", "configs", "models"];
@@ -66,7 +66,11 @@ impl Canonical {
             top.shift_remove("version");
             if !skipped.normalization {
                 let none = Variables::default();
-                defaults::add(top, name, if skipped.interpolation { &none } else { &document.at.source.variables });
+                defaults::add(
+                    top,
+                    name,
+                    if skipped.interpolation { &none } else { &document.at.source.variables },
+                );
             }
         }
         let services = entries(&value["services"]);
