@@ -15,6 +15,7 @@ mod clients;
 mod compose_config;
 mod compose_folder;
 mod compose_images;
+mod compose_inspect;
 mod compose_keys;
 mod compose_lifecycle;
 mod compose_stacks;

@@ -51,6 +51,11 @@ impl Progress {
         self.print(kind, name, if is_under_way { "Working" } else { "Done" }, text, "");
     }
 
+    /// Says why a foreground `up` stops the services.
+    pub(super) fn stopping(self, reason: &str) {
+        self.print("", "Compose", "Working", "Stopping", reason);
+    }
+
     /// Reports a step that was left out.
     pub(super) fn warning(self, kind: &str, name: &str, text: &str) {
         self.print(kind, name, "Warning", text, "");

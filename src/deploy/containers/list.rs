@@ -53,7 +53,8 @@ impl ServiceContainer {
     /// `None` for a container that has only inherited labels from its image, or that only holds a name.
     pub(super) fn read(summary: ContainerSummary) -> Option<Self> {
         let labels = summary.labels.as_ref().filter(|labels| !labels.contains_key(OWN_CLAIM))?;
-        let of_compose = || labels.get(compose_labels::CONFIG_HASH).and(labels.get(compose_labels::SERVICE));
+        let of_compose =
+            || labels.get(compose_labels::CONFIG_HASH).and_then(|_| labels.get(compose_labels::SERVICE));
         let mut names = summary.names.iter().flatten().map(|name| name.trim_start_matches('/'));
         Some(Self {
             id: summary.id.clone()?,
@@ -138,8 +139,8 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn of_all_projects(&self) -> Result<Vec<ServiceContainer>, ClientError> {
-        let options = ListContainersOptionsBuilder::new().all(true).build();
+    pub async fn of_all_projects(&self, with_stopped: bool) -> Result<Vec<ServiceContainer>, ClientError> {
+        let options = ListContainersOptionsBuilder::new().all(with_stopped).build();
         let listed = self.client.list_containers(Some(options)).await.map_err(engine_error)?;
         let found = listed.into_iter().filter_map(ServiceContainer::read);
         Ok(found.filter(|container| container.project().is_some_and(|name| !name.is_empty())).collect())

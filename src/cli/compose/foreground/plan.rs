@@ -82,7 +82,7 @@ pub(in crate::compose) struct Plan {
     /// The services whose exits count.
     pub(super) watched: BTreeSet<String>,
     /// The services that stop at Ctrl-C or an abort. Dependencies of named services keep running.
-    pub(in crate::compose) stopped: BTreeSet<String>,
+    pub(super) stopped: BTreeSet<String>,
     pub(super) outcome: Outcome,
     pub(super) style: LineStyle,
 }

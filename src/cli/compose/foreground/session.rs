@@ -17,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use super::plan::Plan;
 use crate::compose::context::Context;
 use crate::compose::log_lines::LinePrinter;
+use crate::compose::progress::Progress;
 use crate::interaction::signals::EndSignals;
 use crate::output::Printer;
 
@@ -48,6 +49,7 @@ pub(in crate::compose) struct Foreground {
     plan: Plan,
     monitor: Monitor,
     printer: Printer,
+    progress: Progress,
     lines: LinePrinter,
     /// Exits of containers that ran before the release. They count only if the release has not caused them.
     early_exits: Vec<(ServiceContainer, u8)>,
@@ -69,6 +71,7 @@ impl Foreground {
             is_cluster_local: running_at(cluster.services().target()).is_some(),
             cluster,
             printer: context.printer,
+            progress: context.progress,
             lines: LinePrinter::new(context, plan.style).with_streams_apart(),
             plan,
             early_exits: Vec::new(),
@@ -87,15 +90,15 @@ impl Foreground {
         if !self.plan.attached_names.is_empty() {
             self.printer.data(&[format!("Attaching to {}", self.plan.attached_names.join(", "))])?;
         }
-        let (containers, stopped, printer) =
-            (self.containers.clone(), self.plan.stopped.clone(), self.printer);
+        let (containers, stopped, progress) =
+            (self.containers.clone(), self.plan.stopped.clone(), self.progress);
         let (phase, stop_request) = (watch::Sender::new(Phase::Starting), Notify::new());
         let mut is_interrupted = false;
         // Signals, requests and output proceed side by side, so that a slow reader of the output cannot hold up a stop.
         let interrupts = async {
             signals.next().await;
             is_interrupted = true;
-            printer.note("Gracefully Stopping... press Ctrl+C again to force");
+            progress.stopping("Gracefully Stopping... press Ctrl+C again to force");
             stop_request.notify_one();
             signals.next().await;
             kill(&containers, &stopped).await?;
@@ -158,7 +161,7 @@ impl Foreground {
             }
             if !was_stopping && self.plan.outcome.stops() && matches!(phase, Phase::Starting | Phase::Started)
             {
-                self.printer.note("Aborting on container exit...");
+                self.progress.stopping("Aborting on container exit...");
                 stop_request.notify_one();
             }
         }

@@ -33,9 +33,9 @@ pub(in crate::compose) struct Ls {
 pub(super) async fn run(arguments: Ls, context: &Context) -> Result<(), ClientError> {
     let is_json = is_json(&arguments.format)?;
     let patterns: Vec<Regex> = arguments.filter.iter().map(|text| pattern(text)).collect::<Result<_, _>>()?;
-    let listed = ProjectContainers::connect("").await?.of_all_projects().await?;
+    let listed = ProjectContainers::connect("").await?.of_all_projects(arguments.all).await?;
     let mut projects: BTreeMap<&str, Vec<&ServiceContainer>> = BTreeMap::new();
-    for container in listed.iter().filter(|one| arguments.all || one.is_running()) {
+    for container in &listed {
         projects.entry(container.project().unwrap_or_default()).or_default().push(container);
     }
     projects.retain(|name, _| patterns.is_empty() || patterns.iter().any(|pattern| pattern.is_match(name)));

@@ -9,6 +9,7 @@ use mesita_deploy::{ClientError, Exit};
 
 use super::scope::Scope;
 use crate::compose::context::Context;
+use crate::compose::lifecycle::down;
 
 /// Arguments of `wait`.
 #[derive(Debug, Args)]
@@ -36,7 +37,7 @@ pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit, Clie
     let code =
         last.ok_or_else(|| ClientError::new(format!("no containers for project {:?}", scope.project.name)))?;
     if arguments.down_project {
-        return Err(ClientError::new("--down-project is not supported").hint("run `down` after `wait`"));
+        Box::pin(down::remove_project(context)).await?;
     }
     Ok(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)))
 }

@@ -28,7 +28,7 @@ use crate::compose::context::{Context, NamedProject};
 const OWN_END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Arguments of `down`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(in crate::compose) struct Down {
     /// The services [default: all].
     #[arg(value_name = "SERVICE")]
@@ -52,6 +52,11 @@ enum Images {
     Local,
     /// All that its services use.
     All,
+}
+
+/// Removes the whole project with its orphans, for `wait --down-project`.
+pub(in crate::compose) async fn remove_project(context: &Context) -> Result<(), ClientError> {
+    run(Down { remove_orphans: true, ..Down::default() }, context).await
 }
 
 pub(super) async fn run(mut arguments: Down, context: &Context) -> Result<(), ClientError> {

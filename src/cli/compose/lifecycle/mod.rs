@@ -7,7 +7,7 @@
 
 pub(super) mod apply;
 mod create;
-mod down;
+pub(super) mod down;
 mod existing;
 mod follow;
 mod kill;

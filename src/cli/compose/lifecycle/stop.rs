@@ -17,7 +17,7 @@ pub(in crate::compose) struct Stop {
 }
 
 /// The flag of the commands that end containers.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Default, Args)]
 pub(super) struct StopTimeout {
     /// Time between the stop signal and SIGKILL; -1 for no limit [default: `stop_grace_period`].
     #[arg(short, long, allow_negative_numbers = true, value_name = "SECONDS")]

@@ -1,5 +1,7 @@
 //! `mesita compose up`.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
 use mesita_deploy::{ClientError, Exit};
@@ -8,16 +10,7 @@ use super::apply::{ApplyOptions, PreparedApply};
 use super::create::Create;
 use super::stop::StopTimeout;
 use crate::compose::context::Context;
-
-/// The flags that only a foreground `up` can honour.
-const FOREGROUND_FLAGS: [&str; 6] = [
-    "abort_on_container_exit",
-    "abort_on_container_failure",
-    "exit_code_from",
-    "attach",
-    "attach_dependencies",
-    "watch",
-];
+use crate::compose::foreground::{AttachFlags, Foreground, Plan};
 
 /// Arguments of `up`.
 #[derive(Debug, Args)]
@@ -25,10 +18,10 @@ pub(in crate::compose) struct Up {
     #[command(flatten)]
     create: Create,
     /// Return when the containers have started, and leave them running.
-    #[arg(short, long, conflicts_with_all = FOREGROUND_FLAGS)]
+    #[arg(short, long, conflicts_with = "watch")]
     detach: bool,
     /// As --detach, but return only when the services run, and are healthy if they have a health check.
-    #[arg(long, conflicts_with_all = FOREGROUND_FLAGS)]
+    #[arg(long, conflicts_with = "watch")]
     wait: bool,
     /// Fail if the services are not ready after this time; 0 for no limit.
     #[arg(long, default_value_t = 0, value_name = "SECONDS")]
@@ -50,33 +43,8 @@ pub(in crate::compose) struct Up {
     quiet_build: bool,
     #[command(flatten)]
     timeout: StopTimeout,
-    /// Stop all services when a container ends.
-    #[arg(long, conflicts_with = "abort_on_container_failure")]
-    abort_on_container_exit: bool,
-    /// Stop all services when a container fails.
-    #[arg(long)]
-    abort_on_container_failure: bool,
-    /// End with the exit code of this service. Implies --abort-on-container-exit.
-    #[arg(long, value_name = "SERVICE")]
-    exit_code_from: Option<String>,
-    /// Show only the output of this service. Can be repeated.
-    #[arg(long, value_name = "SERVICE", conflicts_with = "attach_dependencies")]
-    attach: Vec<String>,
-    /// Do not show the output of this service. Can be repeated.
-    #[arg(long, value_name = "SERVICE")]
-    no_attach: Vec<String>,
-    /// Also show the output of the services that the named ones depend on.
-    #[arg(long)]
-    attach_dependencies: bool,
-    /// Show the output without colours.
-    #[arg(long)]
-    no_color: bool,
-    /// Show the output without the names of the containers.
-    #[arg(long)]
-    no_log_prefix: bool,
-    /// Show the time of each line of output.
-    #[arg(long)]
-    timestamps: bool,
+    #[command(flatten)]
+    foreground: AttachFlags,
     /// Follow the rules in `develop.watch` when files change.
     #[arg(short, long, conflicts_with = "no_build")]
     watch: bool,
@@ -108,7 +76,15 @@ impl Up {
 }
 
 pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, ClientError> {
+    arguments
+        .foreground
+        .check(arguments.wait.then_some("--wait").or_else(|| arguments.detach.then_some("--detach")))?;
+    if arguments.watch {
+        return Err(ClientError::new("`up --watch` is not supported")
+            .hint("run `watch`, which also starts the services"));
+    }
     let (loaded, options) = (arguments.create.load(context)?, arguments.options()?);
+    let named = options.release.named.clone();
     let prepared = Box::pin(PreparedApply::new(context, loaded, options)).await?;
     if arguments.detach || arguments.wait || arguments.no_start || context.flags.dry_run {
         return Box::pin(prepared.run()).await.map(|()| Exit::Ok);
@@ -116,5 +92,16 @@ pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, Client
     if arguments.menu == Some(true) {
         context.printer.warning("--menu has no effect: mesita has no keyboard menu");
     }
-    Err(ClientError::new("`up` cannot stay in the foreground yet").hint("add --detach"))
+    let plan = Plan::new(&arguments.foreground, &prepared.loaded.project, &named)?;
+    let (connection, lock) = Box::pin(prepared.connect()).await?;
+    let Some(cluster) = connection.client() else {
+        return Box::pin(prepared.send(&connection, lock)).await?.await.map(|()| Exit::Ok);
+    };
+    let foreground =
+        Box::pin(Foreground::begin(context, prepared.engine.clone(), cluster.clone(), plan)).await?;
+    let release = Box::pin(prepared.send(&connection, lock)).await?;
+    let stop = async |services: BTreeSet<String>| {
+        Box::pin(prepared.stop(&services, arguments.timeout.seconds())).await
+    };
+    Box::pin(foreground.run(release, stop)).await
 }

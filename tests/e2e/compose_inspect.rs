@@ -1,0 +1,52 @@
+//! The commands of `mesita compose` that look at containers, and `up` in the foreground.
+
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::support::{DEADLINE, lines_of, signal_process, wait_for};
+
+#[test]
+fn up_prints_each_run_once_and_ends_with_the_last() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let script = "echo x >> /runs; echo run $(wc -l < /runs); [ $(wc -l < /runs) != 1 ]";
+    shop.save(&json!({ "services": { "job": shop.service(script, json!({ "restart": "on-failure" })) } }));
+    let expected = "Attaching to job-1\njob-1  | run 1\njob-1 exited with code 1 (restarting)\njob-1  | run 2\njob-1 exited with code 0\n";
+    assert_eq!(shop.says(&["compose", "up"]), expected);
+    assert_eq!(
+        shop.says(&["compose", "up"]),
+        "Attaching to job-1\njob-1  | run 3\njob-1 exited with code 0\n"
+    );
+    assert_eq!(shop.says(&["compose", "logs", "--tail=2", "--no-log-prefix"]), "run 2\nrun 3\n");
+    assert_eq!(shop.says(&["compose", "ps", "-q"]), "");
+    let listed: Value =
+        serde_json::from_str(&shop.says(&["compose", "ps", "-a", "--format=json"])).expect("JSON");
+    assert_eq!(
+        (&listed["Name"], &listed["State"]),
+        (&json!(format!("{}-job-1", shop.name)), &json!("exited"))
+    );
+}
+
+#[test]
+fn an_exit_or_ctrl_c_stops_the_services() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let web = shop.service("echo ready; exec sleep 1000", json!({}));
+    let test = shop.service("exit 7", json!({ "depends_on": ["web"] }));
+    shop.save(&json!({ "services": { "web": web, "test": test } }));
+    assert_eq!(shop.run(&["compose", "up", "--exit-code-from", "test"]).status.code(), Some(7));
+    let states = || shop.says(&["compose", "ps", "-a", "--format", "{{.Service}} {{.State}}"]);
+    assert_eq!(states(), "test exited\nweb exited\n");
+
+    let mut up =
+        shop.command(&["compose", "up", "web"]).stdout(Stdio::piped()).spawn().expect("the program runs");
+    let lines = lines_of(&mut up);
+    let next = || lines.recv_timeout(DEADLINE).expect("a line");
+    assert_eq!([next(), next()], ["Attaching to web-1", "web-1  | ready"]);
+    assert!(shop.says(&["compose", "top"]).contains("sleep 1000"));
+    assert_eq!(shop.says(&["ps", "--services", "--status", "running"]), "web\n");
+    signal_process(up.id(), "INT");
+    assert_eq!(wait_for("the end of up", || up.try_wait().expect("a status")).code(), Some(130));
+    assert_eq!(next(), "web-1 exited with code 137");
+    assert_eq!(states(), "test exited\nweb exited\n");
+}
