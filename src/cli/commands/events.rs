@@ -92,6 +92,8 @@ struct Snapshot {
     deployments: BTreeMap<String, Vec<String>>,
     /// Service and health of the running tasks.
     running: BTreeMap<String, (String, Health)>,
+    /// The tasks that ran in an earlier state, and whose end is not listed yet.
+    started: BTreeSet<String>,
     /// Service and exit of the ended tasks that the master remembers.
     ended: BTreeMap<String, (String, Option<TaskExit>)>,
 }
@@ -151,9 +153,11 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// Adds what only the state before this one has: the names of removed services, whose tasks may end later, and the
-    /// health of tasks that a new leader has not checked yet.
+    /// Adds what only the state before this one has: the names of removed services, whose tasks may end later, the
+    /// tasks that are ending, and the health of tasks that a new leader has not checked yet.
     fn complete_from(&mut self, before: &Self) {
+        let started = before.started.iter().chain(before.running.keys());
+        self.started = started.filter(|id| !self.ended.contains_key(*id)).cloned().collect();
         for (id, name) in &before.names {
             self.names.entry(id.clone()).or_insert_with(|| name.clone());
         }
@@ -183,7 +187,7 @@ impl Snapshot {
         for (id, (service, exit)) in after.ended.iter().filter(|(id, _)| !self.ended.contains_key(*id)) {
             let service = std::slice::from_ref(service);
             // The task was too short to be seen running.
-            if exit.is_some() && !self.running.contains_key(id) {
+            if exit.is_some() && !self.running.contains_key(id) && !self.started.contains(id) {
                 add(service, id, Kind::Started);
             }
             add(service, id, Kind::Ended(exit.map(code_of)));
@@ -275,6 +279,10 @@ mod tests {
         assert_eq!(kinds(&deploying, &sick), [Kind::Unhealthy, Kind::DeploymentEnded]);
         assert_eq!(kinds(&sick, &ended), [Kind::Ended(Some(3)), Kind::Started, Kind::Ended(Some(137))]);
         assert!(kinds(&ended, &ended).is_empty());
+        // A task that is being killed neither runs nor has ended. It has not started a second time.
+        let mut killing = idle;
+        killing.complete_from(&sick);
+        assert_eq!(kinds(&killing, &ended), kinds(&sick, &ended));
         // After a failover, the new leader checks the health again.
         let mut unchecked = deploying;
         unchecked.complete_from(&sick);
