@@ -37,7 +37,7 @@ fn a_build_gets_its_secrets_and_the_labels_of_compose() {
     assert_eq!(progress, format!(" Image {0} Building \n Image {0} Built \n", image.name));
     let labels = engine("GET", &format!("/images/{}/json", image.name), b"").1["Config"]["Labels"].take();
     assert_eq!(labels["com.docker.compose.project"], shop.name);
-    assert_eq!(labels["com.docker.compose.service"], "wrong");
+    assert_eq!(labels["com.docker.compose.service"], "web");
 
     let file: Value = serde_json::from_str(&shop.says(&["compose", "build", "--print"])).expect("JSON");
     assert_eq!(file["target"]["web"]["secret"][1], "id=b,type=env,env=TOKEN");
