@@ -46,7 +46,8 @@ impl Transfers<'_> {
         rules: PullRules,
     ) -> Result<(), PrepareError> {
         let (mut wanted, mut seen) = (Vec::new(), BTreeSet::new());
-        for (name, service) in services {
+        let hooks = hooks_as_services(services);
+        for (name, service) in services.iter().chain(hooks.iter().map(|(name, hook)| (name, hook))) {
             match (self.reason_to_skip(service, rules).await?, service.image.clone()) {
                 (None, Some(image)) => {
                     if seen.insert((with_tag(&image), service.platform.clone())) {
@@ -164,4 +165,21 @@ impl Transfers<'_> {
         }
         Ok((rules.skips_buildable && service.build.is_some()).then_some("Image can be built"))
     }
+}
+
+/// A copy of a service for each of its `pre_start` hooks with an image, so that this image is pulled by the same rules.
+fn hooks_as_services(services: &BTreeMap<String, Service>) -> Vec<(String, Service)> {
+    let mut copies = Vec::new();
+    for (name, service) in services {
+        let hooks = service.hooks.iter().flat_map(|hooks| &hooks.pre_start);
+        for image in hooks.filter_map(|hook| hook.image.clone()) {
+            let mut copy = service.clone();
+            (copy.image, copy.build, copy.platform) = (Some(image), None, None);
+            if copy.pull_policy == PullPolicy::Build {
+                copy.pull_policy = PullPolicy::Missing;
+            }
+            copies.push((name.clone(), copy));
+        }
+    }
+    copies
 }
