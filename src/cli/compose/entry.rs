@@ -143,6 +143,9 @@ fn start(
     let (global, settings) = own_options(own, &flags)?;
     own_log::start(&global)?;
     let (printer, has_warned) = (Printer::new(Format::Table), AtomicBool::new(flags.docker.hides_warnings()));
+    if matches!(&command, Command::Sessions(command) if command.is_quiet()) {
+        flags.progress = Some("quiet".to_owned());
+    }
     let progress = Progress::new(flags.progress.as_deref());
     let context = Context { flags, global, settings, printer, progress, creates_containers, has_warned };
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();

@@ -71,6 +71,11 @@ impl Progress {
         self.print(kind, name, "Error", "Error", details);
     }
 
+    /// Reports a step of a container that has no kind in front, as in `step("shop-web-1", "Copied", "a to b")`.
+    pub(super) fn step(self, name: &str, text: &str, details: &str) {
+        self.print("", name, if text.ends_with("ing") { "Working" } else { "Done" }, text, details);
+    }
+
     fn print(self, kind: &str, name: &str, status: &str, text: &str, details: &str) {
         let id = if kind.is_empty() { name.to_owned() } else { format!("{kind} {name}") };
         match self.form {

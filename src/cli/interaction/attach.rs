@@ -74,7 +74,8 @@ async fn pass_input(mut input: InputWriter, kind: InputKind) {
     let _ = input.shutdown().await;
 }
 
-async fn print(mut output: OutputStream, printer: Printer) -> Result<(), ClientError> {
+/// Prints the output of a command until its end.
+pub(crate) async fn print(mut output: OutputStream, printer: Printer) -> Result<(), ClientError> {
     while let Some(part) = output.next().await {
         match part.map_err(start_error)? {
             Output::Stdout(bytes) => printer.write(bytes.into()).await?,

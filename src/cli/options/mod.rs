@@ -2,6 +2,6 @@
 
 pub(crate) mod flags;
 pub(crate) mod global;
-
+pub(crate) mod one_off;
 pub(crate) mod project;
 pub(crate) mod sources;

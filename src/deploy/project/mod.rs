@@ -7,6 +7,7 @@ pub mod containers;
 pub mod foreign_owner;
 pub mod generated_files;
 pub mod leftovers;
+pub mod one_off;
 pub mod orphans;
 pub mod release;
 pub mod rollout;

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use super::decide::{FileTargets, Source};
 use crate::cluster::target::Target;
 use crate::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
-use crate::project::orphans::OrphanPolicy;
+use crate::project::rollout::Rollout;
+use crate::project::sources::Definitions;
 use crate::services::client::{Change, MarathonClient};
 use crate::services::state::Instance;
 use crate::{ClientError, Reporter};
@@ -21,6 +22,8 @@ pub(super) struct Deployer<'a> {
     pub(super) services: &'a MarathonClient,
     pub(super) target: &'a Target,
     pub(super) reporter: &'a dyn Reporter,
+    /// Sends apps to the cluster. It leaves the orphans to [`Deployer::update`].
+    rollout: Rollout,
     /// The apps of the definitions that were deployed last.
     apps: Vec<Value>,
     /// Files of this machine that the instances of an app mount, by the ID of the app and the path in the container.
@@ -32,12 +35,13 @@ pub(super) struct Deployer<'a> {
 impl<'a> Deployer<'a> {
     pub(super) fn new(
         apps: Vec<Value>,
+        definitions: &Definitions,
         services: &'a MarathonClient,
         target: &'a Target,
         reporter: &'a dyn Reporter,
     ) -> Self {
         let (mounts, background) = (BTreeMap::new(), FuturesUnordered::new());
-        Self { services, target, reporter, apps, mounts, background }
+        Self { services, target, reporter, rollout: rollout_of(definitions), apps, mounts, background }
     }
 
     /// Runs the work in the background until a part of it ends. Never completes if there is none.
@@ -48,16 +52,17 @@ impl<'a> Deployer<'a> {
     }
 
     /// Deploys the apps that changed, and those of `rebuilt` services. Treats services that are gone from the definitions
-    /// as `orphans` says.
+    /// as `definitions` says.
     ///
     /// # Errors
     /// The cluster refuses an app. Then nothing has changed.
     pub(super) async fn update(
         &mut self,
         apps: Vec<Value>,
-        orphans: &OrphanPolicy,
+        definitions: &Definitions,
         rebuilt: &BTreeSet<String>,
     ) -> Result<(), ClientError> {
+        self.rollout = rollout_of(definitions);
         let (mut deployed, mut changed) = (Vec::new(), Vec::new());
         for app in &apps {
             let is_changed = !self.apps.contains(app);
@@ -86,14 +91,15 @@ impl<'a> Deployer<'a> {
         let has_orphans = gone.iter().any(is_of_compose);
         self.apps = apps;
         if has_orphans {
-            orphans.apply(self.services, DEPLOY_TIMEOUT, self.reporter).await?;
+            definitions.orphans().apply(self.services, DEPLOY_TIMEOUT, self.reporter).await?;
         }
         Ok(())
     }
 
     async fn deploy(&self, apps: &[Value]) -> Result<(), ClientError> {
         let mounted: Vec<Value> = apps.iter().map(|app| self.with_mounts(app)).collect();
-        let change = self.services.deploy(&mounted, true, self.reporter).await?;
+        let change =
+            Box::pin(self.rollout.send(self.services, &mounted, true, DEPLOY_TIMEOUT, self.reporter)).await?;
         let names: Vec<&str> = apps.iter().map(name_of).collect();
         self.report_end(names.join(", "), change);
         Ok(())
@@ -176,6 +182,10 @@ impl<'a> Deployer<'a> {
     pub(super) fn forget_files(&mut self, id: &str) {
         self.mounts.remove(id);
     }
+}
+
+fn rollout_of(definitions: &Definitions) -> Rollout {
+    Rollout { compose: definitions.compose.clone(), ..Rollout::default() }
 }
 
 /// The name of a service in the compose file, or else the ID of the app.

@@ -34,7 +34,7 @@ mod project_watch;
 mod source_tree;
 mod sync;
 
-pub use project_watch::{ChangedFiles, ProjectWatch, WatchBatch, start_command};
+pub use project_watch::{ChangedFiles, ProjectWatch, WatchBatch, images_of, prune, start_command};
 
 /// Interval between checks for new instances, which need the files that earlier ones got.
 const INSTANCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -92,7 +92,7 @@ impl Watch {
         target: &Target,
         reporter: &dyn Reporter,
     ) {
-        let mut deployer = Deployer::new(apps, services, target, reporter);
+        let mut deployer = Deployer::new(apps, &self.definitions, services, target, reporter);
         self.develop.adopt(&self.definitions, &mut deployer).await;
         loop {
             tokio::select! {
@@ -149,7 +149,7 @@ impl Watch {
         let mut prepared = definitions.clone();
         prepared.build_again(rebuilt);
         let apps = Box::pin(prepared.into_apps(deployer.reporter)).await?;
-        deployer.update(apps, &definitions.orphans(), rebuilt).await?;
+        deployer.update(apps, &definitions, rebuilt).await?;
         self.definitions = definitions;
         self.develop.adopt(&self.definitions, deployer).await;
         Ok(())

@@ -2,13 +2,16 @@
 //! files that were copied into such a container, so nothing has to be remembered or mounted. The compose files are not
 //! followed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use mesita_agent::containerizer::{RunningTask as _, Session};
+use bollard::query_parameters::RemoveImageOptions;
+use mesita_agent::containerizer::{OutputStream, RunningTask as _, Session, SessionControl};
 use mesita_api::kept_container::Hook;
 use mesita_compose::apps::image_name;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{MountSource, Service, WatchAction, WatchRule};
+use tokio::io::AsyncWriteExt as _;
 
 use super::decide::{Actions, FileTargets, Rule, decide, decide_at_start};
 use super::develop::{command_of, rules_of};
@@ -140,7 +143,7 @@ impl ProjectWatch {
     }
 }
 
-/// Starts a command of a [`WatchBatch`] in all running containers of its service.
+/// Starts a command of a [`WatchBatch`] in all running containers of its service. It gets no input.
 ///
 /// # Errors
 /// The engine refuses.
@@ -148,12 +151,40 @@ pub async fn start_command(
     service: &str,
     command: &Hook,
     containers: &ProjectContainers,
-) -> Result<Vec<Session>, ClientError> {
+) -> Result<Vec<(OutputStream, Arc<dyn SessionControl>)>, ClientError> {
     let mut sessions = Vec::new();
     for container in containers_of(service, containers).await?.iter().filter(|one| one.is_running()) {
-        sessions.push(containers.enter(&container.id).exec(command_of(command)).await.map_err(start_error)?);
+        let Session { mut input, output, control } =
+            containers.enter(&container.id).exec(command_of(command)).await.map_err(start_error)?;
+        // An error means that the command has ended.
+        let _ = input.shutdown().await;
+        sessions.push((output, control));
     }
     Ok(sessions)
+}
+
+/// The ids of the images that the containers of services have now.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn images_of(
+    services: &[String],
+    containers: &ProjectContainers,
+) -> Result<BTreeSet<String>, ClientError> {
+    let own = containers.list().await?.into_iter().filter(|container| services.contains(&container.service));
+    Ok(own.filter_map(|container| container.summary.image_id).collect())
+}
+
+/// Removes those of the images that have lost their names to a new build, unless a container still uses them.
+pub async fn prune(images: BTreeSet<String>, containers: &ProjectContainers) {
+    for id in images {
+        let found = containers.client.inspect_image(&id).await;
+        if found.is_ok_and(|image| image.repo_tags.is_none_or(|tags| tags.is_empty()))
+            && let Err(error) = containers.client.remove_image(&id, None::<RemoveImageOptions>, None).await
+        {
+            tracing::debug!(%error, image = id, "an image that a build has replaced stays");
+        }
+    }
 }
 
 async fn containers_of(

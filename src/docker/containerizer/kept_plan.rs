@@ -115,7 +115,10 @@ fn hex_digest(text: &str) -> String {
 
 fn compose_labels_of(service: &TaskService, kept: &KeptContainer) -> HashMap<String, String> {
     let own = match kept.one_off {
-        Some(_) => (compose_labels::SLUG, hex_digest(&kept.hash)),
+        Some(_) => {
+            let given = kept.identity.labels.get(compose_labels::SLUG).cloned();
+            (compose_labels::SLUG, given.unwrap_or_else(|| hex_digest(&kept.hash)))
+        }
         None => (compose_labels::CONTAINER_NUMBER, service.number.to_string()),
     };
     // Docker Compose and `config --hash` compare with the hash of the files. The agent finds a one-off container by its own.

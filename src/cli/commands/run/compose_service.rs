@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use mesita_api::config::HostAccess;
 use mesita_api::task_labels::{DEPENDS_ON, SERVICE};
+use mesita_compose::reader::{self, OneOffChanges};
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::local::clusters::{self, RunningCluster};
+use mesita_deploy::local::folder::{self, DiskFiles};
 use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::project::foreign_owner::RefusalWatch;
@@ -62,12 +64,13 @@ impl Plan {
 
 /// Runs a task of a service. `definitions` has the service and its dependencies.
 pub(crate) async fn run(
-    definitions: Definitions,
+    mut definitions: Definitions,
     arguments: &Run,
     global: &Global,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
     let variables = variables(&arguments.env)?;
+    change_service(&mut definitions, arguments)?;
     let project = definitions.project()?;
     let (named, timeout) = (global.cluster.addr.as_deref(), DEPENDENCIES_TIMEOUT);
     let start = Start { definitions: &definitions, named, data_dir: None, is_one_off: true, timeout };
@@ -105,6 +108,26 @@ pub(crate) async fn run(
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
     Box::pin(run_in(&target, lock, plan, arguments, printer, &mut interrupt)).await
+}
+
+/// Applies the flags that change the service.
+fn change_service(definitions: &mut Definitions, arguments: &Run) -> Result<(), ClientError> {
+    definitions.rebuild = arguments.changes.build;
+    let Some(loaded) = definitions.compose.as_mut().filter(|_| !arguments.changes.are_empty()) else {
+        return Ok(());
+    };
+    let Some(service) = loaded.project.services.get_mut(arguments.service().unwrap_or_default()) else {
+        return Ok(());
+    };
+    let changes = OneOffChanges {
+        command: arguments.words(),
+        has_terminal: service.process.has_terminal,
+        has_stdin: service.process.has_stdin,
+        ..arguments.changes.read()?
+    };
+    let warnings = reader::make_one_off(service, &changes, &folder::request()?, &DiskFiles);
+    loaded.warnings.extend(warnings.map_err(|problems| folder::problems(&problems))?);
+    Ok(())
 }
 
 async fn run_in_new_cluster(

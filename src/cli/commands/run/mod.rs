@@ -32,6 +32,7 @@ use super::run::output::{OutputSource, TaskOutput};
 use crate::interaction::signals::Interrupt;
 use crate::interaction::terminal::InputKind;
 use crate::options::global::Global;
+use crate::options::one_off::ServiceChanges;
 use crate::output::Printer;
 use crate::output::formats::Format;
 use crate::own_cluster::setup;
@@ -75,6 +76,8 @@ pub(crate) struct Run {
     /// Maximum time to wait for an agent with enough free resources.
     #[arg(long, default_value = "30s", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: Duration,
+    #[command(flatten)]
+    pub(crate) changes: ServiceChanges,
     /// Do not start the services that SERVICE depends on.
     #[arg(long)]
     pub(crate) no_deps: bool,
@@ -118,6 +121,7 @@ pub(crate) async fn run(arguments: Run, global: &Global, printer: Printer) -> Re
 }
 
 async fn run_command(arguments: &Run, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
+    arguments.changes.refuse()?;
     check(arguments)?;
     let mut interrupt = Interrupt::install()?;
     let (target, node) = cluster(global, printer).await?;
@@ -548,6 +552,7 @@ pub(crate) async fn run_service(
     if let Some(definitions) = Definitions::of_service(name, !arguments.no_deps)? {
         return Box::pin(compose_service::run(definitions, arguments, global, printer)).await;
     }
+    arguments.changes.refuse()?;
     let target = cluster_search::of_current_folder(&global.cluster, &printer).await?;
     let services = MarathonClient::new(&target)?;
     let named = lookup::find(&services, name, Purpose::Change).await.map_err(|error| match error.exit {

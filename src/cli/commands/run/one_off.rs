@@ -58,13 +58,40 @@ const UNIQUE_NETWORK_PARTS: [&str; 4] = ["alias=", "ip=", "ip6=", "mac-address="
 
 /// Makes the definition of the one-off task that the arguments ask for.
 pub(crate) fn task_of(service: &Value, arguments: &Run, variables: &[(String, String)]) -> Value {
-    let mut app = definition(service, rand::random(), arguments.words(), variables);
+    let changes = &arguments.changes;
+    // With such flags, the service has its command already, after the words of its entry point.
+    let command = if changes.are_empty() { arguments.words() } else { Vec::new() };
+    let mut app = definition(service, rand::random(), command, variables);
+    if changes.have_ports() {
+        keep_ports(service, &mut app);
+    }
+    if changes.name.is_some() {
+        keep_parameters(service, &mut app, &["network", "net"]);
+    }
     for (key, amount) in [("cpus", arguments.cpus), ("mem", arguments.mem)] {
         if let Some(amount) = amount {
             app[key] = amount.into();
         }
     }
     app
+}
+
+/// Gives the task the ports that `service` has on the host.
+fn keep_ports(service: &Value, app: &mut Value) {
+    if let Some(mappings) = service.pointer("/container/portMappings") {
+        app["container"]["portMappings"] = mappings.clone();
+    }
+    keep_parameters(service, app, &["publish", "p"]);
+}
+
+/// Gives the task these flags of `docker run` as `service` has them.
+fn keep_parameters(service: &Value, app: &mut Value, keys: &[&str]) {
+    let is_kept = |one: &Value| keys.iter().any(|key| one["key"] == *key);
+    let given = service.pointer("/container/docker/parameters").and_then(Value::as_array);
+    if let Some(own) = parameters_of(app) {
+        own.retain(|one| !is_kept(one));
+        own.extend(given.into_iter().flatten().filter(|one| is_kept(one)).cloned());
+    }
 }
 
 /// Makes the definition of a one-off task. `command` replaces that of the service, unless it is empty; the entry point of

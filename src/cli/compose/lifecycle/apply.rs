@@ -58,7 +58,7 @@ pub(in crate::compose) struct PreparedApply<'a> {
     pub(in crate::compose) engine: ProjectContainers,
     project: Project,
     graph: ServiceGraph,
-    apply: Apply,
+    pub(in crate::compose) apply: Apply,
     files: Option<GeneratedFiles>,
     /// A service without a health check for whose health others would wait. These are not in the request.
     unchecked: Option<String>,
@@ -74,6 +74,11 @@ pub(in crate::compose) struct Connection {
 }
 
 impl Connection {
+    /// Whether the cluster uses the engine of this command.
+    pub(in crate::compose) fn is_here(&self) -> bool {
+        self.present.is_some()
+    }
+
     /// The client of the cluster, if there is one.
     pub(in crate::compose) fn client(&self) -> Option<&ProjectClient> {
         self.found.as_ref().map(|found| &found.client)
@@ -263,6 +268,10 @@ impl<'a> PreparedApply<'a> {
         }
         let starts = self.apply.goal != Goal::Created;
         for name in graph.layers(actions.keys().cloned().collect()).into_iter().flatten() {
+            if self.apply.services.iter().flat_map(|one| &one.one_off).any(|one_off| one_off.name == name) {
+                steps.add(&name, &name, &CREATE);
+                continue;
+            }
             let definition = self.apply.services.iter().find(|one| release::service_name(one) == name);
             let identity = definition.map(|one| one.identity.clone()).unwrap_or_default();
             let (kept, service) =

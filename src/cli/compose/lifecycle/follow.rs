@@ -143,7 +143,11 @@ pub(super) async fn within(
 }
 
 /// The failure in Compose's words, which scripts match.
-fn described(failure: &ReleaseFailure, container: Option<&str>, must_complete: bool) -> ClientError {
+pub(in crate::compose) fn described(
+    failure: &ReleaseFailure,
+    container: Option<&str>,
+    must_complete: bool,
+) -> ClientError {
     let ReleaseFailure { service, message, .. } = failure;
     let container = container.unwrap_or(service);
     let problem = match failure.cause {

@@ -22,10 +22,12 @@ mod stop;
 mod terminal;
 mod unowned;
 mod up;
+mod watch;
 
 use clap::Subcommand;
 use mesita_deploy::{ClientError, Exit};
 
+pub(super) use self::follow::described;
 use super::context::Context;
 
 /// The commands of this group.
@@ -49,12 +51,15 @@ pub(super) enum Command {
     Down(down::Down),
     /// Change the number of containers of services.
     Scale(scale::Scale),
+    /// Start the services, and bring changed files into their containers by the rules in `develop.watch`.
+    Watch(watch::Watch),
 }
 
 /// Runs a command of this group.
 pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
     let done = match command {
         Command::Up(arguments) => return Box::pin(up::run(arguments, context)).await,
+        Command::Watch(arguments) => return Box::pin(watch::run(arguments, context)).await,
         Command::Create(arguments) => Box::pin(create::run(arguments, context)).await,
         Command::Start(arguments) => Box::pin(start::run(arguments, context)).await,
         Command::Stop(arguments) => Box::pin(stop::run(arguments, context)).await,

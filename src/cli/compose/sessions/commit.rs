@@ -34,12 +34,12 @@ pub(in crate::compose) struct Commit {
 pub(super) async fn run(arguments: Commit, context: &Context) -> Result<Exit, ClientError> {
     let Commit { service, reference, index, author, changes, message, pause } = arguments;
     let (engine, container) = index.running(&service, context).await?;
-    context.progress.event(&container.name, "Committing", "");
+    context.progress.step(&container.name, "Committing", "");
     let mut text = "Committed".to_owned();
     if !context.flags.dry_run {
         let commit = containers::Commit { reference, author, message, changes, pauses: pause != Some(false) };
         text = format!("{text} as {}", engine.commit(&container.id, commit).await?);
     }
-    context.progress.event(&container.name, &text, "");
+    context.progress.step(&container.name, &text, "");
     Ok(Exit::Ok)
 }

@@ -58,7 +58,7 @@ pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit, Client
             Some(_) => format!("{name}:{source} to {destination}"),
             None => format!("{source} to {name}:{destination}"),
         };
-        context.progress.event(name, "Copying", &details);
+        context.progress.step(name, "Copying", &details);
         let task = containers.enter(id).giving_files_to_user(arguments.archive);
         match (context.flags.dry_run, from) {
             (true, _) => {}
@@ -70,7 +70,7 @@ pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit, Client
             }
             (false, None) => copy_in(&task, source, destination, arguments.follow_link).await?,
         }
-        context.progress.event(name, "Copied", &details);
+        context.progress.step(name, "Copied", &details);
         Ok::<(), ClientError>(())
     });
     try_join_all(copies).await.map(|_| Exit::Ok)

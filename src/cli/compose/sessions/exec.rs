@@ -72,7 +72,14 @@ pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, Clie
     }
     let input = streams.input()?;
     let session = task.exec(command).await.map_err(start_error)?;
-    attach(session, input, OnSignal::Leave, context.printer).await
+    let control = std::sync::Arc::clone(&session.control);
+    match attach(session, input, OnSignal::Leave, context.printer).await {
+        // Engines differ in the code for a program that does not exist.
+        Err(error) if matches!(error.exit, Exit::Command(_)) => {
+            Err(ClientError { exit: control.exit_code().await.map_or(error.exit, Exit::Command), ..error })
+        }
+        exit => exit,
+    }
 }
 
 /// Reads the values of `--env`. A name without a value is left out if neither the shell nor `.env` has it.

@@ -30,11 +30,11 @@ pub(super) async fn run(arguments: Export, context: &Context) -> Result<Exit, Cl
     if arguments.output.is_none() && io::stdout().is_terminal() {
         return Err(ClientError::new("output option is required when exporting to terminal"));
     }
-    context.progress.event(&container.name, "Exporting", "");
+    context.progress.step(&container.name, "Exporting", "");
     let failed = |error: io::Error| ClientError::new(format!("failed to export container: {error}"));
     let mut archive = containers.export(&container.id);
     match &arguments.output {
-        _ if context.flags.dry_run => context.progress.event(&container.name, "Exported", ""),
+        _ if context.flags.dry_run => context.progress.step(&container.name, "Exported", ""),
         Some(path) => save(archive, path)
             .await
             .map_err(|error| failed(io::Error::other(format!("{}: {error}", path.display()))))?,

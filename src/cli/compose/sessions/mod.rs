@@ -1,4 +1,4 @@
-//! The commands that work in containers. All but `run` and `watch` only need the engine.
+//! The commands that work in containers. All but `run` only need the engine.
 
 mod attach;
 mod commit;
@@ -6,6 +6,7 @@ mod cp;
 mod exec;
 mod export;
 mod pause;
+mod run;
 mod target;
 
 use clap::Subcommand;
@@ -16,6 +17,8 @@ use super::context::Context;
 /// The commands of this group.
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
+    /// Run a command in a new container of a service.
+    Run(Box<run::Run>),
     /// Run a command in a running container of a service.
     Exec(exec::Exec),
     /// Connect this terminal to the program of a running container.
@@ -32,9 +35,17 @@ pub(super) enum Command {
     Commit(commit::Commit),
 }
 
+impl Command {
+    /// Whether the flags of the command ask for no progress lines.
+    pub(super) fn is_quiet(&self) -> bool {
+        matches!(self, Self::Run(arguments) if arguments.quiet)
+    }
+}
+
 /// Runs a command of this group.
 pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
     match command {
+        Command::Run(arguments) => Box::pin(run::run(*arguments, context)).await,
         Command::Exec(arguments) => Box::pin(exec::run(arguments, context)).await,
         Command::Attach(arguments) => Box::pin(attach::run(arguments, context)).await,
         Command::Cp(arguments) => Box::pin(cp::run(arguments, context)).await,

@@ -1,0 +1,84 @@
+//! The flags with which `mesita run` and `mesita compose run` change a service for one task.
+
+use clap::Args;
+use mesita_compose::reader::OneOffChanges;
+use mesita_deploy::{ClientError, Exit};
+
+/// How the task differs from its service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct ServiceChanges {
+    /// User that runs the command, by name or number.
+    #[arg(short, long)]
+    user: Option<String>,
+    /// Working directory of the command.
+    #[arg(short, long, value_name = "DIR")]
+    workdir: Option<String>,
+    /// Entry point instead of that of the service or its image.
+    #[arg(long, allow_hyphen_values = true, value_name = "COMMAND")]
+    entrypoint: Option<String>,
+    /// Mount a folder or a volume, as in `./src:/src:ro`. Can be repeated.
+    #[arg(short, long, alias = "volumes", value_name = "SOURCE:PATH")]
+    volume: Vec<String>,
+    /// Name of the container, under which other containers find it.
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Give the container a label. Can be repeated.
+    #[arg(short, long, alias = "labels", value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Open a port of the container on the host, as in `8080:80`. Can be repeated.
+    #[arg(short, long, value_name = "PORTS")]
+    publish: Vec<String>,
+    /// Open the ports of the service on the host.
+    #[arg(short = 'P', long)]
+    service_ports: bool,
+    /// Build the images, even if the engine has them.
+    #[arg(long)]
+    pub(crate) build: bool,
+}
+
+impl ServiceChanges {
+    /// Whether the user has given none of the flags.
+    pub(crate) fn are_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether the task has ports on the host.
+    pub(crate) fn have_ports(&self) -> bool {
+        self.service_ports || !self.publish.is_empty()
+    }
+
+    /// Refuses the flags, for a task that does not come from a compose file.
+    pub(crate) fn refuse(&self) -> Result<(), ClientError> {
+        if self.are_empty() {
+            return Ok(());
+        }
+        let flags = "--user, --workdir, --entrypoint, --volume, --name, --label, --publish, --service-ports and --build";
+        Err(ClientError::with(Exit::Usage, format!("{flags} need a service of a compose file"))
+            .hint("run the command in the folder of that file, or name it with --file"))
+    }
+
+    /// The changes of the service.
+    ///
+    /// # Errors
+    /// The flags contradict each other, or a label has no value.
+    pub(crate) fn read(&self) -> Result<OneOffChanges, ClientError> {
+        let usage = |message: &str| ClientError::with(Exit::Usage, message);
+        if self.service_ports && !self.publish.is_empty() {
+            return Err(usage("--service-ports and --publish are incompatible"));
+        }
+        let labels = self
+            .label
+            .iter()
+            .map(|text| text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned())));
+        Ok(OneOffChanges {
+            entrypoint: self.entrypoint.clone(),
+            user: self.user.clone(),
+            working_directory: self.workdir.clone(),
+            labels: labels.collect::<Option<_>>().ok_or_else(|| usage("label must be set as KEY=VALUE"))?,
+            volumes: self.volume.clone(),
+            ports: (!self.service_ports).then(|| self.publish.clone()),
+            name: self.name.clone().filter(|name| !name.is_empty()),
+            ..OneOffChanges::default()
+        })
+    }
+}
