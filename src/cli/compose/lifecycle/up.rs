@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
 use mesita_deploy::{ClientError, Exit};
+use tokio::sync::Notify;
 
 use super::apply::{ApplyOptions, PreparedApply};
 use super::create::Create;
 use super::stop::StopTimeout;
+use super::watch::Watcher;
 use crate::compose::context::Context;
 use crate::compose::foreground::{AttachFlags, Foreground, Plan};
 
@@ -46,7 +48,7 @@ pub(in crate::compose) struct Up {
     #[command(flatten)]
     foreground: AttachFlags,
     /// Follow the rules in `develop.watch` when files change.
-    #[arg(short, long, conflicts_with = "no_build")]
+    #[arg(short, long, conflicts_with_all = ["no_build", "no_start"])]
     watch: bool,
     /// Docker Compose's keyboard menu. mesita has none.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
@@ -79,12 +81,12 @@ pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, Client
     arguments
         .foreground
         .check(arguments.wait.then_some("--wait").or_else(|| arguments.detach.then_some("--detach")))?;
-    if arguments.watch {
-        return Err(ClientError::new("`up --watch` is not supported")
-            .hint("run `watch`, which also starts the services"));
-    }
     let (loaded, options) = (arguments.create.load(context)?, arguments.options()?);
     let named = options.release.named.clone();
+    let watcher = match arguments.watch {
+        true => Some(Box::pin(Watcher::start(context, &loaded, &named, !arguments.no_deps)).await?),
+        false => None,
+    };
     let prepared = Box::pin(PreparedApply::new(context, loaded, options)).await?;
     if arguments.detach || arguments.wait || arguments.no_start || context.flags.dry_run {
         return Box::pin(prepared.run()).await.map(|()| Exit::Ok);
@@ -103,5 +105,19 @@ pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, Client
     let stop = async |services: BTreeSet<String>| {
         Box::pin(prepared.stop(&services, arguments.timeout.seconds())).await
     };
-    Box::pin(foreground.run(release, stop)).await
+    let started = Notify::new();
+    let release = async { release.await.inspect(|()| started.notify_one()) };
+    let watching = async {
+        if let Some(mut watcher) = watcher {
+            started.notified().await;
+            let Err(error) = Box::pin(watcher.follow()).await;
+            context.printer.error(&error);
+            context.printer.note("Watch disabled");
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        exit = Box::pin(foreground.run(release, stop)) => exit,
+        exit = watching => exit,
+    }
 }

@@ -1,0 +1,65 @@
+//! The commands of `mesita compose` that work in containers: `run`, `exec`, `cp` and `watch`.
+
+use std::fs;
+use std::io::Write as _;
+use std::process::{Child, Stdio};
+
+use serde_json::json;
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::engine;
+use crate::support::{DEADLINE, end, lines_of, signal_process, wait_for};
+
+/// A command in the foreground. Dropping it ends the command.
+struct Foreground(Child);
+
+impl Foreground {
+    fn start(shop: &ComposeFolder, arguments: &[&str]) -> Self {
+        let mut command = shop.command(arguments);
+        Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program runs"))
+    }
+}
+
+impl Drop for Foreground {
+    fn drop(&mut self) {
+        end(&mut self.0);
+    }
+}
+
+#[test]
+fn a_run_gets_input_and_signals_and_leaves_its_dependencies_running() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let db = shop.service("echo ready > /state; exec sleep 1000", json!({}));
+    let script = "trap 'exit 7' TERM; read line; echo $line $GIVEN; sleep 1000 & wait";
+    shop.save(
+        &json!({ "services": { "db": db, "job": shop.service(script, json!({ "depends_on": ["db"] })) } }),
+    );
+    let name = format!("{}-once", shop.name);
+    let mut run =
+        Foreground::start(&shop, &["compose", "run", "--rm", "--name", &name, "-e", "GIVEN=two", "job"]);
+    run.0.stdin.take().expect("a pipe").write_all(b"one\n").expect("written");
+    assert_eq!(lines_of(&mut run.0).recv_timeout(DEADLINE).expect("a line"), "one two");
+    signal_process(run.0.id(), "TERM");
+    assert_eq!(wait_for("the end of the run", || run.0.try_wait().expect("our own child")).code(), Some(7));
+    assert_eq!(engine("GET", &format!("/containers/{name}/json"), b"").0, 404, "--rm removes the container");
+    assert_eq!(shop.run(&["compose", "exec", "db", "sh", "-c", "exit 3"]).status.code(), Some(3));
+    shop.says(&["compose", "stop"]);
+    shop.says(&["compose", "cp", "db:/state", "state"]);
+    assert_eq!(fs::read_to_string(shop.path().join("state")).expect("copied"), "ready\n");
+}
+
+#[test]
+fn watch_copies_a_file_and_runs_its_command_as_the_rule_says() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let exec = json!({ "command": ["sh", "-c", "echo $$WORD $$(cat page)"], "working_dir": "/www", "environment": ["WORD=got"] });
+    let rule = json!({ "path": "src", "target": "/www", "action": "sync+exec", "exec": exec });
+    shop.save(&json!({ "services": { "web": shop.service("exec sleep 1000", json!({ "develop": { "watch": [rule] } })) } }));
+    fs::create_dir(shop.path().join("src")).expect("a folder");
+    let mut watch = Foreground::start(&shop, &["compose", "watch"]);
+    let lines = lines_of(&mut watch.0);
+    let next = || lines.recv_timeout(DEADLINE).expect("a line");
+    assert_eq!(next(), "Watch enabled");
+    fs::write(shop.path().join("page"), "new").expect("written");
+    fs::rename(shop.path().join("page"), shop.path().join("src/page")).expect("moved");
+    assert_eq!([next(), next()], ["Syncing service \"web\" after 1 changes were detected", "got new"]);
+}
