@@ -228,10 +228,8 @@ fn the_stop_timeout_is_found_among_the_parameters() {
     assert!(stop_timeout(&[parameter("stop-timeout", "-1")]) > Some(Duration::from_secs(3_600)));
 }
 
-/// Definitions of apps hold these texts. Each must come back unchanged.
-#[test]
-fn flags_are_written_as_they_were_read() {
-    let flags = r#"add-host=six:::1
+/// Texts that definitions of apps hold.
+const FLAGS: &str = r#"add-host=six:::1
 annotation=a=b=c
 attach=stdin
 bind-options=target=/host,bind-propagation=rslave,bind-recursive=disabled
@@ -313,7 +311,10 @@ userns=host
 uts=host
 volumes-from=service:db:ro
 workdir=/a"#;
-    let flags: Vec<(&str, &str)> = flags.lines().map(pair).collect();
+
+#[test]
+fn flags_are_written_as_they_were_read() {
+    let flags: Vec<(&str, &str)> = FLAGS.lines().map(pair).collect();
     for (key, value) in &flags {
         assert_eq!(parsed(key, value).to_flag(), (*key, (*value).to_owned()));
     }
