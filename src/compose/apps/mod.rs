@@ -44,8 +44,9 @@ pub use several_machines::{
     HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
 };
 
-use self::draft::{Context, Draft, Findings};
+use self::draft::{Context, Draft, Findings, Place};
 use self::networks::LinkNames;
+use crate::reader::not_honoured::REFUSED_SERVICE_KEYS;
 use crate::reader::{Position, Problem, ProblemKind, Project, Warning};
 
 /// What the caller decides about the apps.
@@ -117,6 +118,23 @@ pub enum RequiredThing {
     Network(String),
 }
 
+/// Checks that each service is only a container. Others have no image to pull.
+///
+/// # Errors
+/// A service has a provider, or uses a model.
+pub fn check_services(project: &Project) -> Result<(), Vec<Problem>> {
+    let mut findings = Findings::default();
+    for (name, service) in &project.services {
+        for (key, reason) in
+            REFUSED_SERVICE_KEYS.into_iter().filter(|(key, _)| service.position_of(key).is_some())
+        {
+            let kind = ProblemKind::Unsupported { what: "this key".to_owned(), reason };
+            findings.refuse(Place::of_key(name, service, key), kind);
+        }
+    }
+    findings.finish(Vec::new()).map(drop)
+}
+
 /// Maps the services of a project to apps. `images` describes the image of each service; one
 /// that it does not have is taken as unknown.
 ///
@@ -127,6 +145,7 @@ pub fn apps(
     images: &BTreeMap<String, ImageFacts>,
     options: &Options,
 ) -> Result<Mapped, Vec<Problem>> {
+    check_services(project)?;
     let mut findings = Findings::default();
     let links = LinkNames::of(project, &mut findings);
     let context = Context { project, images, options, links };

@@ -13,7 +13,6 @@ use super::names::{app_id, service_segment};
 use super::networks::Connection;
 use super::{health, mounts, networks, ports, program, resources, security};
 use crate::reader::model::{Condition, Restart};
-use crate::reader::not_honoured::REFUSED_SERVICE_KEYS;
 use crate::reader::{ProblemKind, WarningKind};
 
 /// Compose's default for the time between the stop signal and SIGKILL.
@@ -26,12 +25,6 @@ const NAME_KEYS: [&str; 7] =
 /// The app of a service. None if it is invalid; the problems are reported.
 pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
     let (project, name, service) = (draft.context.project, draft.name, draft.service);
-    if let Some((key, reason)) =
-        REFUSED_SERVICE_KEYS.into_iter().find(|(key, _)| service.position_of(key).is_some())
-    {
-        draft.unsupported(draft.key(key), "this key", reason);
-        return None;
-    }
     draft.labels.insert(PROJECT.to_owned(), project.name.clone());
     draft.labels.insert(SERVICE.to_owned(), name.to_owned());
     draft.labels.insert(RESTART.to_owned(), restart(service.restart));
@@ -114,12 +107,7 @@ fn dependencies(draft: &mut Draft<'_>) -> String {
             .is_some_and(|image| !health::is_checked(other.healthcheck.as_ref(), image.healthcheck.as_ref()));
         if dependency.condition == Condition::Healthy && is_unchecked {
             let place = draft.entry(&format!("depends_on.{name}"), &dependency.position);
-            let service = name.clone();
-            if dependency.is_optional {
-                draft.warn(place, WarningKind::OptionalWithoutHealthCheck { service });
-            } else {
-                draft.warn(place, WarningKind::NoHealthCheck { service });
-            }
+            draft.warn(place, WarningKind::NoHealthCheck { service: name.clone() });
         }
     }
     parts.join(",")

@@ -281,14 +281,6 @@ pub enum WarningKind {
         /// The other service.
         service: String,
     },
-    /// A service would wait until an optional one is healthy, which has no health check. Scripts match these words.
-    #[error(
-        "optional dependency {service:?} failed to start as healthy: it has no health check, so it only has to run"
-    )]
-    OptionalWithoutHealthCheck {
-        /// The other service.
-        service: String,
-    },
     /// A container port has a choice of host ports.
     #[error("of this range, only the host port {used} is used")]
     PortRange {

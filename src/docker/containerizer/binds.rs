@@ -18,12 +18,14 @@ pub(super) struct Bind {
     /// The absolute path in the container.
     pub(super) target: String,
     pub(super) is_read_only: bool,
+    /// Whether the engine must not create a folder in its place if the source disappears, as it does for the short form.
+    pub(super) is_file: bool,
 }
 
 impl Bind {
     /// A relative `target` is in the sandbox.
     pub(super) fn new(source: &Path, target: &str, is_read_only: bool) -> Self {
-        Self { source: source.display().to_string(), target: absolute(target), is_read_only }
+        Self { source: source.display().to_string(), target: absolute(target), is_read_only, is_file: false }
     }
 
     /// Whether the short form `source:target:mode` can express this mount.
@@ -61,8 +63,8 @@ pub(super) fn add(
         let options = options.iter().rfind(|options| options.target == bind.target);
         let has_short_form =
             bind.has_short_form() && options.is_none_or(|options| options.recursion.is_none());
-        let Bind { source, target, is_read_only } = bind;
-        if has_short_form {
+        let Bind { source, target, is_read_only, is_file } = bind;
+        if has_short_form && (!is_file || label.is_some()) {
             let mode = if is_read_only { "ro" } else { "rw" };
             let propagation = options.and_then(|options| options.propagation);
             let flags = [Some(mode), label.map(|label| label.flag()), propagation.map(|one| one.name())];

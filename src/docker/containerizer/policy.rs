@@ -80,6 +80,10 @@ pub(super) async fn check(
             binds.push(Bind::new(&real, &inside, shared.is_read_only));
         }
         binds.iter().try_for_each(Bind::create_source)?;
+        // A kept container mounts its secrets and configs as Docker Compose does.
+        for bind in binds.iter_mut().filter(|bind| bind.is_read_only && spec.kept().is_some()) {
+            bind.is_file = bind.source.starts_with('/') && Path::new(&bind.source).is_file();
+        }
         let secrets = spec.secrets.files.iter();
         binds.extend(secrets.map(|file| Bind::new(&file.host_path, &file.container_path, true)));
         Ok((binds, Mounts(mounts)))

@@ -55,6 +55,8 @@ pub(in crate::compose) async fn prepare(
     project: &mut Project,
     flags: ImageFlags,
 ) -> Result<(), ClientError> {
+    mesita_compose::apps::check_services(project)
+        .map_err(|found| mesita_deploy::local::folder::problems(&found))?;
     let mut services = project.services.clone();
     if let Some(policy) = flags.pull.and_then(PullFlag::policy) {
         services.values_mut().for_each(|service| service.pull_policy = policy);
