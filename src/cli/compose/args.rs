@@ -1,15 +1,9 @@
-//! The global flags of `mesita compose`, and the groups of its commands.
+//! The command line of `mesita compose`: its global flags, and the groups of its commands.
 
-use std::path::PathBuf;
+use clap::{Parser, Subcommand};
 
-use clap::{Args, Parser, Subcommand};
-use mesita_compose::reader::Request;
-use mesita_deploy::ClientError;
-use mesita_deploy::local::folder;
-
-use super::docker_flags::DockerFlags;
-use super::{config, images, inspect, lifecycle, sessions, usage};
-use crate::output::say;
+use super::flags::ComposeFlags;
+use super::{config, images, inspect, lifecycle, sessions};
 
 /// Run a command of Docker Compose, with its flags, output and exit codes.
 #[derive(Debug, Parser)]
@@ -22,110 +16,6 @@ pub(crate) struct ComposeCli {
     pub(super) version: bool,
     #[command(subcommand)]
     pub(super) command: Option<Command>,
-}
-
-/// The flags before the command.
-#[derive(Clone, Debug, Default, Args)]
-pub(super) struct ComposeFlags {
-    /// Compose file. Can be repeated; later files are merged into the first.
-    #[arg(short, long = "file", value_name = "FILE")]
-    pub(super) files: Vec<PathBuf>,
-    /// Name of the project.
-    #[arg(short, long, value_name = "NAME")]
-    pub(super) project_name: Option<String>,
-    /// Folder at which relative paths start [default: that of the first file].
-    #[arg(long, alias = "workdir", value_name = "DIR")]
-    pub(super) project_directory: Option<PathBuf>,
-    /// Enable the services of a profile. Can be repeated.
-    #[arg(long = "profile", value_name = "NAME")]
-    pub(super) profiles: Vec<String>,
-    /// Read variables from this file instead of `.env`. Can be repeated.
-    #[arg(long = "env-file", value_name = "FILE")]
-    pub(super) env_files: Vec<PathBuf>,
-    /// When to print colours: never, always or auto.
-    #[arg(long, value_name = "WHEN")]
-    pub(super) ansi: Option<String>,
-    /// The old form of `--ansi never`.
-    #[arg(long, hide = true, conflicts_with = "ansi")]
-    no_ansi: bool,
-    /// The form of progress output: auto, tty, plain, json or quiet.
-    #[arg(long, value_name = "FORM")]
-    pub(super) progress: Option<String>,
-    /// Say what would happen, and change nothing.
-    #[arg(long, global = true)]
-    pub(super) dry_run: bool,
-    /// Maximum number of images that are built or pulled at the same time; -1 for the default.
-    #[arg(long, allow_negative_numbers = true, value_name = "N")]
-    pub(super) parallel: Option<i64>,
-    /// Include networks, volumes, secrets and configs that no service uses.
-    #[arg(long)]
-    pub(super) all_resources: bool,
-    /// Name new containers as Compose v1 did: `PROJECT_SERVICE_NUMBER`.
-    #[arg(long)]
-    pub(super) compatibility: bool,
-    /// Applies only to compose files in a registry, which are refused.
-    #[arg(long, hide = true)]
-    insecure_registry: Vec<String>,
-    #[command(flatten)]
-    pub(super) docker: DockerFlags,
-}
-
-impl ComposeFlags {
-    /// The request for the project's files.
-    pub(super) fn request(&self) -> Result<Request, ClientError> {
-        let is_remote = |file: &&PathBuf| {
-            file.to_str().is_some_and(|text| text.contains("://") || text.starts_with("git@"))
-        };
-        if let Some(address) = self.files.iter().find(is_remote) {
-            return Err(ClientError::new(format!(
-                "mesita does not download {}; copy the files to this machine",
-                address.display()
-            )));
-        }
-        let mut request = Request {
-            files: self.files.clone(),
-            project_name: self.project_name.clone(),
-            project_directory: self.project_directory.clone(),
-            profiles: self.profiles.clone(),
-            env_files: self.env_files.clone(),
-            ..folder::request()?
-        };
-        let current = request.current_directory.to_string_lossy().into_owned();
-        request.environment.entry("PWD".to_owned()).or_insert(current);
-        Ok(request)
-    }
-
-    /// Takes the values of missing flags from their variables, and checks them.
-    pub(super) fn add_variables(
-        &mut self,
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<(), ClientError> {
-        // Scripts pass `-p "$NAME"` with a variable that may be empty.
-        self.project_name.take_if(|name| name.is_empty());
-        if self.no_ansi {
-            say("option '--no-ansi' is DEPRECATED; use '--ansi never'");
-            self.ansi = Some("never".to_owned());
-        }
-        self.ansi = self.ansi.take().or_else(|| variable("COMPOSE_ANSI"));
-        self.progress = self.progress.take().or_else(|| variable("COMPOSE_PROGRESS"));
-        self.compatibility |=
-            variable("COMPOSE_COMPATIBILITY").and_then(|value| usage::truth(&value)) == Some(true);
-        if let Some(limit) = variable("COMPOSE_PARALLEL_LIMIT").filter(|_| self.parallel.is_none()) {
-            let invalid =
-                |_| ClientError::new(format!("COMPOSE_PARALLEL_LIMIT must be an integer (found: {limit:?})"));
-            self.parallel = Some(limit.parse().map_err(invalid)?);
-        }
-        let problem =
-            match (self.progress.as_deref().unwrap_or("auto"), self.ansi.as_deref().unwrap_or("auto")) {
-                ("tty", "never") => "can't use --progress tty while ANSI support is disabled".to_owned(),
-                ("plain", "always") => "can't use --progress plain while ANSI support is forced".to_owned(),
-                ("auto" | "tty" | "plain" | "json" | "quiet" | "none", _) => return Ok(()),
-                (other, _) => {
-                    format!("unsupported --progress value {other:?}; use auto, tty, plain, json or quiet")
-                }
-            };
-        Err(ClientError::new(problem))
-    }
 }
 
 /// The commands.

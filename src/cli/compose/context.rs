@@ -8,7 +8,7 @@ use mesita_deploy::containers::ProjectContainers;
 use mesita_deploy::local::folder::{self, DiskFiles};
 use mesita_node::settings::Settings;
 
-use super::args::ComposeFlags;
+use super::flags::ComposeFlags;
 use super::phrases;
 use super::progress::Progress;
 use crate::options::global::Global;

@@ -13,9 +13,10 @@ use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::{self, Layers, NodeCommand, Settings};
 use serde_json::json;
 
-use super::args::{Command, ComposeCli, ComposeFlags};
+use super::args::{Command, ComposeCli};
 use super::context::Context;
 use super::docker_flags::DockerFlags;
+use super::flags::ComposeFlags;
 use super::progress::Progress;
 use super::{config, images, inspect, lifecycle, sessions, usage};
 use crate::args::Cli;
@@ -99,7 +100,7 @@ pub(crate) fn main(call: Call) -> ExitCode {
         Ok(parsed) => parsed,
         Err(error) => {
             usage::print(&error);
-            return ExitCode::from(u8::from(error.use_stderr()));
+            return ExitCode::from(u8::from(error.exit_code() != 0));
         }
     };
     let is_json = cli.global.progress.as_deref() == Some("json");

@@ -10,6 +10,7 @@ mod config;
 mod context;
 mod docker_flags;
 pub(crate) mod entry;
+mod flags;
 mod foreground;
 mod images;
 mod inspect;
