@@ -1,5 +1,8 @@
 //! Reads the engine's log of a container as lines. Each reading continues where the previous one has ended.
 
+use std::pin::pin;
+use std::time::Duration;
+
 use bollard::Docker;
 use bollard::container::LogOutput;
 use bollard::errors::Error;
@@ -19,6 +22,10 @@ const PIECE_BYTES: usize = 16 * 1024;
 
 /// Maximum number of entries of the log that are passed on together.
 const BATCH_ENTRIES: usize = 1024;
+
+/// Maximum time for which an entry waits for further ones. The engine sends each entry by itself, and printing them one by one
+/// costs several changes of threads for each line.
+const BATCH_TIME: Duration = Duration::from_millis(20);
 
 /// The engine's status for a log driver from which it cannot read.
 const NOT_IMPLEMENTED: u16 = 501;
@@ -184,7 +191,7 @@ impl LogReader {
         entries: BoxStream<'_, Result<LogOutput, Error>>,
         range: Option<LogRange>,
     ) -> Result<(), Error> {
-        let mut batches = entries.ready_chunks(BATCH_ENTRIES);
+        let mut batches = pin!(tokio_stream::StreamExt::chunks_timeout(entries, BATCH_ENTRIES, BATCH_TIME));
         while let Some(batch) = batches.next().await {
             // The positions move only once the lines have room. If the caller cancels before, the next reading has them.
             let Ok(room) = self.outlet.reserve().await else { break };
