@@ -20,7 +20,7 @@ use crate::commands::{
 use crate::options::global::Global;
 use crate::options::project;
 use crate::output::{Printer, Report};
-use crate::routing::{self, Route};
+use crate::routing::{self, Route, documented_program};
 use crate::{compose, config_layers, output, own_log, suggestions};
 
 /// Runs the program and returns its exit code.
@@ -150,12 +150,9 @@ async fn dispatch(
         Command::Node(arguments) => {
             Box::pin(node::node(arguments, &layers.effective(NodeCommand::Node), printer)).await
         }
-        Command::Config { command } => {
-            config::config(&command, layers).and_then(|report| show(printer, &report))
-        }
-        Command::Completion(arguments) => completion::completion(&arguments, routing::documented_program())
-            .and_then(|report| show(printer, &report)),
-        Command::Man(arguments) => man::man(&arguments, routing::documented_program()),
+        Command::Config { command } => show(printer, &config::config(&command, layers)?),
+        Command::Completion(shell) => show(printer, &completion::completion(&shell, documented_program())?),
+        Command::Man(arguments) => man::man(&arguments, documented_program()),
         Command::Version => show(printer, &version::report()),
         Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
         Command::Launcher { .. } => Err(ClientError::with(Exit::Usage, "the launcher was started above")),
