@@ -97,8 +97,6 @@ pub struct ServiceExtras {
 pub struct KeptContainer {
     /// A task starts an existing container only if that was created with this hash. Otherwise it replaces the container.
     pub hash: String,
-    /// The part of the hash that follows from the definition.
-    pub definition_hash: String,
     /// The part of the hash that follows from the inputs ([`crate::projects::ServiceDefinition::inputs`]).
     pub inputs_hash: String,
     /// A new container takes over the unnamed volumes of its predecessor if that has the same number here. Otherwise it gets
@@ -106,6 +104,8 @@ pub struct KeptContainer {
     pub volumes_generation: u64,
     /// A new container does not take over the unnamed volumes of a container of Docker Compose.
     pub renews_volumes: bool,
+    /// New tasks wait only for the dependencies with `restart: true`, as in `docker compose restart`.
+    pub restarts_in_parallel: bool,
     /// What the files of the project say.
     pub identity: ComposeIdentity,
     /// The number of containers while the service is stopped, and so has no instances.

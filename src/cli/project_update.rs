@@ -8,6 +8,7 @@ use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::project::cluster_search::ProjectCluster;
 use mesita_deploy::project::foreign_owner::RefusalWatch;
+use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::sources::Definitions;
 use mesita_deploy::project::start;
 use mesita_deploy::services::client::MarathonClient;
@@ -120,7 +121,7 @@ pub(crate) async fn deploy_project(
     if apps.is_empty() {
         return definitions.orphans().apply(services, timeout, &printer).await;
     }
-    let change = Box::pin(definitions.rollout().send(services, apps, true, timeout, &printer)).await?;
+    let change = Box::pin(Rollout::of(&definitions).send(services, apps, true, timeout, &printer)).await?;
     drop(lock);
     wait::settled_and_stable(services, &change, timeout, &printer).await
 }

@@ -5,6 +5,7 @@ mod canonical;
 mod check;
 mod check_tasks;
 mod coexist;
+mod command_encoding;
 mod constraints;
 mod containers;
 #[cfg(test)]

@@ -123,6 +123,12 @@ pub enum KillSelection {
 }
 
 impl AppSpec {
+    /// The dependencies that new tasks wait for.
+    pub fn awaited_dependencies(&self) -> impl Iterator<Item = &Dependency> {
+        let awaits_all = !self.kept.as_ref().is_some_and(|kept| kept.restarts_in_parallel);
+        self.depends_on.iter().filter(move |dependency| awaits_all || dependency.is_followed)
+    }
+
     /// Parses a valid definition.
     #[must_use]
     pub fn new(app: App) -> Self {

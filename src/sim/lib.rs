@@ -19,6 +19,7 @@ mod history;
 mod hosts;
 mod kills;
 mod launches;
+mod master_output;
 mod masters;
 mod nodes;
 mod offers;

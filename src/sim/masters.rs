@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::agent_protocol::{from_agent, to_agent};
+use mesita_api::agent_protocol::from_agent;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ProjectChange;
 use mesita_api::v1::master::response::get_agents::Agent;
@@ -24,6 +24,7 @@ use slog::{Discard, Logger, o};
 
 use super::clients;
 use super::disk::Disk;
+use super::master_output::Output;
 use super::projects::PROJECT;
 
 /// Minimum number of ticks without a leader before an election.
@@ -32,59 +33,6 @@ const ELECTION_TICKS: usize = 10;
 const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Entries between snapshots: so few that masters take and send snapshots in every run.
 const SNAPSHOT_EVERY: u64 = 64;
-
-/// An output of the process.
-pub(super) enum Output {
-    /// The process wrote to its disk, which needs time to sync.
-    Written,
-    Raft {
-        to: u64,
-        message: Vec<u8>,
-        snapshot: Option<Vec<u8>>,
-    },
-    Alarm {
-        alarm: u64,
-        at: Mono,
-    },
-    Agent {
-        link: LinkId,
-        term: u64,
-        message: Box<to_agent::Message>,
-    },
-    Unlink {
-        link: LinkId,
-    },
-    Scheduler {
-        conn: ConnId,
-        event: Box<scheduler::Event>,
-    },
-    Close {
-        conn: ConnId,
-    },
-    /// A command was applied: its index and its bytes.
-    Applied {
-        index: u64,
-        data: Vec<u8>,
-    },
-    /// The state was replaced by a snapshot.
-    Restored {
-        index: u64,
-    },
-    /// A client's read may be answered with the current state.
-    Readable {
-        client: u64,
-    },
-    /// A client's change is recorded, at this index.
-    Recorded {
-        client: u64,
-        index: u64,
-    },
-    Leads {
-        term: u64,
-    },
-    /// The process lost leadership, which ends the connections of agents and schedulers.
-    Deposed,
-}
 
 /// Who made a proposal and waits for its result.
 enum Origin {
@@ -597,12 +545,12 @@ impl Process {
                     let input = service::Input::ReadinessChecked { task_id, response };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
-                // No client of the simulator reads events.
                 // Simulated agents keep nothing of ended tasks.
                 Effect::Prune { round, agent_id, .. } => {
                     let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
+                // No client of the simulator reads events.
                 Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
                 // A node of the simulator refuses damaged data, so every definition that it has is valid.
                 Effect::ReportDamage { app_id, problem } => {

@@ -2,7 +2,8 @@
 
 use mesita_base::time::Now;
 
-use super::masters::{self, Process};
+use super::master_output::Output;
+use super::masters::Process;
 use super::world::{MasterSlot, SimEvent, World};
 
 /// Number of commands after which the checker compares the states of the masters.
@@ -40,8 +41,7 @@ impl World {
         self.node_out(id, out);
     }
 
-    pub(super) fn node_out(&mut self, id: u64, out: Vec<masters::Output>) {
-        use masters::Output;
+    pub(super) fn node_out(&mut self, id: u64, out: Vec<Output>) {
         for one in out {
             let life = self.masters[&id].life;
             match one {

@@ -18,6 +18,7 @@ mod compose_images;
 mod compose_inspect;
 mod compose_keys;
 mod compose_lifecycle;
+mod compose_projects;
 mod compose_sessions;
 mod compose_stacks;
 mod config;

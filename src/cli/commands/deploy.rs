@@ -5,6 +5,7 @@ use mesita_deploy::cluster::target::Target;
 use mesita_deploy::deployments::wait;
 use mesita_deploy::project::cluster_search::ProjectCluster;
 use mesita_deploy::project::foreign_owner::RefusalWatch;
+use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::sources::{Definitions, no_definitions};
 use mesita_deploy::project::start::{Destination, Start, take_over};
 use mesita_deploy::project::{app_files, cluster_search};
@@ -43,7 +44,7 @@ pub(crate) async fn deploy_definitions(
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));
     }
-    let rollout = definitions.rollout();
+    let rollout = Rollout::of(&definitions);
     let files = definitions.hold_files();
     let apps = Box::pin(definitions.into_apps_for(Some(target), &printer)).await?;
     if let Some(files) = &files {

@@ -106,7 +106,7 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     // Dropped when the cluster has ended.
     let _files = definitions.as_ref().and_then(Definitions::hold_files);
     let compose = definitions.as_ref().and_then(Definitions::compose_services);
-    let rollout = definitions.as_ref().map(Definitions::rollout).unwrap_or_default();
+    let rollout = definitions.as_ref().map(Rollout::of).unwrap_or_default();
     let mut apps = match definitions {
         Some(definitions) => tokio::select! {
             apps = Box::pin(prepare(definitions, arguments.fake, printer)) => apps.map_err(as_own_failure)?,

@@ -67,7 +67,7 @@ pub(crate) async fn in_new_cluster(
     } else {
         allow_project(&mut config, definitions.marathon_files())?;
     }
-    let (rollout, unattached) = (definitions.rollout(), definitions.unattached());
+    let (rollout, unattached) = (Rollout::of(&definitions), definitions.unattached());
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
     let files = definitions.hold_files();

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::orphans::OrphanPolicy;
 use super::release::{self, ReleaseOptions};
+use super::sources::Definitions;
 use crate::services::client::{Change, MarathonClient};
 use crate::services::projects::ProjectClient;
 use crate::{ClientError, Reporter};
@@ -28,6 +29,11 @@ pub struct Rollout {
 }
 
 impl Rollout {
+    /// What sends the apps of these definitions to a cluster.
+    pub fn of(definitions: &Definitions) -> Self {
+        Self { compose: definitions.compose.clone(), orphans: definitions.orphans() }
+    }
+
     /// Creates or replaces services as one deployment. With `force`, it replaces running deployments of the same services.
     /// `timeout` limits the wait for orphans in a cluster without the API for projects.
     ///
@@ -88,7 +94,7 @@ impl Rollout {
         let options = ReleaseOptions { goal: Goal::Settled, labels, ..ReleaseOptions::default() };
         let mut apply = release::assemble(loaded, apps.to_vec(), &options).await?;
         apply.remove_all_but = self.orphans.kept_services();
-        replace_outdated(client, apps, &mut apply).await?;
+        replace_outdated(client, &mut apply).await?;
         Ok(apply)
     }
 }
@@ -106,15 +112,12 @@ pub fn config_files(loaded: &Loaded) -> String {
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn replace_outdated(
-    client: &ProjectClient,
-    apps: &[Value],
-    apply: &mut Apply,
-) -> Result<(), ClientError> {
+pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Result<(), ClientError> {
     let known = client.status().await?.unwrap_or_default().services;
     let of_v2 = known.values().filter(|service| service.tasks.iter().any(|task| task.container.is_none()));
+    let apps = || apply.services.iter().map(|service| &service.app);
     let of_v2: Vec<Value> =
-        of_v2.filter_map(|service| apps.iter().find(|app| app["id"] == service.app_id)).cloned().collect();
+        of_v2.filter_map(|service| apps().find(|app| app["id"] == service.app_id)).cloned().collect();
     if of_v2.is_empty() {
         return Ok(());
     }

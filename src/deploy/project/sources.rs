@@ -15,7 +15,6 @@ use serde_json::Value;
 use super::compose_apps::apps as apps_of_compose;
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
-use super::rollout::Rollout;
 use super::several_machines::Shipment;
 use super::volumes::TemporaryVolumes;
 use super::{app_files, several_machines};
@@ -215,11 +214,6 @@ impl Definitions {
     /// What happens to services that still run although the compose project no longer has them.
     pub fn orphans(&self) -> OrphanPolicy {
         self.orphans.clone()
-    }
-
-    /// What sends the apps of these definitions to a cluster.
-    pub fn rollout(&self) -> Rollout {
-        Rollout { compose: self.compose.clone(), orphans: self.orphans() }
     }
 
     /// The IDs of services with `attach: false`, whose output foreground commands do not show.

@@ -60,16 +60,16 @@ impl<'a> ProjectNetwork<'a> {
         let is_wanted = network.name.as_deref() == Some(self.name)
             && label(compose_labels::PROJECT) == Some(self.project)
             && label(labels::FRAMEWORK) != Some(self.framework);
-        is_wanted && (self.takes_over || !self.node.is_temporary) && is_abandoned(network, Some(self.node))
+        is_wanted && (self.takes_over || !self.node.is_temporary) && is_abandoned(network, self.node)
     }
 }
 
 /// Whether no other running cluster owns a network. `own` is the node that asks.
-pub(super) fn is_abandoned(network: &Network, own: Option<&DataOwner>) -> bool {
+pub(super) fn is_abandoned(network: &Network, own: &DataOwner) -> bool {
     let label = |name: &str| network.labels.as_ref()?.get(name).map(String::as_str);
     let Some(directory) = label(labels::OWNER) else { return true };
     let node = DataOwner { directory: directory.into(), is_temporary: label(labels::TEMPORARY) == Some("") };
-    own.is_some_and(|own| own.directory == node.directory)
+    own.directory == node.directory
         || state_of(&node, label(labels::PLACE).unwrap_or_default()) == Owner::Gone
 }
 

@@ -9,16 +9,13 @@ use futures_util::future::join_all;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::task_labels::{PROJECT, SERVICE};
-use mesita_base::clock::SystemClock;
-use mesita_os::owner::Owner;
 
 use super::containers::Shared;
 use super::labels::{self, DataOwner};
-use super::ownership::{ContainerOwner, ProjectContainer, is_anonymous, state_of};
-use super::reap::Reaper;
+use super::ownership::{ProjectContainer, is_anonymous};
 use super::replacement::{self, is_set_aside};
 use super::{claims, networks, project_networks};
-use crate::engine::{EngineError, explain, is_absent, is_conflict};
+use crate::engine::{explain, is_absent, is_conflict};
 
 impl Shared {
     /// Removes what this cluster has left of a project. Containers of Docker Compose stay: the cluster may not have
@@ -34,30 +31,9 @@ impl Shared {
             let has_task = self.is_held(&found.id) || found.is_running && !is_own_stray;
             found.is_of_framework(&request.framework_id) && !has_task && is_obsolete(found, request)
         });
-        let mut pruned = Box::pin(prune(client, request, &containers, Some(&self.config.owner))).await?;
+        let mut pruned = Box::pin(prune(client, request, &containers, &self.config.owner)).await?;
         pruned.problems.extend(self.hooks.take_failures(request));
         Ok(pruned)
-    }
-}
-
-impl Reaper {
-    /// Does what an agent does for a [`Prune`], but for a project that no cluster runs: it stops and removes the containers
-    /// of Docker Compose and of nodes that have ended. The framework in the request may be empty.
-    ///
-    /// # Errors
-    /// The engine does not list what it has.
-    pub async fn prune(&self, request: &Prune) -> Result<Pruned, EngineError> {
-        let client = self.engine.client().await?;
-        let listed = claims::of_project(client, &request.project, claims::seconds(&SystemClock::new())).await;
-        let mut containers = listed.map_err(EngineError::Request)?;
-        containers.retain(|found| {
-            let is_abandoned = match &found.owner {
-                ContainerOwner::Compose { .. } => true,
-                ContainerOwner::Mesita { node, place, .. } => state_of(node, place) == Owner::Gone,
-            };
-            is_abandoned && is_obsolete(found, request)
-        });
-        Box::pin(prune(client, request, &containers, None)).await.map_err(EngineError::Request)
     }
 }
 
@@ -76,7 +52,7 @@ async fn prune(
     client: &Docker,
     request: &Prune,
     containers: &[ProjectContainer],
-    node: Option<&DataOwner>,
+    node: &DataOwner,
 ) -> Result<Pruned, String> {
     let removals = containers.iter().map(|found| async move {
         let removed = match found.is_running {
@@ -96,11 +72,7 @@ async fn prune(
 }
 
 /// Returns why networks stay that no container uses.
-async fn remove_networks(
-    client: &Docker,
-    request: &Prune,
-    node: Option<&DataOwner>,
-) -> Result<Vec<String>, String> {
+async fn remove_networks(client: &Docker, request: &Prune, node: &DataOwner) -> Result<Vec<String>, String> {
     if !request.networks {
         return Ok(Vec::new());
     }
@@ -115,7 +87,7 @@ async fn remove_networks(
     Ok(join_all(removals).await.into_iter().flatten().collect())
 }
 
-fn is_of_project(network: &Network, request: &Prune, node: Option<&DataOwner>) -> bool {
+fn is_of_project(network: &Network, request: &Prune, node: &DataOwner) -> bool {
     let label = |name: &str| network.labels.as_ref()?.get(name).map(String::as_str);
     let is_own = label(labels::FRAMEWORK) == Some(request.framework_id.as_str());
     match label(labels::PROJECT).or_else(|| label(compose_labels::PROJECT)) {

@@ -44,7 +44,7 @@ pub(super) async fn next_default_subnet(client: &Docker) -> Option<Ipam> {
     let bridge = networks.iter().find(|network| network.name.as_deref() == Some("bridge"))?;
     let device = bridge.options.as_ref()?.get(BRIDGE_NAME)?.clone();
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-    let routes = routes_in(&read("/proc/net/route"));
+    let routes = routes_in(&mesita_os::host::route_table());
     let own = subnets_of(bridge.ipam.as_ref());
     if !routes.iter().any(|(name, route)| *name == device && own.contains(route)) {
         return None;

@@ -19,7 +19,7 @@ impl Services {
 
     /// The dependencies of an app that have no running instance although they should.
     fn absent_dependencies<'a>(&'a self, app: &'a AppSpec) -> impl Iterator<Item = &'a Dependency> {
-        app.depends_on.iter().filter(|dependency| self.is_absent(dependency))
+        app.awaited_dependencies().filter(|dependency| self.is_absent(dependency))
     }
 
     fn is_absent(&self, dependency: &Dependency) -> bool {

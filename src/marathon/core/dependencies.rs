@@ -46,7 +46,7 @@ impl Services {
         id: &str,
     ) -> impl Iterator<Item = (&'a Dependency, ConditionState)> + use<'a> {
         let waiting = self.unstarted(id).into_iter();
-        let dependencies = waiting.flat_map(|definitions| &definitions.current.app.depends_on);
+        let dependencies = waiting.flat_map(|definitions| definitions.current.app.awaited_dependencies());
         dependencies.map(|dependency| (dependency, self.condition_state(dependency))).filter(
             |(dependency, state)| match state {
                 ConditionState::Met => false,

@@ -27,6 +27,12 @@ pub fn has_legacy_iptables() -> bool {
     fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|names| names.contains("filter"))
 }
 
+/// The kernel's table of IPv4 routes, as text with one route in a line. Empty if it cannot be read.
+#[must_use]
+pub fn route_table() -> String {
+    fs::read_to_string("/proc/net/route").unwrap_or_default()
+}
+
 pub(crate) fn load_averages() -> Option<[f64; 3]> {
     parse_averages(&fs::read_to_string("/proc/loadavg").ok()?)
 }

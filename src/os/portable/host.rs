@@ -27,6 +27,12 @@ pub fn has_legacy_iptables() -> bool {
     false
 }
 
+/// Always empty: the engine has the routes of a virtual machine.
+#[must_use]
+pub fn route_table() -> String {
+    String::new()
+}
+
 pub(crate) fn load_averages() -> Option<[f64; 3]> {
     let load = System::load_average();
     Some([load.one, load.five, load.fifteen])

@@ -21,6 +21,7 @@ use mesita_deploy::local::folder;
 use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_state::ProjectState;
 use mesita_deploy::project::cluster_search::Search;
+use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::several_machines::{Shipment, archives_of};
 use mesita_deploy::project::sources::{Definitions, no_definitions};
 use mesita_deploy::project::{app_files, cluster_search, orphans};
@@ -61,7 +62,7 @@ pub(crate) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
     };
     let rebuilds = definitions.rebuild;
     let machines = OtherMachines::find(cluster.as_ref(), &mut definitions).await?;
-    let rollout = definitions.rollout();
+    let rollout = Rollout::of(&definitions);
     let (mut wanted, mut warnings) = wanted(definitions, &current).await?;
     warnings.extend(machines.adapt(&mut wanted, &current).await?);
     let pods =

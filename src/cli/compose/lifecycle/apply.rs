@@ -19,7 +19,7 @@ use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::project::generated_files::GeneratedFiles;
 use mesita_deploy::project::release::{self, ReleaseOptions};
 use mesita_deploy::project::sources::Definitions;
-use mesita_deploy::project::{cluster_search, start, volume_origin};
+use mesita_deploy::project::{cluster_search, rollout, start, volume_origin};
 use mesita_deploy::services::projects::ProjectClient;
 
 use super::existing::{ExistingProject, finder};
@@ -97,6 +97,7 @@ impl<'a> PreparedApply<'a> {
         if loaded.project.services.is_empty() && !context.flags.all_resources {
             return Err(ClientError::new("no service selected"));
         }
+        prerequisites::check_start_intervals(&loaded.project)?;
         let project = Project::of_compose(loaded.project.name.clone(), &loaded.project.folder);
         let engine = ProjectContainers::connect(&loaded.project.name).await?;
         let containers = engine.list().await?;
@@ -171,9 +172,14 @@ impl<'a> PreparedApply<'a> {
             follow::print(self.context, self.steps(&actions, connection).finish(None));
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
-        let change = ProjectChange::Apply(self.apply.clone());
+        let mut apply = self.apply.clone();
+        Box::pin(rollout::replace_outdated(client, &mut apply)).await?;
+        let change = ProjectChange::Apply(apply);
         let mut follower = Follower::send(self.context, client, &self.engine, &self.graph, &change).await?;
         drop(lock);
+        if connection.found.as_ref().is_some_and(|found| found.cluster.own.is_some()) {
+            self.note_local_ports(&follower.receipt.actions);
+        }
         follower.steps = self.steps(&follower.receipt.actions, connection);
         let following = async move {
             let verdict = follower.verdict().await?;
@@ -194,6 +200,20 @@ impl<'a> PreparedApply<'a> {
             .await?
             .stop(services, timeout)
             .await
+    }
+
+    /// Says that the ports of new services do not answer on all addresses, as they would with Docker Compose.
+    fn note_local_ports(&self, actions: &BTreeMap<String, ServiceAction>) {
+        let services = self.loaded.project.services.iter();
+        let new = services.filter(|(name, _)| actions.get(*name) == Some(&ServiceAction::Create));
+        let mut ports = new.flat_map(|(_, service)| &service.networking.ports);
+        let is_quiet =
+            self.context.flags.progress.as_deref().is_some_and(|mode| ["quiet", "json"].contains(&mode));
+        if !is_quiet && ports.any(|port| port.host_ip.is_none()) {
+            self.context.printer.note(
+                "Published ports answer on 127.0.0.1 only. To open one to other machines, write it as 0.0.0.0:8000:80",
+            );
+        }
     }
 
     /// Reports the dependencies that are not ready although the release has succeeded.
@@ -296,10 +316,8 @@ fn file_labels(context: &Context, loaded: &Loaded) -> BTreeMap<String, String> {
             .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string());
         absolute.collect::<Vec<_>>().join(",")
     };
-    let is_yaml =
-        |path: &&std::path::PathBuf| path.extension().is_some_and(|end| end == "yaml" || end == "yml");
     let files = match context.flags.files.is_empty() {
-        true => joined(&mut loaded.files.iter().filter(is_yaml)),
+        true => rollout::config_files(loaded),
         false => joined(&mut context.flags.files.iter()),
     };
     let labels = [

@@ -202,6 +202,7 @@ impl ReleaseDraft<'_> {
         if !matches!(action, ServiceAction::Keep | ServiceAction::Scale) {
             let waits_for_client = service.one_off.as_ref().is_some_and(|one_off| one_off.ends_with_client);
             kept.is_create_only = apply.goal == Goal::Created || waits_for_client;
+            kept.restarts_in_parallel = false;
         }
         if action != ServiceAction::Keep {
             kept.stops_first = apply.stops_first;
@@ -291,6 +292,7 @@ impl ReleaseDraft<'_> {
                 stopped_scale: None,
                 is_create_only: false,
                 stops_first: true,
+                restarts_in_parallel: operation == Operation::Restart,
                 ..kept
             });
             self.put(App { instances: scale_of(&app), ..app.definition.clone() }, kept, action);

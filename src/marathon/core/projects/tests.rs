@@ -162,6 +162,29 @@ fn a_stopped_project_starts_in_the_same_containers() {
 }
 
 #[test]
+fn a_restart_waits_only_for_dependencies_that_ask_for_it() {
+    let services =
+        [service("db", 1, ""), service("web", 1, "db=started"), service("job", 1, "db=started:restart")];
+    let mut script = Script::with_project(&services);
+    let database = script.tasks_of("/shop/db");
+    let release = script.release(&ProjectChange::Restart(Selection::default())).release;
+    let killed = script.take_kills();
+    killed
+        .iter()
+        .filter(|task| !database.contains(task))
+        .for_each(|task| script.update(task, TaskState::TaskKilled));
+    script.commit();
+    script.launch_all();
+    let launched = script.take_launches();
+    assert!(launched.len() == 1 && launched[0].starts_with("shop_web."), "{launched:?}");
+    script.update(&launched[0], TaskState::TaskRunning);
+    script.update(&database[0], TaskState::TaskKilled);
+    script.commit();
+    script.start_all();
+    assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
+}
+
+#[test]
 fn the_containers_with_the_highest_numbers_go() {
     let mut script = Script::with_project(&[service("web", 3, "")]);
     let release = script.release(&apply(&[service("web", 1, "")])).release;

@@ -1,0 +1,104 @@
+//! The bytes of the service framework's commands in the replicated log.
+
+use mesita_api::service as wire;
+use mesita_base::time::Timestamp;
+use prost::Message as _;
+
+use super::images::ImageChange;
+use super::replicated::{Command, Plan, steps_from_wire, steps_to_wire};
+use super::reservations::ReservationChange;
+use super::secrets::SecretChange;
+use crate::DecodeError;
+
+impl Command {
+    /// Protobuf bytes.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        use wire::command::Command as Wire;
+
+        let command = match self.clone() {
+            Self::Put(plan) => Wire::PutPlan(wire::PutPlan {
+                deployment_id: plan.deployment_id,
+                version_ns: plan.version.nanos(),
+                apps: plan.apps,
+                removed: plan.removed,
+                steps: steps_to_wire(&plan.steps),
+                force: plan.force,
+                create: plan.create,
+                group_changes: plan.group_changes,
+                release: plan.release,
+            }),
+            Self::Step { deployment_id, step } => {
+                Wire::DeploymentStep(wire::DeploymentStep { deployment_id, step })
+            }
+            Self::Finish { deployment_id } => {
+                Wire::FinishDeployment(wire::FinishDeployment { deployment_id })
+            }
+            Self::RecordInstance(instance) => Wire::RecordIntent(wire::RecordIntent { instance: *instance }),
+            Self::End { instance_id, task_id, end } => {
+                Wire::EndInstance(wire::EndInstance { instance_id, task_id, end: *end })
+            }
+            Self::Forget { instance_id } => Wire::ForgetInstance(wire::ForgetInstance { instance_id }),
+            Self::ForgetVolume { name } => Wire::ForgetVolume(wire::ForgetVolume { name }),
+            Self::Failed { app_id, failure } => {
+                Wire::RecordFailure(wire::RecordFailure { app_id, failure: *failure })
+            }
+            Self::EndRelease(end) => Wire::EndRelease(end),
+            Self::Secrets(change) => change.into_wire(),
+            Self::Images(change) => change.into_wire(),
+            Self::Reservations(change) => change.into_wire(),
+            Self::Framework { id } => Wire::SetFrameworkId(wire::SetFrameworkId { framework_id: id }),
+        };
+        wire::Command { command: Some(command) }.encode_to_vec()
+    }
+
+    /// Reads what [`Command::encode`] wrote.
+    ///
+    /// # Errors
+    /// This version cannot read the bytes.
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        use wire::command::Command as Wire;
+
+        let message = wire::Command::decode(bytes)?;
+        Ok(match message.command.ok_or(DecodeError::LaterVersion)? {
+            Wire::PutPlan(put) => Self::Put(Box::new(Plan {
+                deployment_id: put.deployment_id,
+                version: Timestamp::from_nanos(put.version_ns),
+                apps: put.apps,
+                removed: put.removed,
+                steps: steps_from_wire(put.steps),
+                force: put.force,
+                create: put.create,
+                group_changes: put.group_changes,
+                release: put.release,
+            })),
+            Wire::EndRelease(end) => Self::EndRelease(end),
+            Wire::DeploymentStep(step) => Self::Step { deployment_id: step.deployment_id, step: step.step },
+            Wire::FinishDeployment(finish) => Self::Finish { deployment_id: finish.deployment_id },
+            Wire::RecordIntent(record) => Self::RecordInstance(Box::new(record.instance)),
+            Wire::EndInstance(ended) => {
+                Self::End { instance_id: ended.instance_id, task_id: ended.task_id, end: Box::new(ended.end) }
+            }
+            Wire::ForgetInstance(forget) => Self::Forget { instance_id: forget.instance_id },
+            Wire::ForgetVolume(forget) => Self::ForgetVolume { name: forget.name },
+            Wire::RecordFailure(record) => {
+                Self::Failed { app_id: record.app_id, failure: Box::new(record.failure) }
+            }
+            Wire::PutSecret(put) => Self::Secrets(SecretChange::Put(put.secret)),
+            Wire::RemoveSecret(remove) => Self::Secrets(SecretChange::Remove { name: remove.name }),
+            Wire::SetSecretKey(set) => Self::Secrets(SecretChange::SetKey { key_id: set.key_id }),
+            Wire::PutImage(put) => Self::Images(ImageChange::Put(put.image)),
+            Wire::RemoveImages(remove) => Self::Images(ImageChange::Remove { names: remove.names }),
+            Wire::ReleaseReservations(release) => {
+                Self::Reservations(ReservationChange::Release { instance_ids: release.instance_ids })
+            }
+            Wire::AbandonReservation(abandon) => {
+                Self::Reservations(ReservationChange::Abandon { instance_id: abandon.instance_id })
+            }
+            Wire::ForgetReservation(forget) => {
+                Self::Reservations(ReservationChange::Forget { instance_id: forget.instance_id })
+            }
+            Wire::SetFrameworkId(set) => Self::Framework { id: set.framework_id },
+        })
+    }
+}

@@ -1,0 +1,59 @@
+//! What the process of a simulated master hands to the world around it.
+
+use mesita_api::agent_protocol::to_agent;
+use mesita_api::v1::scheduler;
+use mesita_base::time::Mono;
+use mesita_master::core::{ConnId, LinkId};
+
+/// An output of the process.
+pub(super) enum Output {
+    /// The process wrote to its disk, which needs time to sync.
+    Written,
+    Raft {
+        to: u64,
+        message: Vec<u8>,
+        snapshot: Option<Vec<u8>>,
+    },
+    Alarm {
+        alarm: u64,
+        at: Mono,
+    },
+    Agent {
+        link: LinkId,
+        term: u64,
+        message: Box<to_agent::Message>,
+    },
+    Unlink {
+        link: LinkId,
+    },
+    Scheduler {
+        conn: ConnId,
+        event: Box<scheduler::Event>,
+    },
+    Close {
+        conn: ConnId,
+    },
+    /// A command was applied: its index and its bytes.
+    Applied {
+        index: u64,
+        data: Vec<u8>,
+    },
+    /// The state was replaced by a snapshot.
+    Restored {
+        index: u64,
+    },
+    /// A client's read may be answered with the current state.
+    Readable {
+        client: u64,
+    },
+    /// A client's change is recorded, at this index.
+    Recorded {
+        client: u64,
+        index: u64,
+    },
+    Leads {
+        term: u64,
+    },
+    /// The process lost leadership, which ends the connections of agents and schedulers.
+    Deposed,
+}
