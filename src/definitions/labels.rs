@@ -72,12 +72,16 @@ impl AppLabels {
     pub(super) fn of(app: &App) -> Self {
         let value = |name: &str| app.labels.get(name);
         let kept = value(KEPT_CONTAINER).and_then(|text| KeptContainer::parse(text).ok()).map(Box::new);
-        if kept.as_ref().is_some_and(|kept| kept.is_create_only) {
-            // A container that is only created waits for nothing, and its task runs once.
-            return Self { restart: RestartPolicy::Never, kept, ..Self::default() };
-        }
         let mut depends_on =
             value(DEPENDS_ON).and_then(|text| dependencies(text, &app.id).ok()).unwrap_or_default();
+        if kept.as_ref().is_some_and(|kept| kept.is_create_only) {
+            // A container that is only created needs at most that the others exist, and its task runs once.
+            for one in &mut depends_on {
+                (one.condition, one.is_followed, one.is_optional) =
+                    (DependencyCondition::Started, false, true);
+            }
+            return Self { restart: RestartPolicy::Never, depends_on, kept, health: None };
+        }
         for dependency in &mut depends_on {
             let extras = kept.as_ref().map(|kept| &kept.identity.extras);
             dependency.is_optional =

@@ -132,11 +132,16 @@ impl AppSpec {
     /// Parses a valid definition.
     #[must_use]
     pub fn new(app: App) -> Self {
-        let AppLabels { restart, depends_on, health, kept } = AppLabels::of(&app);
+        let AppLabels { restart, mut depends_on, health, kept } = AppLabels::of(&app);
         let mut resources = amounts(app.cpus, app.mem, app.disk, app.gpus);
         resources.add(&of_executor(&app));
         let parameters: Vec<Option<Parameter>> = flags(&app).iter().map(|flag| flag.parsed()).collect();
         let valid = || parameters.iter().flatten();
+        // The engine can create a container before the others, unless it shares something with one of them.
+        let is_create_only = kept.as_ref().is_some_and(|kept| kept.is_create_only);
+        if is_create_only && valid().all(|parameter| parameter.shared_with_service().is_none()) {
+            depends_on.clear();
+        }
         Self {
             pod: None,
             role: Role::new(&app.role),

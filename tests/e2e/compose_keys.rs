@@ -19,6 +19,10 @@ fn a_service_shares_namespaces_and_unnamed_volumes_with_another_one() {
         shop.save(
             &json!({ "services": { "db": shop.service(SLEEP, db), "backup": shop.service(SLEEP, backup) } }),
         );
+        if container("db")["Id"].is_null() {
+            // Even a container that is only created needs the other one first.
+            shop.says(&["compose", "create"]);
+        }
         shop.says(&["compose", "up", "-d"]);
         (container("db"), container("backup"))
     };

@@ -145,6 +145,22 @@ impl Parameter {
         Self::Cpus(Spelled::new(thousandths(&text).unwrap_or(i64::MAX), &text))
     }
 
+    /// The service of the same project whose container this parameter needs, and what it shares with that container.
+    #[must_use]
+    pub fn shared_with_service(&self) -> Option<(&str, &'static str)> {
+        let (service, shared) = match self {
+            Self::NetworkOfService(service) => (service, "network"),
+            Self::IpcOf(OtherContainer::Service(service)) => (service, "IPC namespace"),
+            Self::PidOf(OtherContainer::Service(service)) => (service, "PID namespace"),
+            Self::VolumesFrom { source: OtherContainer::Service(service), .. } => {
+                (service, "unnamed volumes")
+            }
+            Self::Link(OtherContainer::Service(service), _) => (service, "bridge network"),
+            _ => return None,
+        };
+        Some((service, shared))
+    }
+
     /// Parses a parameter.
     ///
     /// # Errors

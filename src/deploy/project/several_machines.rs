@@ -15,7 +15,8 @@ use std::{fs, io};
 
 use mesita_agent::containerizer::pack_reproducibly;
 use mesita_api::archives::{SnapshotPath, pin_of};
-use mesita_api::docker::{OtherContainer, Parameter, repository, with_tag};
+use mesita_api::docker::{repository, with_tag};
+use mesita_api::marathon::Parameter;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_compose::apps::{
     HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
@@ -290,15 +291,8 @@ impl<'a> Shipment<'a> {
 
 /// What an app shares with another service on its machine, and that service.
 fn shared_with_service(app: &Value) -> Option<(&'static str, String)> {
-    mesita_api::marathon::Parameter::all_of(app).find_map(|parameter| match parameter {
-        Parameter::NetworkOfService(service) => Some(("network", service)),
-        Parameter::IpcOf(OtherContainer::Service(service)) => Some(("IPC namespace", service)),
-        Parameter::PidOf(OtherContainer::Service(service)) => Some(("PID namespace", service)),
-        Parameter::VolumesFrom { source: OtherContainer::Service(service), .. } => {
-            Some(("unnamed volumes", service))
-        }
-        Parameter::Link(OtherContainer::Service(service), _) => Some(("bridge network", service)),
-        _ => None,
+    Parameter::all_of(app).find_map(|parameter| {
+        parameter.shared_with_service().map(|(service, shared)| (shared, service.to_owned()))
     })
 }
 
