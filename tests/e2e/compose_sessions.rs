@@ -30,7 +30,7 @@ impl Drop for Foreground {
 fn a_run_gets_input_and_signals_and_leaves_its_dependencies_running() {
     let Some(shop) = ComposeFolder::new() else { return };
     let db = shop.service("echo ready > /state; exec sleep 1000", json!({}));
-    let script = "trap 'exit 7' TERM; read line; echo $line $GIVEN; sleep 1000 & wait";
+    let script = "trap 'exit 7' TERM; line=$(cat); echo $line $GIVEN; sleep 1000 & wait";
     shop.save(
         &json!({ "services": { "db": db, "job": shop.service(script, json!({ "depends_on": ["db"] })) } }),
     );

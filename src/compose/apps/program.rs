@@ -21,6 +21,9 @@ pub(super) fn add(draft: &mut Draft<'_>) -> Vec<String> {
     draft.add("group_add", process.groups.iter().cloned().map(Parameter::GroupAdd));
     draft.add("tty", process.has_terminal.then_some(Parameter::Tty(true)));
     draft.add("stdin_open", process.has_stdin.then_some(Parameter::Interactive(true)));
+    // The input of a one-off task ends with that of its client.
+    let has_client = service.one_off.is_some() && process.has_stdin;
+    draft.add("stdin_open", has_client.then(|| Parameter::Attach("stdin".to_owned())));
     draft.add("init", process.has_init.map(Parameter::Init));
     draft.add("labels", pairs(&service.labels, Parameter::Label));
     draft.add("logging", service.log_driver.clone().map(Parameter::LogDriver));

@@ -57,7 +57,7 @@ pub(super) async fn attach(
         // Some engines end the output when the client closes its side of the connection.
         input = Box::pin(tokio::io::sink());
     }
-    let output = read_ahead(output, EngineProcess::new(container.client.clone(), id, None));
+    let output = read_ahead(output, EngineProcess::new(container.client.clone(), id, None)).fuse().boxed();
     let can_detach = request.has_terminal && request.has_input;
     let control = Arc::new(MainProcess { container: container.clone(), can_detach, exit: exit.shared() });
     Ok(Session { input, output, control })
