@@ -121,7 +121,7 @@ pub(crate) async fn deploy_project(
     if apps.is_empty() {
         return definitions.orphans().apply(services, timeout, &printer).await;
     }
-    let change = Box::pin(Rollout::of(&definitions).send(services, apps, true, timeout, &printer)).await?;
+    let change = Box::pin(Rollout::of(definitions).send(services, apps, true, timeout, &printer)).await?;
     drop(lock);
     wait::settled_and_stable(services, &change, timeout, &printer).await
 }

@@ -42,6 +42,7 @@ impl Context {
         Ok(Request {
             services: services.to_vec(),
             creates_no_containers: !self.creates_containers,
+            needs_no_services: self.flags.all_resources || !self.creates_containers,
             ..self.flags.request()?
         })
     }

@@ -84,6 +84,8 @@ pub struct Request {
     /// Whether the caller creates no containers. Then what only containers need may be missing: the files in `env_file`, and
     /// the variables of secrets and configs. That always holds for the services that `services` do not need.
     pub creates_no_containers: bool,
+    /// Whether files with only networks and volumes are valid.
+    pub needs_no_services: bool,
 }
 
 /// A project, and what the user should know about it.
@@ -268,6 +270,7 @@ fn typed_project(
         folder: &part.folder,
         profiles: &discover::profiles(request, &part.variables),
         services: &request.services,
+        needs_no_services: request.needs_no_services,
     };
     let mut project = typed::project(document, &choices, texts, diagnostics)?;
     let platform = part.variables.get("DOCKER_DEFAULT_PLATFORM").filter(|text| !text.is_empty());

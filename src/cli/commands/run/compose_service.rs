@@ -18,6 +18,7 @@ use mesita_deploy::local::folder::{self, DiskFiles};
 use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::project::foreign_owner::RefusalWatch;
+use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::sources::{ComposeServices, Definitions};
 use mesita_deploy::project::start::{Destination, Start};
 use mesita_deploy::services::client::MarathonClient;
@@ -45,6 +46,8 @@ struct Plan {
     task: Value,
     /// The services that it depends on.
     dependencies: Vec<Value>,
+    /// Sends these services to the cluster.
+    rollout: Rollout,
 }
 
 impl Plan {
@@ -58,7 +61,7 @@ impl Plan {
         if let Some(labels) = task["labels"].as_object_mut().filter(|_| arguments.no_deps) {
             labels.remove(DEPENDS_ON);
         }
-        Ok(Self { task, dependencies })
+        Ok(Self { task, dependencies, rollout: Rollout::default() })
     }
 }
 
@@ -87,11 +90,12 @@ pub(crate) async fn run(
     let mut interrupt = Interrupt::install()?;
     // Dropped when the task has ended, and with it a cluster that this command started.
     let files = definitions.hold_files();
+    let rollout = Rollout { compose: definitions.compose.clone(), ..Rollout::default() };
     let apps = tokio::select! {
         apps = Box::pin(definitions.into_apps_for(running.as_ref(), &printer)) => apps?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    let plan = Plan::new(apps, arguments, &variables)?;
+    let plan = Plan { rollout, ..Plan::new(apps, arguments, &variables)? };
     let (target, _stay) = match destination {
         Destination::Running(cluster, stay) => (cluster.target, stay),
         Destination::New(lock) => {
@@ -186,7 +190,7 @@ async fn run_in(
     let refusals = RefusalWatch::begin(&services, started).await?;
     let mut timeout = arguments.timeout;
     if !missing.is_empty() {
-        services.deploy(&missing, false, &printer).await?;
+        Box::pin(plan.rollout.send(&services, &missing, false, DEPENDENCIES_TIMEOUT, &printer)).await?;
         timeout += DEPENDENCIES_TIMEOUT;
     }
     drop(lock);
@@ -244,7 +248,7 @@ mod tests {
             let Command::Run(arguments) = cli.command else { panic!("another command") };
             Plan::new(vec![app("db", ""), app("web", "db=healthy")], &arguments, &[]).expect("a plan")
         };
-        let Plan { task, dependencies } = plan(&["web", "ls"]);
+        let Plan { task, dependencies, .. } = plan(&["web", "ls"]);
         assert_eq!(
             (&task["labels"]["mesita/depends-on"], &task["args"]),
             (&json!("db=healthy"), &json!(["ls"]))

@@ -36,6 +36,8 @@ pub(super) struct Choices<'a> {
     pub(super) profiles: &'a [String],
     /// Services that the user named. Their profiles are active too.
     pub(super) services: &'a [String],
+    /// Whether files with only networks and volumes are valid.
+    pub(super) needs_no_services: bool,
 }
 
 /// Reads the merged document. None if it is no mapping.
@@ -65,7 +67,7 @@ pub(super) fn project(
         };
         read_definitions(fields, &mut project, &mut definitions);
         let services = fields.get("services").map(|cursor| cursor.entries()).unwrap_or_default();
-        if services.is_empty() {
+        if services.is_empty() && !choices.needs_no_services {
             fields.cursor.missing("services");
         }
         read_services(&services, choices, &mut definitions, texts, &mut project, diagnostics);

@@ -141,7 +141,7 @@ pub(in crate::containerizer) fn read_ahead(
         counter.send_modify(|taken| *taken += size_of_part(&part));
         Some((part, (received, counter)))
     });
-    output.boxed()
+    output.fuse().boxed()
 }
 
 fn size_of_part(part: &Result<Output, ExecError>) -> u64 {
