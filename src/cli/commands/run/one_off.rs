@@ -9,6 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::docker::{Mount, MountSource, Parameter};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, ONE_OFF, RESTART, SERVICE, WITH_RESTART};
 use mesita_api::tasks::SPOOL_VARIABLE;
 use mesita_api::v1::{self, TaskState};
@@ -53,8 +54,6 @@ const REMOVED_KEYS: [&str; 17] = [
 ];
 /// Flags of `docker run` that only one container can have.
 const UNIQUE_PARAMETERS: [&str; 4] = ["publish", "p", "mac-address", "hostname"];
-/// Parts of the flag `network` that only one container can have.
-const UNIQUE_NETWORK_PARTS: [&str; 4] = ["alias=", "ip=", "ip6=", "mac-address="];
 
 /// Makes the definition of the one-off task that the arguments ask for.
 pub(crate) fn task_of(service: &Value, arguments: &Run, variables: &[(String, String)]) -> Value {
@@ -127,14 +126,12 @@ fn definition(service: &Value, number: u32, command: Vec<String>, variables: &[(
     }
     if let Some(parameters) = parameters_of(&mut app) {
         parameters.retain(|one| !UNIQUE_PARAMETERS.iter().any(|key| one["key"] == *key));
-        for network in parameters.iter_mut().filter(|one| one["key"] == "network" || one["key"] == "net") {
-            let parts = network["value"].as_str().unwrap_or_default().split(',');
-            let common =
-                parts.filter(|part| !UNIQUE_NETWORK_PARTS.iter().any(|unique| part.starts_with(unique)));
-            network["value"] = common.collect::<Vec<_>>().join(",").into();
-        }
-        for mount in parameters.iter_mut().filter(|one| one["key"] == "mount") {
-            mount["value"] = without_own_volume(mount["value"].as_str().unwrap_or_default()).into();
+        for flag in parameters {
+            let text = |field: &str| flag[field].as_str().unwrap_or_default();
+            let parsed = Parameter::parse(text("key"), text("value")).ok();
+            if let Some(shared) = parsed.and_then(shared_form) {
+                flag["value"] = shared.to_flag().1.into();
+            }
         }
     }
     app
@@ -150,14 +147,22 @@ fn take_docker_type(app: &mut Value) {
     }
 }
 
-/// A volume to which the compose file gives no name belongs to one instance. The task gets a new one instead, which the
-/// engine removes with the container.
-fn without_own_volume(mount: &str) -> String {
-    let label = format!("volume-label={SERVICE}=");
-    if !mount.split(',').any(|part| part.starts_with(&label)) {
-        return mount.to_owned();
+/// A parameter without what only one container can have. `None` if it stays as it is.
+fn shared_form(mut parameter: Parameter) -> Option<Parameter> {
+    let before = parameter.clone();
+    match &mut parameter {
+        Parameter::Network(endpoint) => {
+            endpoint.aliases.clear();
+            (endpoint.ipv4, endpoint.ipv6, endpoint.mac_address) = (None, None, None);
+        }
+        // A volume to which the compose file gives no name belongs to one instance. The task gets a new one instead, which
+        // the engine removes with the container.
+        Parameter::Mount(Mount { source: MountSource::Volume { name, labels, .. }, .. }) if labels.contains_key(SERVICE) => {
+            *name = None;
+        }
+        _ => {}
     }
-    mount.split(',').filter(|part| !part.starts_with("source=")).collect::<Vec<_>>().join(",")
+    (parameter != before).then_some(parameter)
 }
 
 /// Replaces the command of an app, as a shell would start it.
@@ -401,8 +406,9 @@ mod tests {
     fn a_one_off_task_gets_new_volumes_where_the_file_names_none() {
         let own = "type=volume,source=n_db_1a,target=/data,volume-label=mesita/service=db";
         let named = "type=volume,source=n_data,target=/data";
-        assert_eq!(without_own_volume(own), "type=volume,target=/data,volume-label=mesita/service=db");
-        assert_eq!(without_own_volume(named), named);
+        let shared = |value| shared_form(Parameter::parse("mount", value).expect(value)).map(|one| one.to_flag().1);
+        assert_eq!(shared(own).as_deref(), Some("type=volume,target=/data,volume-label=mesita/service=db"));
+        assert_eq!(shared(named), None);
     }
 
     #[test]
