@@ -11,7 +11,7 @@ use mesita::master::core::Config;
 use mesita::master::run::Handle as Master;
 use mesita::registry::run::{Registry, RegistryConfig};
 use mesita::secrets::SecretKeys;
-use mesita::service::run::{Handle as Services, Prober};
+use mesita::service::run::{Handle as Services, MasterHandles, Prober};
 use mesita::storage::MemoryStore;
 use tokio::sync::mpsc;
 
@@ -25,15 +25,15 @@ pub(crate) async fn start_master(
     let registry = Registry::start(jobs, store, config, None, Arc::clone(clock)).await.unwrap();
     let (config, log) = (Config::new(address), Diagnostics::default());
     let master = Master::start(jobs, config, registry.clone(), Arc::clone(clock), log);
-    let (scheduler, keys) = (Arc::clone(&master) as _, SecretKeys::default());
+    let handles = MasterHandles { scheduler: master.clone(), operator: master.clone() };
     let services = Services::start(
         jobs,
         registry.clone(),
-        scheduler,
+        handles,
         Arc::clone(clock),
         Prober::Simulated,
         address,
-        keys,
+        SecretKeys::default(),
     );
     (registry, master, services)
 }

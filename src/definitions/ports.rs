@@ -190,13 +190,8 @@ mod tests {
     #[test]
     fn ports_collide_on_the_same_address_and_protocol() {
         let used = |values: &[&str]| {
-            let parameters: Vec<_> =
-                values.iter().map(|value| json!({ "key": "publish", "value": value })).collect();
-            let docker = json!({ "image": "x", "parameters": parameters });
-            published(
-                &serde_json::from_value(json!({ "id": "/a", "container": { "docker": docker } }))
-                    .expect("an app"),
-            )
+            let parse = |value: &&str| Parameter::parse("publish", value).expect(value);
+            published(values.iter().map(parse).collect::<Vec<_>>().iter())
         };
         let first = used(&["8080:80"])[0];
         let others = ["8080:81", "127.0.0.1:8080:80", "[::1]:8080:80/tcp", "8081:80", "8080:80/udp"];

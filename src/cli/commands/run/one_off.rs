@@ -157,7 +157,9 @@ fn shared_form(mut parameter: Parameter) -> Option<Parameter> {
         }
         // A volume to which the compose file gives no name belongs to one instance. The task gets a new one instead, which
         // the engine removes with the container.
-        Parameter::Mount(Mount { source: MountSource::Volume { name, labels, .. }, .. }) if labels.contains_key(SERVICE) => {
+        Parameter::Mount(Mount { source: MountSource::Volume { name, labels, .. }, .. })
+            if labels.contains_key(SERVICE) =>
+        {
             *name = None;
         }
         _ => {}
@@ -406,7 +408,8 @@ mod tests {
     fn a_one_off_task_gets_new_volumes_where_the_file_names_none() {
         let own = "type=volume,source=n_db_1a,target=/data,volume-label=mesita/service=db";
         let named = "type=volume,source=n_data,target=/data";
-        let shared = |value| shared_form(Parameter::parse("mount", value).expect(value)).map(|one| one.to_flag().1);
+        let shared =
+            |value| shared_form(Parameter::parse("mount", value).expect(value)).map(|one| one.to_flag().1);
         assert_eq!(shared(own).as_deref(), Some("type=volume,target=/data,volume-label=mesita/service=db"));
         assert_eq!(shared(named), None);
     }

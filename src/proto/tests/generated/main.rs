@@ -60,8 +60,12 @@ fn the_service_between_nodes_is_current() -> Outcome {
 #[test]
 fn the_services_of_buildkit_are_current() -> Outcome {
     compare("../deploy/image_builder/generated", |out| {
-        let session =
-            ["buildkit/session.proto", "buildkit/health.proto", "buildkit/secrets.proto", "buildkit/ssh.proto"];
+        let session = [
+            "buildkit/session.proto",
+            "buildkit/health.proto",
+            "buildkit/secrets.proto",
+            "buildkit/ssh.proto",
+        ];
         grpc(out).build_client(false).bytes(".").compile_fds(compile(&session)?)?;
         let control = compile(&["buildkit/control.proto"])?;
         grpc(out).build_server(false).bytes(".").btree_map(".").compile_fds(control)?;
