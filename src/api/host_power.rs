@@ -13,6 +13,7 @@ use std::path::{Component, Path};
 
 use super::discovery::VIP_PREFIX;
 use super::docker::{MountSource, Parameter};
+use super::kept_container::{HOOKS, Hooks, KEPT_CONTAINER};
 use super::marathon::{App, LinuxInfo, Pod, Volume};
 use super::task_labels::{self, NETWORKS};
 use super::v1::offer::operation::Type as OperationType;
@@ -39,7 +40,8 @@ const SECRETS: &str = "secrets of the cluster";
 const GPUS: &str = "the GPUs of the host";
 const ISOLATION: &str = "another isolation than the default";
 
-/// Checks that an app runs ordinary containers.
+/// Checks that an app runs ordinary containers. They may outlive their tasks, but a caller in a container must not be the
+/// one that sets [`KEPT_CONTAINER`].
 ///
 /// # Errors
 /// What the app has that is not ordinary.
@@ -61,7 +63,8 @@ pub fn check_app(app: &App) -> Result<(), String> {
     check_parameters(docker.parameters.iter().map(|one| (&*one.key, &*one.value)), is_host_network)?;
     let ports = app.port_definitions.iter().flatten().map(|port| &port.labels);
     let ports = ports.chain(app.mappings().iter().map(|port| &port.labels));
-    ports.chain([&app.labels]).try_for_each(check_labels)
+    let mut labels = ports.flatten().chain(app.labels.iter().filter(|(key, _)| *key != KEPT_CONTAINER));
+    labels.try_for_each(|(key, value)| check_label(key, value))
 }
 
 fn check_volume(app: &App, volume: &Volume) -> Result<(), String> {
@@ -217,8 +220,18 @@ fn check_task_labels(own: Option<&v1::Labels>, discovery: Option<&v1::DiscoveryI
     labels.try_for_each(|label| check_label(&label.key, label.value.as_deref().unwrap_or_default()))
 }
 
-/// Refuses the labels that change the addresses and routes of the host.
+/// Refuses the labels that change the addresses and routes of the host, or that reach beyond the task's own container.
 fn check_label(key: &str, value: &str) -> Result<(), String> {
+    // Such a container can take the name and the volumes of another one.
+    refuse_if(key == KEPT_CONTAINER, &format!("the label {KEPT_CONTAINER}"))?;
+    if key == HOOKS {
+        let hooks: Hooks = serde_json::from_str(value).map_err(|_| format!("an invalid label {HOOKS}"))?;
+        refuse_if(!hooks.pre_start.is_empty(), "a pre_start hook")?;
+        refuse_if(
+            hooks.post_start.iter().chain(&hooks.pre_stop).any(|hook| hook.privileged),
+            "a privileged hook",
+        )?;
+    }
     // Moreover, mesita itself connects to the port behind a virtual address, so its API would trust that connection.
     refuse_if(key.starts_with(VIP_PREFIX), &format!("the virtual address {key}={value}"))?;
     if key != NETWORKS {

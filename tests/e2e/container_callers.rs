@@ -211,6 +211,13 @@ fn a_container_runs_containers_but_no_processes() {
     deploy.args(["deploy", "--addr", &relay.address]).arg(&file).env("MESITA_TOKEN", "unknown");
     let deployed = output_of(deploy.stdin(Stdio::null()));
     assert!(deployed.status.success(), "{deployed:?}");
+    let kept = json!({ "labels": { "mesita/container": "{}" } }).to_string();
+    let (path, json) = (format!("/v2/apps/{name}/plain"), ("Content-Type", "application/json"));
+    let (status, said) = request(&relay.address, "PUT", &path, &[json], kept.as_bytes());
+    assert!(
+        status == 401 && String::from_utf8_lossy(&said).contains("a new label mesita/container"),
+        "{status}"
+    );
 
     // Root in a real container on the host network, even in the PID namespace of the host.
     let post = format!(

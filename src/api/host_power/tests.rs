@@ -47,6 +47,8 @@ fn an_app_may_have_only_data_of_its_own() {
 fn an_app_may_not_change_the_host() {
     let networks = |settings: Value| json!({ NETWORKS: json!({ "n": settings }).to_string() });
     assert_eq!(app("labels", networks(json!({ "internal": true }))), Ok(()));
+    let hook = |kind: &str, privileged: bool| json!({ HOOKS: json!({ kind: [{ "privileged": privileged }] }).to_string() });
+    assert_eq!(app("labels", hook("postStart", false)), Ok(()));
     for (path, value) in [
         ("container", json!({ "type": "MESOS" })),
         ("container/docker/privileged", json!(true)),
@@ -55,6 +57,9 @@ fn an_app_may_not_change_the_host() {
         ("gpus", json!(1)),
         ("portDefinitions", json!([{ "port": 0, "labels": { "VIP_0": "/a:80" } }])),
         ("readinessChecks", json!([{ "preserveLastResponse": true }])),
+        ("labels", hook("postStart", true)),
+        ("labels", hook("preStop", true)),
+        ("labels", hook("preStart", false)),
         ("labels", networks(json!({ "driver": "macvlan" }))),
         ("labels", networks(json!({ "subnet": "10.0.0.0/8" }))),
     ] {
@@ -113,6 +118,7 @@ fn a_framework_may_only_launch_ordinary_containers() {
         ("command/uris", json!([{ "value": "/etc/hostname" }])),
         ("executor", executor.clone()),
         ("resources", json!([disk])),
+        ("labels", json!({ "labels": [{ "key": KEPT_CONTAINER, "value": "{}" }] })),
         ("discovery", json!({ "visibility": "FRAMEWORK", "ports": { "ports": [port] } })),
     ] {
         let task = with(task(), path, value);

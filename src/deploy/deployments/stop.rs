@@ -6,7 +6,7 @@ use mesita_api::projects::{Leftovers, ProjectChange, Removal, Verdict};
 
 use super::wait;
 use crate::services::client::MarathonClient;
-use crate::services::projects::ProjectClient;
+use crate::services::projects::{ProjectClient, if_allowed};
 use crate::services::state::Service;
 use crate::{ClientError, Exit, Reporter};
 
@@ -56,10 +56,12 @@ pub async fn delete_project(
     let names = list.iter().map(|service| service.name.clone()).collect();
     let leftovers = Leftovers { one_offs: true, ..Leftovers::default() };
     let removal = Removal { services: Some(names), leftovers, ..Removal::default() };
-    let release = client.change(&ProjectChange::Delete(removal)).await?.release;
+    let Some(receipt) = if_allowed(client.change(&ProjectChange::Delete(removal)).await)? else {
+        return stop_in_order(services, list, timeout, reporter).await;
+    };
     let mut progress = reporter.progress();
     list.iter().for_each(|service| progress.set(&service.name, "stopping"));
-    let verdict = tokio::time::timeout(timeout, client.verdict(release)).await;
+    let verdict = tokio::time::timeout(timeout, client.verdict(receipt.release)).await;
     progress.finish();
     let late = |_| {
         let message =

@@ -1,7 +1,7 @@
 //! Sends the apps of `up`, `dev`, `deploy` and `with` to a cluster.
 //!
 //! The services of a compose project go to its API for projects, as one release that also removes the orphans. Marathon's
-//! definitions go to `/v2`, and so does everything for a cluster without that API.
+//! definitions go to `/v2`, and so does everything for a cluster without that API, or for a caller who may not use it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use super::orphans::OrphanPolicy;
 use super::release::{self, ReleaseOptions};
 use super::sources::Definitions;
 use crate::services::client::{Change, MarathonClient};
-use crate::services::projects::ProjectClient;
+use crate::services::projects::{ProjectClient, if_allowed};
 use crate::{ClientError, Reporter};
 
 /// What a deployment needs besides its apps. The default is for apps that belong to no project.
@@ -47,16 +47,17 @@ impl Rollout {
         timeout: Duration,
         reporter: &dyn Reporter,
     ) -> Result<Change, ClientError> {
-        let Some((loaded, client)) = self.project_for(services, apps).await? else {
-            self.orphans.apply(services, timeout, reporter).await?;
-            let change = services.deploy(apps, force, reporter).await?;
-            return services.end_launch_delays(apps).await.map(|()| change);
-        };
-        let apply = Apply { waits_its_turn: !force, ..self.request(loaded, &client, apps).await? };
-        let list = services.list().await?;
-        let change = services.apply(client.path(), &apply, &list, reporter).await?;
-        self.orphans.report(&list, reporter);
-        Ok(change)
+        if let Some((loaded, client)) = self.project_for(services, apps).await? {
+            let apply = Apply { waits_its_turn: !force, ..self.request(loaded, &client, apps).await? };
+            let list = services.list().await?;
+            if let Some(change) = if_allowed(services.apply(client.path(), &apply, &list, reporter).await)? {
+                self.orphans.report(&list, reporter);
+                return Ok(change);
+            }
+        }
+        self.orphans.apply(services, timeout, reporter).await?;
+        let change = services.deploy(apps, force, reporter).await?;
+        services.end_launch_delays(apps).await.map(|()| change)
     }
 
     /// What [`Rollout::send`] would do with each service, by name. `None` if it would use `/v2`, which has no dry run.
@@ -70,7 +71,7 @@ impl Rollout {
     ) -> Result<Option<BTreeMap<String, ServiceAction>>, ClientError> {
         let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
         let change = ProjectChange::Apply(self.request(loaded, &client, apps).await?);
-        Ok(Some(client.dry_run(&change).await?.actions))
+        Ok(if_allowed(client.dry_run(&change).await)?.map(|receipt| receipt.actions))
     }
 
     async fn project_for(

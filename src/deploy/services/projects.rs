@@ -137,3 +137,12 @@ impl ProjectClient {
             .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
     }
 }
+
+/// `None` if the caller may not change projects. A token for reading still serves `plan`, and a caller in a container may
+/// still change ordinary services through `/v2`.
+pub(crate) fn if_allowed<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error) if error.exit == Exit::NotAuthorized => Ok(None),
+        result => result.map(Some),
+    }
+}

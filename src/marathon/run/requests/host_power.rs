@@ -4,6 +4,7 @@
 //! deployments, and services that restart because they follow a changed one.
 
 use mesita_api::host_power::{check_app, check_pod};
+use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::MarathonError;
 use mesita_definitions::{AppSpec, AppVersion, Command, ReservationChange, State, ids};
 
@@ -29,6 +30,7 @@ fn check_command(command: &Command, state: &State) -> Result<(), String> {
     match command {
         Command::Put(plan) => {
             plan.apps.iter().try_for_each(check_version)?;
+            plan.apps.iter().try_for_each(|version| check_kept_container(version, state))?;
             let acted_on = plan.steps.iter().flatten().map(|action| &action.app_id);
             let changed = plan.apps.iter().map(|version| &version.id).chain(&plan.removed);
             changed.chain(acted_on).try_for_each(|id| check_stored(id, state))
@@ -70,6 +72,16 @@ fn check_version(version: &AppVersion) -> Result<(), String> {
     let checked =
         spec.pod.as_ref().map_or_else(|| check_app(&spec.definition), |pod| check_pod(&pod.definition));
     checked.map_err(|power| format!("{} needs a token, because it has {power}", version.id))
+}
+
+/// Checks that a version does not set or change the label with which a container can take the place of another one.
+fn check_kept_container(version: &AppVersion, state: &State) -> Result<(), String> {
+    let kept = |version: &AppVersion| AppSpec::of_version(version).ok().and_then(|spec| spec.kept);
+    let new = kept(version);
+    if new.is_none() || new == state.apps().get(&version.id).and_then(|entry| kept(&entry.current)) {
+        return Ok(());
+    }
+    Err(format!("{} needs a token, because it has a new label {KEPT_CONTAINER}", version.id))
 }
 
 fn needs_token() -> String {
