@@ -83,8 +83,12 @@ impl Drop for Project {
 
 /// What the benchmark lacks on this machine.
 fn obstacle() -> Option<String> {
-    let version = Command::new("docker-compose").args(["version", "--short"]).output();
-    if !version.is_ok_and(|version| version.stdout.starts_with(b"5.")) {
+    let version = Command::new("docker-compose").arg("version").output();
+    let version = version.map(|said| String::from_utf8_lossy(&said.stdout).into_owned()).unwrap_or_default();
+    // The build of conda-forge does not know its version, and the name may be a link to mesita.
+    if !["version v5.", "version 5.", "version dev"].iter().any(|text| version.contains(text))
+        || version.contains("mesita")
+    {
         return Some("Docker Compose v5 is not on PATH as docker-compose".to_owned());
     }
     let has = |image: &&str| {
