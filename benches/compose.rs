@@ -19,15 +19,17 @@ use support::{median, now, row};
 const ROUNDS: usize = 5;
 
 /// What is measured in each round: a name, the arguments, and the value of a variable of `web` and `worker`.
-const WORK: [(&str, &[&str], &str); 9] = [
+const WORK: [(&str, &[&str], &str); 10] = [
     ("up", &["up", "-d", "--wait"], "1"),
     ("up without a change", &["up", "-d", "--wait"], "1"),
     ("up with a change", &["up", "-d", "--wait"], "2"),
+    ("restart", &["restart"], "2"),
+    // A process that gets SIGTERM before it has a handler for it would make `down` wait for the grace period.
+    ("up after the restart", &["up", "-d", "--wait"], "2"),
     ("ps", &["ps"], "2"),
     ("exec", &["exec", "-T", "redis", "true"], "2"),
     ("logs", &["logs"], "2"),
     ("run", &["run", "--rm", "-T", "worker", "true"], "2"),
-    ("restart", &["restart"], "2"),
     ("down", &["down"], "2"),
 ];
 
