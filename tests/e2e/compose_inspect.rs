@@ -5,15 +5,25 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
+use crate::engine::engine;
 use crate::support::{DEADLINE, lines_of, signal_process, wait_for};
 
 #[test]
 fn up_prints_each_run_once_and_ends_with_the_last() {
     let Some(shop) = ComposeFolder::new() else { return };
-    let script = "echo x >> /runs; echo run $(wc -l < /runs); [ $(wc -l < /runs) != 1 ]";
+    // The second run lasts until `up` has reported the end of the first.
+    let script = "trap 'exit 0' USR1; echo x >> /runs; n=$(wc -l < /runs); echo run $n; [ $n != 2 ] || { sleep 1000 & wait; }; [ $n != 1 ]";
     shop.save(&json!({ "services": { "job": shop.service(script, json!({ "restart": "on-failure" })) } }));
-    let expected = "Attaching to job-1\njob-1  | run 1\njob-1 exited with code 1 (restarting)\njob-1  | run 2\njob-1 exited with code 0\n";
-    assert_eq!(shop.says(&["compose", "up"]), expected);
+    let mut up = shop.command(&["compose", "up"]).stdout(Stdio::piped()).spawn().expect("the program runs");
+    let lines = lines_of(&mut up);
+    for expected in
+        ["Attaching to job-1", "job-1  | run 1", "job-1 exited with code 1 (restarting)", "job-1  | run 2"]
+    {
+        assert_eq!(lines.recv_timeout(DEADLINE).expect("a line"), expected);
+    }
+    assert_eq!(engine("POST", &format!("/containers/{}-job-1/kill?signal=USR1", shop.name), b"").0, 204);
+    assert_eq!(lines.recv_timeout(DEADLINE).expect("a line"), "job-1 exited with code 0");
+    assert!(wait_for("the end of up", || up.try_wait().expect("a status")).success());
     assert_eq!(
         shop.says(&["compose", "up"]),
         "Attaching to job-1\njob-1  | run 3\njob-1 exited with code 0\n"

@@ -14,7 +14,7 @@ use crate::services::projects::ProjectClient;
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum number of these questions. The answer only changes a message, so it must not hold up the output for long.
-const MAX_EXIT_CHECKS: usize = 50;
+const MAX_EXIT_CHECKS: usize = 250;
 
 /// The label of a container with the task for which it was created.
 const TASK_LABEL: &str = "mesita.task";
@@ -52,6 +52,8 @@ fn starts_again(status: &ProjectStatus, service: &str, container: &str) -> Optio
     }
     match service.tasks.iter().find(|task| task.container.as_deref() == Some(container)) {
         _ if service.is_stopped => Some(false),
+        // The task that has exited, if the cluster has not even heard of its start, or else its successor.
+        Some(task) if ["TASK_STAGING", "TASK_STARTING"].contains(&task.state.as_str()) => None,
         Some(task) if task.state == "TASK_RUNNING" && !service.will_start => None,
         Some(task) if task.state == "TASK_RUNNING" && service.scale > 1 => None,
         _ => Some(service.will_start),
@@ -102,6 +104,7 @@ mod tests {
     fn the_cluster_decides_on_a_restart_once_it_has_heard_of_the_exit() {
         let web = BTreeSet::from(["web".to_owned()]);
         for (state, will_start, again, is_active) in [
+            ("TASK_STARTING", true, None, true),
             ("TASK_RUNNING", false, None, true),
             ("TASK_FAILED", true, Some(true), true),
             ("TASK_FAILED", false, Some(false), false),
