@@ -130,7 +130,7 @@ pub async fn copy_in(
     task.write_files(directory, pack(path, name.into())).await.map_err(ClientError::new)
 }
 
-/// Finds the path to which symbolic links in a task lead, and what the task has there.
+/// Resolves symbolic links in the files of a task. Returns the final path, and the kind of the file if it exists.
 async fn follow(task: &dyn RunningTask, path: &str) -> Result<(String, Option<FileKind>), ClientError> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {

@@ -385,7 +385,7 @@ pub(super) fn seconds(clock: &SystemClock) -> i64 {
     clock.now().wall.nanos() / 1_000_000_000
 }
 
-/// The containers of a project, whoever owns them.
+/// Lists the containers of a project: those of every cluster, and those of Docker Compose.
 pub(super) async fn of_project(
     client: &Docker,
     project: &str,
