@@ -11,6 +11,7 @@ pub mod discovery;
 pub mod docker;
 pub mod documents;
 mod error;
+pub mod faults;
 pub mod fetch;
 pub mod history;
 pub mod host_power;

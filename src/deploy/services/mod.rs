@@ -3,6 +3,7 @@
 pub mod agent_names;
 pub mod change_signal;
 pub mod client;
+pub mod faults;
 pub mod followed_cluster;
 pub mod groups;
 pub mod instances;
