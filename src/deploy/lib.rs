@@ -9,7 +9,7 @@
 //! 4. [`services::client::MarathonClient::deploy`] sends them, and [`deployments::wait::settled`] waits for the verdict.
 //!
 //! Each module uses only those before it: [`local`], [`cluster`], [`services`], [`logs`], [`deployments`],
-//! [`image_builder`], [`project`], [`watch`].
+//! [`image_builder`], [`project`], [`watch`], [`testing`].
 
 pub mod cluster;
 pub mod containers;
@@ -23,6 +23,7 @@ pub mod logs;
 pub mod project;
 mod reporter;
 pub mod services;
+pub mod testing;
 pub mod watch;
 
 pub use error::ClientError;

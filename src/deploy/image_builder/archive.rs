@@ -52,7 +52,7 @@ pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, String> {
 }
 
 /// The patterns of the first file that excludes paths: one that belongs to the Dockerfile, or one of the context.
-fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>, String> {
+pub(super) fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>, String> {
     let of_dockerfile = IGNORE_FILES.map(|ending| {
         let mut path = dockerfile.as_os_str().to_owned();
         path.push(ending);

@@ -27,6 +27,7 @@ mod event;
 mod facts;
 mod gaps;
 mod grants;
+mod inputs;
 mod links;
 mod options;
 mod output;
@@ -45,6 +46,7 @@ use std::time::Duration;
 
 pub use error::{BuildFailure, PrepareError};
 pub use event::{Events, ImageEvent};
+pub use inputs::digest_of_files;
 use mesita_api::docker::check_image;
 use mesita_compose::apps::{ImageFacts, image_name};
 use mesita_compose::reader::model::{PullPolicy, Service};

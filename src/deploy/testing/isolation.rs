@@ -1,0 +1,275 @@
+//! Changes a project so that any number of copies can run beside each other, and beside the original. Uses no disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::{
+    HostPort, MountSource, Network, NetworkMode, Port, Protocol, Service, Volume,
+};
+
+/// Networks that every engine has. A project cannot get a copy of them.
+const ENGINE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
+/// Time between the health checks of a container until the first one succeeds, in milliseconds. Each check starts a process
+/// through the engine, so shorter times slow down the start that they wait for.
+const START_INTERVAL_MS: u64 = 100;
+
+/// What [`isolate`] needs to know.
+pub(super) struct Isolation<'a> {
+    /// The new name of the project.
+    pub(super) name: &'a str,
+    /// Further TCP ports that the test wants to reach, with their services.
+    pub(super) published: &'a [(String, u16)],
+    /// Whether a path of this machine is missing or an empty folder.
+    pub(super) is_empty: &'a dyn Fn(&Path) -> bool,
+}
+
+/// Makes everything that a project creates its own. Returns a warning for each change that its programs may notice.
+pub(super) fn isolate(project: &mut Project, isolation: &Isolation<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    isolation.name.clone_into(&mut project.name);
+    replace_container_names(project);
+    publish_ports(project, isolation.published);
+    own_networks(project, &mut warnings);
+    replace_empty_folders(project, isolation.is_empty, &mut warnings);
+    own_volumes(project, isolation.is_empty, &mut warnings);
+    for (name, service) in &mut project.services {
+        // Each cluster believes that it has the whole machine, so reservations would only keep services from starting.
+        (service.resources.cpus_reservation, service.resources.memory_reservation_bytes) = (None, None);
+        service.healthcheck.get_or_insert_default().start_interval_ms.get_or_insert(START_INTERVAL_MS);
+        if service.networking.mode == NetworkMode::Host {
+            warnings.push(format!("{name} uses the network of the host, so parallel tests share its ports"));
+        }
+    }
+    warnings
+}
+
+/// The service whose containers have the ports of `name`: the service itself, unless it uses the network of another one.
+pub(super) fn network_owner<'a>(project: &'a Project, name: &'a str) -> &'a str {
+    // The reader refuses cycles, because each such service depends on the other.
+    match project.services.get(name).map(|service| &service.networking.mode) {
+        Some(NetworkMode::Service(owner)) => network_owner(project, owner),
+        _ => name,
+    }
+}
+
+/// Turns each `container_name` into a name in the networks of its service.
+fn replace_container_names(project: &mut Project) {
+    let mut services = BTreeMap::new();
+    for (name, service) in &mut project.services {
+        let Some(container) = service.container_name.take() else { continue };
+        if let NetworkMode::Networks(networks) = &mut service.networking.mode {
+            networks.iter_mut().for_each(|network| network.aliases.push(container.clone()));
+        }
+        services.insert(container, name.clone());
+    }
+    for service in project.services.values_mut() {
+        if let NetworkMode::Container(container) = &service.networking.mode
+            && let Some(owner) = services.get(container)
+            && service.depends_on.contains_key(owner)
+        {
+            service.networking.mode = NetworkMode::Service(owner.clone());
+        }
+    }
+}
+
+/// Publishes each port that the files or the test name once, on a free port of the loopback address.
+fn publish_ports(project: &mut Project, published: &[(String, u16)]) {
+    let mut wanted: BTreeMap<String, BTreeSet<(u16, Protocol)>> = BTreeMap::new();
+    for (name, service) in &project.services {
+        let networking = &service.networking;
+        let ports = wanted.entry(network_owner(project, name).to_owned()).or_default();
+        ports.extend(networking.ports.iter().map(|port| (port.container_port, port.protocol)));
+        ports.extend(networking.exposed_ports.iter().map(|port| (port.container_port, port.protocol)));
+        ports.extend(published.iter().filter(|(own, _)| own == name).map(|(_, port)| (*port, Protocol::Tcp)));
+    }
+    for (name, service) in &mut project.services {
+        let has_ports = !matches!(
+            service.networking.mode,
+            NetworkMode::Host | NetworkMode::None | NetworkMode::Container(_)
+        );
+        let ports = wanted.remove(name).filter(|_| has_ports).unwrap_or_default().into_iter();
+        let ports =
+            ports.filter(|(_, protocol)| *protocol != Protocol::Sctp).map(|(container_port, protocol)| {
+                Port {
+                    position: service.position.clone(),
+                    container_port,
+                    host_port: HostPort::Any,
+                    host_ip: Some(Ipv4Addr::LOCALHOST.into()),
+                    protocol,
+                    name: None,
+                }
+            });
+        service.networking.ports = ports.collect();
+    }
+}
+
+/// Makes each network a plain bridge network of the project, with addresses that the engine chooses.
+fn own_networks(project: &mut Project, warnings: &mut Vec<String>) {
+    // Several keys can mean the same network.
+    let mut names = BTreeMap::new();
+    for (key, network) in &mut project.networks {
+        if ENGINE_NETWORKS.contains(&network.name.as_str()) {
+            continue;
+        }
+        if network.is_external {
+            warnings.push(format!(
+                "the test gets a new network instead of the external network {}",
+                network.name
+            ));
+        }
+        if !network.ranges.is_empty() {
+            warnings.push(format!(
+                "the network {key} gets a free subnet instead of its fixed one; services must find each other by name"
+            ));
+        }
+        let name = names.entry(network.name.clone()).or_insert_with(|| format!("{}_{key}", project.name));
+        *network = Network {
+            position: network.position.take(),
+            name: name.clone(),
+            is_internal: network.is_internal,
+            labels: std::mem::take(&mut network.labels),
+            has_ipv6: network.has_ipv6 && network.ranges.is_empty(),
+            ..Network::default()
+        };
+    }
+    for (name, service) in &mut project.services {
+        let NetworkMode::Networks(networks) = &mut service.networking.mode else { continue };
+        for network in networks {
+            for address in [network.ipv4_address.take(), network.ipv6_address.take()].into_iter().flatten() {
+                warnings.push(format!("{name} gets a free address instead of {address}"));
+            }
+        }
+    }
+}
+
+/// Replaces the folders in which containers would create their data by volumes. Services that share a folder share its volume.
+fn replace_empty_folders(
+    project: &mut Project,
+    is_empty: &dyn Fn(&Path) -> bool,
+    warnings: &mut Vec<String>,
+) {
+    let mounts = project.services.values().flat_map(|service: &Service| &service.mounts);
+    let mut keys: BTreeMap<PathBuf, String> = BTreeMap::new();
+    for mount in mounts.filter(|mount| !mount.is_read_only) {
+        let MountSource::Bind(bind) = &mount.source else { continue };
+        if keys.contains_key(&bind.path) || !is_empty(&bind.path) {
+            continue;
+        }
+        let key = format!("folder-{:08x}", crc32c::crc32c(bind.path.as_os_str().as_encoded_bytes()));
+        let volume = Volume {
+            position: mount.position.clone(),
+            name: key.clone(),
+            is_external: false,
+            driver: None,
+            driver_options: BTreeMap::new(),
+            labels: BTreeMap::new(),
+        };
+        project.volumes.insert(key.clone(), volume);
+        keys.insert(bind.path.clone(), key);
+        warnings.push(format!("the test gets a volume instead of the empty folder {}", bind.path.display()));
+    }
+    for mount in project.services.values_mut().flat_map(|service| &mut service.mounts) {
+        if let MountSource::Bind(bind) = &mount.source
+            && let Some(key) = keys.get(&bind.path)
+        {
+            // A folder of the host hides the files of the image, too.
+            let (name, labels) = (Some(key.clone()), BTreeMap::new());
+            mount.source = MountSource::Volume { name, no_copy: true, subpath: None, labels };
+        }
+    }
+}
+
+/// Makes each volume one of the project. It keeps options only if they mount memory, or a folder with content.
+fn own_volumes(project: &mut Project, is_empty: &dyn Fn(&Path) -> bool, warnings: &mut Vec<String>) {
+    let mut names = BTreeMap::new();
+    for (key, volume) in &mut project.volumes {
+        let option = |name: &str| volume.driver_options.get(name).map_or("", String::as_str);
+        let is_folder = option("o").split(',').any(|word| word == "bind");
+        let keeps_options = option("type") == "tmpfs" || is_folder && !is_empty(Path::new(option("device")));
+        let is_elsewhere =
+            !volume.driver_options.is_empty() || volume.driver.as_ref().is_some_and(|name| name != "local");
+        if volume.is_external || is_elsewhere && !keeps_options {
+            warnings.push(format!("the test gets an empty volume instead of the volume {}", volume.name));
+            (volume.is_external, volume.driver, volume.driver_options) = (false, None, BTreeMap::new());
+        }
+        let name = names.entry(volume.name.clone()).or_insert_with(|| format!("{}_{key}", project.name));
+        volume.name.clone_from(name);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_compose::apps;
+    use serde_json::json;
+
+    use super::super::options::ProjectOptions;
+    use super::*;
+
+    /// The isolated project, its warnings, and its apps as text.
+    fn isolated(text: &str) -> (Project, Vec<String>, String) {
+        let folder = tempfile::tempdir().expect("a folder");
+        std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
+        let mut project = ProjectOptions::new(folder.path()).load().expect("valid").project;
+        let (published, is_empty) = ([("db".to_owned(), 5432)], |path: &Path| path.ends_with("empty"));
+        let warnings =
+            isolate(&mut project, &Isolation { name: "t1", published: &published, is_empty: &is_empty });
+        let mapped = apps::apps(&project, &BTreeMap::new(), &apps::Options::default()).expect("apps");
+        assert_eq!((mapped.requirements, mapped.warnings), (Vec::new(), Vec::new()));
+        (project, warnings, json!(mapped.apps).to_string())
+    }
+
+    #[test]
+    fn each_port_is_published_once_by_the_owner_of_its_network() {
+        let (project, warnings, apps) = isolated(
+            "services:
+               web: {image: a, ports: ['8080:80', '8081:80', '53:53/udp'], expose: [9000]}
+               db: {image: a, network_mode: 'service:web'}
+               host: {image: a, network_mode: host, expose: [1]}",
+        );
+        let ports = |name: &str| {
+            Vec::from_iter(project.services[name].networking.ports.iter().map(|one| one.container_port))
+        };
+        assert_eq!([ports("web"), ports("db"), ports("host")], [vec![53, 80, 5432, 9000], vec![], vec![]]);
+        assert!(!apps.contains("808") && apps.contains("127.0.0.1"), "{apps}");
+        assert_eq!(warnings, ["host uses the network of the host, so parallel tests share its ports"]);
+    }
+
+    #[test]
+    fn no_fixed_name_or_address_stays() {
+        let (project, warnings, apps) = isolated(
+            "services:
+               web:
+                 image: a
+                 container_name: front
+                 mem_reservation: 900g
+                 networks: {inner: {ipv4_address: 10.9.0.2}, outer: {}}
+                 volumes: ['one:/1', 'two:/2', 'old:/3', 'nfs:/4', 'plain:/5']
+             \nnetworks: {inner: {name: fixed, ipam: {config: [{subnet: 10.9.0.0/24}]}}, outer: {external: true}}\
+             \nvolumes: {one: {name: fixed}, two: {name: fixed}, old: {external: true}, plain: {},
+                nfs: {driver_opts: {type: nfs, device: ':/fixed'}}}",
+        );
+        for word in ["shop", "fixed", "10.9.", "container-name", "921600"] {
+            assert!(!apps.contains(word), "{word} in {apps}");
+        }
+        assert!(apps.contains("front"), "{apps}");
+        let names = Vec::from_iter(project.volumes.values().map(|volume| volume.name.as_str()));
+        assert_eq!(names, ["t1_nfs", "t1_old", "t1_one", "t1_plain", "t1_one"]);
+        assert_eq!(warnings.len(), 5, "{warnings:#?}");
+    }
+
+    #[test]
+    fn services_share_the_volume_that_replaces_an_empty_folder() {
+        let (project, _, _) = isolated(
+            "services: {web: {image: a, volumes: ['./empty:/in:ro', './code:/app']}, db: {image: a, volumes: ['./empty:/out']}}",
+        );
+        let (web, db) = (&project.services["web"].mounts, &project.services["db"].mounts);
+        let source = |target: &str| &web.iter().find(|mount| mount.target == target).expect("mounted").source;
+        assert!(
+            matches!(db[0].source, MountSource::Volume { no_copy: true, .. })
+                && *source("/in") == db[0].source
+        );
+        assert!(matches!(source("/app"), MountSource::Bind(_)));
+    }
+}

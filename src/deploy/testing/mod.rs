@@ -1,0 +1,46 @@
+//! Compose projects inside tests: each has a name, ports, networks and volumes of its own, and leaves nothing behind.
+//!
+//! `mesita::Cluster::up` and the command line share this module. It reaches the cluster over HTTP, and the containers
+//! through the Docker engine. [`up`] takes this way:
+//!
+//! 1. `options::ProjectOptions::load` reads the files, with the variables and overrides of the test.
+//! 2. `isolation::isolate` renames the project, and takes from it what parallel tests would share.
+//! 3. `record::Record::create` notes on disk that this process owns the project, and `record::remove_abandoned` removes the
+//!    projects of processes that were killed.
+//! 4. `images::Builds::provide` builds the images, unless an earlier test has built them from the same files.
+//! 5. `remote::RemoteProject::release` has the cluster run the services, and waits for its verdict.
+//! 6. `ownership::Ownership` removes everything when the project is dropped.
+//!
+//! A [`Project`] hands out [`Service`]s and [`Link`]s. `addresses` gives the ports of containers addresses that never change,
+//! `health` decides when a wait is over, `report` describes a failure, and [`checkpoint`] saves and restores volumes.
+
+mod addresses;
+pub mod checkpoint;
+mod command;
+mod deployment;
+mod error;
+mod faults;
+mod files;
+mod health;
+mod images;
+mod isolation;
+mod logs;
+mod options;
+mod ownership;
+mod project;
+mod record;
+mod remote;
+mod report;
+mod service;
+mod sessions;
+mod start;
+mod volume_archive;
+
+pub use command::{Command, Output};
+pub use error::ProjectError;
+pub use faults::{Link, Outage, lose_agent};
+pub use logs::LogMark;
+pub use options::ProjectOptions;
+pub use project::{Checkpoint, Project};
+pub use service::Service;
+pub use start::{TestCluster, up};

@@ -1,0 +1,168 @@
+//! The project of a test.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use mesita_api::projects::{Goal, ProjectStatus};
+
+use super::checkpoint;
+use super::deployment::Deployment;
+use super::error::ProjectError;
+use super::faults::{self, Link};
+use super::ownership::Ownership;
+use super::service::Service;
+
+/// A compose project that runs for one test, with a name, ports, networks and volumes of its own.
+///
+/// Dropping it removes all of that, and blocks meanwhile. If a panic drops it, it first prints its [report](Project::report).
+#[must_use = "dropping a project removes it"]
+pub struct Project {
+    deployment: SharedDeployment,
+    ownership: Ownership,
+    warnings: Vec<String>,
+}
+
+/// Tells the handles of services when their project ends.
+struct SharedDeployment(Arc<Deployment>);
+
+/// The saved volumes of a [`Project`]. Its files are removed with that project.
+#[derive(Clone, Debug)]
+pub struct Checkpoint {
+    directory: PathBuf,
+}
+
+impl Project {
+    pub(super) fn new(deployment: Deployment, ownership: Ownership, warnings: Vec<String>) -> Self {
+        Self { deployment: SharedDeployment(Arc::new(deployment)), ownership, warnings }
+    }
+
+    /// The name that the project has in the cluster and in the engine: that of the files, with a random ending.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.deployment.0.remote.name()
+    }
+
+    /// How the project differs from its files in ways that its programs may notice, such as a fixed address that it lost.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// All services, in the order of their names.
+    #[must_use]
+    pub fn services(&self) -> Vec<Service> {
+        let names = self.deployment.0.loaded.project.services.keys();
+        names.map(|name| Service::new(Arc::clone(&self.deployment.0), name)).collect()
+    }
+
+    /// A service, by its name in the files.
+    ///
+    /// # Errors
+    /// The project has no such service.
+    pub fn service(&self, name: &str) -> Result<Service, ProjectError> {
+        let services = &self.deployment.0.loaded.project.services;
+        if !services.contains_key(name) {
+            return Err(ProjectError::NoSuchService {
+                name: name.to_owned(),
+                known: services.keys().cloned().collect(),
+            });
+        }
+        Ok(Service::new(Arc::clone(&self.deployment.0), name))
+    }
+
+    /// The network between two services. With the same name twice, it is the one among the replicas of a service.
+    ///
+    /// # Errors
+    /// The project has no such service.
+    pub fn link(&self, from: &str, to: &str) -> Result<Link, ProjectError> {
+        let (from, to) = (self.service(from)?, self.service(to)?);
+        Ok(Link::new(&self.deployment.0.remote.target, self.name(), from.name(), to.name()))
+    }
+
+    /// Ends the faults of the project's links, and brings back the lost agents of its cluster.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn heal(&self) -> Result<(), ProjectError> {
+        faults::heal_project(&self.deployment.0.remote.target, self.name()).await
+    }
+
+    /// Waits until each service runs and is healthy, or has completed.
+    ///
+    /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy. It leaves out
+    /// the services that [`Service::stop`] has stopped. A health check notices a broken link only after its `retries`.
+    ///
+    /// # Errors
+    /// The time is over, or a service has failed by itself and has no restart policy.
+    pub async fn wait_healthy(&self, timeout: Duration) -> Result<(), ProjectError> {
+        self.deployment.0.wait_healthy(timeout).await
+    }
+
+    /// The services with their tasks.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn status(&self) -> Result<ProjectStatus, ProjectError> {
+        self.deployment.0.remote.status().await
+    }
+
+    /// The state of each service with its reasons, the active faults, and the last lines of each container.
+    pub async fn report(&self) -> String {
+        self.deployment.0.remote.report().await
+    }
+
+    /// Saves all volumes. For that, it heals the faults and stops the services, so that they write what they have in memory.
+    /// It returns when they are healthy again.
+    ///
+    /// # Errors
+    /// The disk is full, or a service does not become healthy again.
+    pub async fn checkpoint(&self) -> Result<Checkpoint, ProjectError> {
+        let Deployment { remote, timeout, .. } = &*self.deployment.0;
+        let directory =
+            self.ownership.record.directory.join(format!("checkpoint-{:016x}", rand::random::<u64>()));
+        remote.within(*timeout, "the checkpoint", checkpoint::save_in(remote, &directory)).await?;
+        Ok(Checkpoint { directory })
+    }
+
+    /// Returns to a checkpoint: heals the faults, gives the volumes exactly their saved content, and runs the services that
+    /// ran then in new containers, as many as then. It returns when they are healthy. Addresses stay the same, logs begin
+    /// anew, and services that had completed do not run again.
+    ///
+    /// # Errors
+    /// The checkpoint is of another project, or a service does not become healthy.
+    pub async fn reset(&self, checkpoint: &Checkpoint) -> Result<(), ProjectError> {
+        let (deployment, remote) = (&self.deployment.0, &self.deployment.0.remote);
+        if !checkpoint.directory.starts_with(&self.ownership.record.directory) {
+            return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
+        }
+        let resetting = async {
+            let scales = checkpoint::restore_volumes(remote, &checkpoint.directory).await?;
+            remote.release(deployment.scaled(&scales, Goal::Healthy)).await
+        };
+        remote.within(deployment.timeout, "the reset", resetting).await
+    }
+
+    /// Removes the project, as dropping it does, but without blocking.
+    ///
+    /// # Errors
+    /// Something cannot be removed.
+    pub async fn down(self) -> Result<(), ProjectError> {
+        drop(self.deployment);
+        self.ownership.end().await
+    }
+}
+
+impl fmt::Debug for Project {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_tuple("Project").field(&self.name()).finish()
+    }
+}
+
+impl Drop for SharedDeployment {
+    fn drop(&mut self) {
+        self.0.is_removed.store(true, Ordering::Release);
+    }
+}
