@@ -34,6 +34,7 @@ const PURE: &[&str] = &[
     "marathon/core",
     "agent/core",
     "agent/log_shipping/core",
+    "faults/core",
     "network/discovery/core",
     "network/proxy/core",
     "dns/core",

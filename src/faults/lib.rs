@@ -1,8 +1,38 @@
 //! Faults of the network between the containers of two services of a compose project.
+//!
+//! The packets of a link with a fault take a detour through this process. All other packets stay on the engine's network.
+//!
+//! ```text
+//!  namespace of web                     mesita                     namespace of db
+//!  route to db ─► TUN ◄─► relay ◄─► core::switch::Switch ◄─► relay ◄─► TUN ◄─ route to web
+//! ```
+//!
+//! A fault takes this way:
+//!
+//! 1. [`LinkFaults::add`] passes it to the run loop (`run::run`), which lists the containers of the engine.
+//!    `core::plan::check` refuses services that have no link.
+//! 2. `run::relays::Relays::start_missing` starts a relay beside each container of both services. `relay` says what that
+//!    is, and why.
+//! 3. `run::relays::Relays::apply` adds the routes of `core::plan::routes`.
+//! 4. `core::switch::Switch::receive` gets each packet on these routes, and holds, drops, delays or answers it.
+//! 5. The run loop repeats steps 2 and 3 whenever the engine reports a change of its containers.
+//!
+//! A fault applies to the addresses of the containers in their common networks. It does not apply to multicast, or to a
+//! connection through a published port of the host. A new container whose address is not fixed is reached by a fault
+//! only a moment after its start.
+
+mod core;
+mod relay;
+mod run;
+
+use std::sync::{Arc, OnceLock};
 
 use mesita_api::ApiError;
 use mesita_api::faults::LinkFault;
 use mesita_docker::containerizer::DataOwner;
+use tokio::sync::{mpsc, oneshot};
+
+use run::{Command, Reply};
 
 /// The settings of [`LinkFaults`].
 #[derive(Clone, Debug)]
@@ -15,33 +45,62 @@ pub struct LinkFaultsConfig {
     pub seed: u64,
 }
 
-/// The faults between services of one cluster. Clones share them.
+/// The faults between services of one cluster. Clones share them, and they end with the last clone.
 #[derive(Clone, Debug)]
-pub struct LinkFaults {}
+pub struct LinkFaults {
+    config: LinkFaultsConfig,
+    /// Leads to the run loop, which the first call starts.
+    commands: Arc<OnceLock<mpsc::UnboundedSender<Command>>>,
+}
 
 impl LinkFaults {
-    /// Does not connect to the engine.
+    /// Starts nothing. Only the first fault connects to the engine.
     #[must_use]
-    pub fn new(_config: LinkFaultsConfig) -> Self {
-        Self {}
+    pub fn new(config: LinkFaultsConfig) -> Self {
+        Self { config, commands: Arc::default() }
     }
 
-    /// Returns when the fault is in effect.
+    /// Adds a fault, and returns when it is in effect. It also applies to containers that start later.
+    ///
+    /// Faults on one link combine: delays add up, and the lowest limit counts.
     ///
     /// # Errors
-    /// The link cannot have faults.
-    pub async fn add(&self, _id: u64, _fault: LinkFault) -> Result<(), ApiError> {
-        Err(ApiError::call_not_built("of link faults"))
+    /// [`ApiError::Invalid`] if a number is beyond its limit, or the services have no link. [`ApiError::NotImplemented`]
+    /// on a platform without relays. [`ApiError::Unavailable`] if the engine fails, or after [`LinkFaults::stop`].
+    pub async fn add(&self, id: u64, fault: LinkFault) -> Result<(), ApiError> {
+        fault.effect.check()?;
+        self.ask(|reply| Command::Add(id, fault, reply)).await
     }
 
-    /// Returns when traffic flows again.
+    /// Ends a fault, and returns when the packets that it has held back are delivered.
     ///
     /// # Errors
-    /// There is no such fault.
-    pub async fn remove(&self, _id: u64) -> Result<(), ApiError> {
-        Ok(())
+    /// [`ApiError::NotFound`] if there is no such fault. [`ApiError::Unavailable`] after [`LinkFaults::stop`].
+    pub async fn remove(&self, id: u64) -> Result<(), ApiError> {
+        self.ask(|reply| Command::Remove(id, reply)).await
     }
 
-    /// Ends all faults, and waits until the relay containers are gone.
-    pub async fn stop(&self) {}
+    /// Ends all faults for good, and waits until the containers of the relays are gone.
+    pub async fn stop(&self) {
+        let commands = self.commands();
+        if commands.send(Command::Stop).is_ok() {
+            commands.closed().await;
+        }
+    }
+
+    async fn ask(&self, command: impl FnOnce(Reply) -> Command) -> Result<(), ApiError> {
+        let stopped =
+            || ApiError::Unavailable("the cluster is stopping, and its faults have ended".to_owned());
+        let (reply, answer) = oneshot::channel();
+        self.commands().send(command(reply)).map_err(|_| stopped())?;
+        answer.await.map_err(|_| stopped())?
+    }
+
+    fn commands(&self) -> &mpsc::UnboundedSender<Command> {
+        self.commands.get_or_init(|| {
+            let (commands, received) = mpsc::unbounded_channel();
+            tokio::spawn(Box::pin(run::run(self.config.clone(), received)));
+            commands
+        })
+    }
 }

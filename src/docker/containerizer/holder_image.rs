@@ -3,10 +3,7 @@
 //! It has a single program, which only waits. No registry has to be asked for it: the engine imports an archive of less
 //! than two kilobytes. Like pulled images, it stays in the engine.
 
-use bollard::query_parameters::CreateImageOptionsBuilder;
-use futures_util::StreamExt as _;
-
-use crate::engine::{explain, find_image};
+use crate::engine::{explain, find_image, import_program};
 
 /// Name of the image. The tag changes with the program.
 pub(super) const IMAGE: &str = "mesita-network-holder:1";
@@ -30,26 +27,7 @@ pub(super) async fn ensure(client: &bollard::Docker) -> Result<(), String> {
     let program = program(&architecture).ok_or_else(|| {
         format!("task groups on a named network need an engine on amd64 or arm64, and this one runs on {architecture:?}")
     })?;
-    let archive = pack(&program).map_err(|error| error.to_string())?;
-    let (repository, tag) = IMAGE.split_once(':').unwrap_or((IMAGE, "latest"));
-    let options = CreateImageOptionsBuilder::new().from_src("-").repo(repository).tag(tag).build();
-    let mut messages =
-        Box::pin(client.create_image(Some(options), Some(bollard::body_full(archive.into())), None));
-    while let Some(message) = messages.next().await {
-        message
-            .map_err(|error| format!("the engine does not import the image {IMAGE}: {}", explain(&error)))?;
-    }
-    Ok(())
-}
-
-/// The file system of the image as an archive.
-fn pack(program: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut header = tar::Header::new_gnu();
-    header.set_mode(0o755);
-    header.set_size(u64::try_from(program.len()).map_err(std::io::Error::other)?);
-    let mut archive = tar::Builder::new(Vec::new());
-    archive.append_data(&mut header, PROGRAM.trim_start_matches('/'), program)?;
-    archive.into_inner()
+    Ok(import_program(client, IMAGE, PROGRAM, &program).await?)
 }
 
 /// The program for a processor, which has the name that Docker uses. `None` for an unsupported one.
@@ -138,23 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_archive_has_one_file_that_can_be_executed() {
-        let program = program("arm64").expect("supported");
-        assert_eq!(program.len(), 120 + 7 * 4);
-        let archive = pack(&program).expect("packed");
-        let mut archive = tar::Archive::new(archive.as_slice());
-        let names: Vec<_> = archive
-            .entries()
-            .expect("valid")
-            .map(|entry| {
-                let entry = entry.expect("valid");
-                (
-                    entry.path().expect("a path").display().to_string(),
-                    entry.header().mode().ok(),
-                    entry.size(),
-                )
-            })
-            .collect();
-        assert_eq!(names, [("hold".to_owned(), Some(0o755), 148)]);
+    fn the_program_for_arm_has_its_headers_and_seven_instructions() {
+        assert_eq!(program("arm64").expect("supported").len(), 120 + 7 * 4);
     }
 }

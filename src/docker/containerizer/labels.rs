@@ -106,7 +106,8 @@ pub(super) fn of_group(
 }
 
 /// The labels that name the node to which a container or network belongs.
-pub(super) fn of_owner(owner: &DataOwner, run_id: Option<&str>) -> HashMap<String, String> {
+#[must_use]
+pub fn of_owner(owner: &DataOwner, run_id: Option<&str>) -> HashMap<String, String> {
     let mut labels = HashMap::from([
         (OWNER.to_owned(), owner.directory.display().to_string()),
         (PLACE.to_owned(), owner::place()),

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State, MountPoint};
+use mesita_api::discovery::ProjectService;
 use mesita_api::docker::{OTHER_OWNER, is_data_path};
 use mesita_api::kept_container::compose_labels;
 use mesita_os::owner::{self, Owner};
@@ -170,6 +171,14 @@ fn identify(labels: &HashMap<String, String>, project: &str) -> Option<(String, 
     };
     let is_one_off = of_compose("oneoff").is_some_and(|text| text.eq_ignore_ascii_case("true"));
     Some((of_compose("service")?, is_one_off, owner))
+}
+
+/// The service whose program runs in a container with these labels, under mesita or under Docker Compose.
+#[must_use]
+pub fn service_of_container(labels: &HashMap<String, String>) -> Option<ProjectService> {
+    let project = labels.get(labels::PROJECT).or_else(|| labels.get(COMPOSE_PROJECT))?;
+    let (service, ..) = identify(labels, project).filter(|_| !labels.contains_key(labels::CLAIM))?;
+    Some(ProjectService { project: project.clone(), service })
 }
 
 impl ProjectContainer {

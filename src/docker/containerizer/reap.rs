@@ -126,7 +126,10 @@ impl Reaper {
 
 /// Removes a container, and returns when the engine no longer lists it. The engine completes the requests of a killed
 /// node, and it lists a new container before it accepts requests for it.
-async fn remove(client: &bollard::Docker, id: &str) -> Result<(), String> {
+///
+/// # Errors
+/// The engine does not answer, refuses, or stays busy with the container.
+pub async fn remove(client: &bollard::Docker, id: &str) -> Result<(), String> {
     for _ in 0..MAX_REMOVAL_ATTEMPTS {
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         match client.remove_container(id, Some(options)).await {

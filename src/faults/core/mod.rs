@@ -1,0 +1,10 @@
+//! The decisions, without clock or I/O: which containers need which routes (`plan`), and what happens to each packet
+//! (`switch`, `lane`). `packet` and `netlink` have the formats of the kernel.
+
+mod lane;
+pub(crate) mod netlink;
+pub(crate) mod packet;
+pub(crate) mod plan;
+pub(crate) mod switch;
+#[cfg(test)]
+mod switch_tests;

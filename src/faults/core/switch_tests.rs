@@ -1,0 +1,214 @@
+//! Scripts of packets between `web`, `db` and `cache`.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use mesita_api::discovery::ProjectService;
+use mesita_api::faults::LinkEffect::{self, Cut, Delay, Hang, Limit, Reset};
+use mesita_api::faults::LinkFault;
+use mesita_base::time::Mono;
+
+use super::lane::MAX_HELD_BYTES;
+use super::netlink::Connection;
+use super::packet::{FIN, Packet, RST, SYN};
+use super::switch::{AddressOwner, Switch};
+
+const SERVICES: [&str; 3] = ["web", "db", "cache"];
+const WEB: u8 = 0;
+const DB: u8 = 1;
+const CACHE: u8 = 2;
+const ACK: u8 = 0x10;
+/// The acknowledgment number of all segments.
+const ACKNOWLEDGED: u8 = 99;
+
+fn service(index: u8) -> ProjectService {
+    ProjectService { project: "shop".to_owned(), service: SERVICES[usize::from(index)].to_owned() }
+}
+
+fn socket(index: u8) -> SocketAddr {
+    SocketAddr::new(IpAddr::from([10, 0, 0, index]), 80)
+}
+
+fn between(effect: LinkEffect) -> LinkFault {
+    LinkFault { project: "shop".into(), from: "web".into(), to: "db".into(), one_way: false, effect }
+}
+
+fn one_way(effect: LinkEffect) -> LinkFault {
+    LinkFault { one_way: true, ..between(effect) }
+}
+
+struct Script {
+    switch: Switch,
+    now: Mono,
+    without_relay: Option<u8>,
+}
+
+impl Script {
+    fn with(faults: &[LinkFault]) -> Self {
+        let mut script = Self { switch: Switch::new(1), now: Mono::default(), without_relay: None };
+        script.configure(faults);
+        script
+    }
+
+    fn configure(&mut self, faults: &[LinkFault]) {
+        let owner =
+            |index| AddressOwner { service: service(index), has_relay: self.without_relay != Some(index) };
+        let owners = [WEB, DB, CACHE].map(|index| (socket(index).ip(), owner(index)));
+        self.switch.configure(self.now, faults, owners.into());
+    }
+
+    fn tcp(&mut self, from: u8, to: u8, flags: u8, sequence: u32, data_bytes: usize) {
+        let mut bytes = Packet::forge(socket(from), socket(to), flags, sequence).bytes;
+        bytes[31] = ACKNOWLEDGED;
+        bytes.resize(bytes.len() + data_bytes, 0);
+        self.switch.receive(self.now, &service(from), bytes);
+    }
+
+    fn udp(&mut self, from: u8, to: u8) {
+        let mut bytes = Packet::forge(socket(from), socket(to), 0, 0).bytes;
+        bytes[9] = 17;
+        self.switch.receive(self.now, &service(from), bytes);
+    }
+
+    /// Runs until nothing is under way. Returns each packet with the millisecond of its arrival.
+    fn run(&mut self) -> Vec<(u128, Packet)> {
+        let mut all = Vec::new();
+        loop {
+            let millis = self.now.since_start().as_millis();
+            all.extend(self.switch.take_arrived(self.now).into_iter().map(|packet| (millis, packet)));
+            let Some(next) = self.switch.next_arrival() else { return all };
+            self.now = next;
+        }
+    }
+
+    /// The sequence numbers of what arrives, with 0 for a datagram.
+    fn sequences(&mut self) -> Vec<u32> {
+        self.run().iter().map(|(_, packet)| packet.tcp.map_or(0, |segment| segment.sequence)).collect()
+    }
+
+    fn times(&mut self) -> Vec<u128> {
+        self.run().into_iter().map(|(millis, _)| millis).collect()
+    }
+}
+
+#[test]
+fn a_cut_holds_segments_until_the_heal_and_drops_datagrams() {
+    let mut script = Script::with(&[one_way(Cut)]);
+    script.tcp(WEB, DB, SYN, 1, 0);
+    script.udp(WEB, DB);
+    script.tcp(WEB, DB, ACK, 2, 10);
+    script.tcp(DB, WEB, ACK, 3, 10);
+    script.tcp(WEB, CACHE, ACK, 4, 10);
+    assert_eq!(script.sequences(), [4, 3]);
+    script.configure(&[one_way(Cut), between(Hang)]);
+    assert_eq!(script.sequences(), [0; 0]);
+    script.configure(&[]);
+    assert_eq!(script.sequences(), [1, 2]);
+}
+
+#[test]
+fn a_long_cut_keeps_only_the_newest_segments() {
+    let mut script = Script::with(&[between(Cut)]);
+    (1..=20).for_each(|sequence| script.tcp(WEB, DB, ACK, sequence, MAX_HELD_BYTES / 4 - 40));
+    script.configure(&[]);
+    assert_eq!(script.sequences(), [17, 18, 19, 20]);
+}
+
+#[test]
+fn a_hang_passes_only_what_no_program_reads() {
+    let mut script = Script::with(&[between(Hang)]);
+    for (sequence, flags, data_bytes) in
+        [(1, SYN, 0), (2, ACK, 0), (3, ACK, 1), (4, ACK | FIN, 0), (5, RST, 0)]
+    {
+        script.tcp(DB, WEB, flags, sequence, data_bytes);
+    }
+    script.udp(DB, WEB);
+    assert_eq!(script.sequences(), [1, 2, 5]);
+    script.configure(&[]);
+    assert_eq!(script.sequences(), [3, 4]);
+}
+
+#[test]
+fn a_reset_lets_the_handshake_end_and_then_resets_both_ends() {
+    let mut script = Script::with(&[between(Reset)]);
+    let arrivals = |script: &mut Script| {
+        let segments = script.run().into_iter().filter_map(|(_, packet)| packet.tcp);
+        segments.map(|segment| (segment.destination, segment.flags, segment.sequence)).collect::<Vec<_>>()
+    };
+    let (web, db) = (socket(WEB), socket(DB));
+    script.tcp(DB, WEB, SYN | ACK, 1, 0);
+    assert_eq!(arrivals(&mut script), [(web, SYN | ACK, 1)]);
+    script.tcp(WEB, DB, ACK, 2, 0);
+    assert_eq!(arrivals(&mut script), [(db, ACK, 2), (db, RST, 2), (web, RST, ACKNOWLEDGED.into())]);
+    script.tcp(WEB, DB, ACK, 2, 10);
+    assert_eq!(arrivals(&mut script), [(db, RST, 2), (web, RST, ACKNOWLEDGED.into())]);
+    for remote in [db, socket(CACHE)] {
+        script.switch.probe(&service(WEB), Connection { local: web, remote });
+    }
+    assert_eq!(arrivals(&mut script), [(web, SYN, 0)]);
+}
+
+#[test]
+fn a_delay_is_that_of_a_round_trip() {
+    let delay = Delay { ms: 100, jitter_ms: 0 };
+    let among_replicas = LinkFault { to: "web".into(), ..one_way(delay) };
+    for (faults, peer, expected) in [
+        (vec![between(delay)], DB, [50, 100]),
+        (vec![one_way(delay)], DB, [100, 100]),
+        (vec![between(delay), one_way(delay)], DB, [150, 200]),
+        (vec![among_replicas], WEB, [50, 100]),
+    ] {
+        let mut script = Script::with(&faults);
+        script.udp(WEB, peer);
+        let there = script.times();
+        script.udp(peer, WEB);
+        assert_eq!([there, script.times()].concat(), expected);
+    }
+}
+
+#[test]
+fn jitter_uses_its_range_and_keeps_the_order() {
+    let mut script = Script::with(&[one_way(Delay { ms: 100, jitter_ms: 20 })]);
+    let mut delays = Vec::new();
+    for _ in 0..500 {
+        let sent = script.now;
+        script.udp(WEB, DB);
+        script.run();
+        delays.push(script.now.since(sent).as_millis());
+    }
+    assert_eq!((delays.iter().min(), delays.iter().max()), (Some(&80), Some(&119)));
+    (1..100).for_each(|sequence| script.tcp(WEB, DB, ACK, sequence, 1));
+    assert_eq!(script.sequences(), Vec::from_iter(1..100));
+}
+
+#[test]
+fn a_limit_spaces_packets_adds_to_a_delay_and_drops_what_exceeds_its_queue() {
+    let limit = between(Limit { bytes_per_second: 100_000 });
+    let mut script = Script::with(&[limit, one_way(Delay { ms: 7, jitter_ms: 0 })]);
+    (0..100).for_each(|sequence| script.tcp(WEB, DB, ACK, sequence, 960));
+    assert_eq!(script.times(), Vec::from_iter((1..=26).map(|count| count * 10 + 7)));
+}
+
+#[test]
+fn packets_under_way_keep_their_time_until_a_heal_delivers_them() {
+    let delay = [one_way(Delay { ms: 100, jitter_ms: 0 })];
+    for (later, expected) in [(delay.as_slice(), [100]), (&[], [30])] {
+        let mut script = Script::with(&delay);
+        script.udp(WEB, DB);
+        script.now = script.now.after(Duration::from_millis(30));
+        script.configure(later);
+        assert_eq!(script.times(), expected);
+    }
+}
+
+#[test]
+fn segments_wait_for_the_relay_of_a_container_that_starts() {
+    let faults = [one_way(Delay { ms: 100, jitter_ms: 0 })];
+    let mut script = Script { without_relay: Some(WEB), ..Script::with(&[]) };
+    script.configure(&faults);
+    script.tcp(DB, WEB, SYN | ACK, 1, 0);
+    assert_eq!(script.sequences(), [0; 0]);
+    script.without_relay = None;
+    script.configure(&faults);
+    assert_eq!(script.sequences(), [1]);
+}

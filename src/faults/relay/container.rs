@@ -1,0 +1,133 @@
+//! Starts and removes the containers of relays.
+
+use std::collections::HashMap;
+
+use bollard::Docker;
+use bollard::models::{ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig};
+use bollard::query_parameters::{AttachContainerOptionsBuilder, CreateContainerOptionsBuilder};
+use mesita_docker::containerizer::remove_own_container;
+use mesita_docker::engine::{EngineError, find_image, import_program};
+use tokio::task::JoinSet;
+
+use super::{Relay, RelayError};
+use crate::core::plan::Container;
+
+/// The label of a relay. Its value is the name of the container in whose namespace it runs.
+pub(crate) const RELAY_LABEL: &str = "mesita.relay";
+/// The compiled `program.rs`. Empty if it does not support the target.
+const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/relay"));
+const PROGRAM_PATH: &str = "/relay";
+/// The processor of the program, as Docker names it.
+const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+const TUN_PATH: &str = "/dev/net/tun";
+
+/// Starts relays, and removes their containers.
+pub(crate) struct RelayLauncher {
+    client: Docker,
+    /// The labels of the node's containers.
+    labels: HashMap<String, String>,
+    image: String,
+    removals: JoinSet<()>,
+}
+
+impl RelayLauncher {
+    pub(crate) fn new(client: Docker, labels: HashMap<String, String>) -> Self {
+        let image = format!("mesita-relay:{:08x}", crc32c::crc32c(PROGRAM));
+        Self { client, labels, image, removals: JoinSet::new() }
+    }
+
+    /// Makes sure that the engine has the image. Like pulled images, it stays there.
+    pub(crate) async fn ensure_image(&self) -> Result<(), RelayError> {
+        if PROGRAM.is_empty() {
+            return Err(RelayError::UnsupportedBuild);
+        }
+        if find_image(&self.client, &self.image).await?.is_some() {
+            return Ok(());
+        }
+        let engine = self.client.version().await.map_err(EngineError::from)?.arch.unwrap_or_default();
+        if engine != ARCHITECTURE {
+            return Err(RelayError::OtherArchitecture { own: ARCHITECTURE, engine });
+        }
+        Ok(import_program(&self.client, &self.image, PROGRAM_PATH, PROGRAM).await?)
+    }
+
+    /// Starts a relay in the namespace of a container. `on_packets` gets what the container sends through it.
+    pub(crate) async fn start(
+        &self,
+        target: &Container,
+        on_packets: impl FnMut(Vec<Vec<u8>>) + Send + 'static,
+    ) -> Result<Relay, RelayError> {
+        let name = target.names.first().unwrap_or(&target.id);
+        let refused = |error| RelayError::Start { container: name.clone(), reason: EngineError::from(error) };
+        let options = CreateContainerOptionsBuilder::new()
+            .name(&format!("mesita-relay-{:08x}", rand::random::<u32>()))
+            .build();
+        let id =
+            self.client.create_container(Some(options), self.plan(target, name)).await.map_err(refused)?.id;
+        let started = async {
+            // The relay answers at its start, so the stream must be there before.
+            let options = AttachContainerOptionsBuilder::new().stream(true).stdin(true).stdout(true).build();
+            let streams = self.client.attach_container(&id, Some(options)).await.map_err(refused)?;
+            self.client.start_container(&id, None).await.map_err(refused)?;
+            Relay::connect(id.clone(), streams, on_packets).await
+        };
+        let started = Box::pin(started).await;
+        if started.is_err() {
+            remove(self.client.clone(), id).await;
+        }
+        started
+    }
+
+    /// Ends a relay, and removes its container in the background.
+    pub(crate) fn end(&mut self, relay: Relay) {
+        while self.removals.try_join_next().is_some() {}
+        self.removals.spawn(remove(self.client.clone(), relay.into_container()));
+    }
+
+    /// Waits until the containers of ended relays are gone.
+    pub(crate) async fn wait_for_removals(&mut self) {
+        while self.removals.join_next().await.is_some() {}
+    }
+
+    fn plan(&self, target: &Container, name: &str) -> ContainerCreateBody {
+        let text = |text: &str| Some(text.to_owned());
+        let list = |text: &str| Some(vec![text.to_owned()]);
+        // Docker 20 disables IPv6 for all devices but those that it adds itself.
+        let sysctls = [("net.ipv6.conf.default.disable_ipv6".to_owned(), "0".to_owned())];
+        let host = HostConfig {
+            network_mode: Some(format!("container:{}", target.id)),
+            cap_drop: list("ALL"),
+            cap_add: list("NET_ADMIN"),
+            security_opt: list("no-new-privileges"),
+            devices: Some(vec![DeviceMapping {
+                path_on_host: text(TUN_PATH),
+                path_in_container: text(TUN_PATH),
+                cgroup_permissions: text("rw"),
+            }]),
+            sysctls: target.addresses().any(|address| address.is_ipv6()).then(|| sysctls.into()),
+            readonly_rootfs: Some(true),
+            auto_remove: Some(true),
+            log_config: Some(HostConfigLogConfig { typ: text("none"), config: None }),
+            ..HostConfig::default()
+        };
+        let mut labels = self.labels.clone();
+        labels.insert(RELAY_LABEL.to_owned(), name.to_owned());
+        ContainerCreateBody {
+            image: text(&self.image),
+            cmd: list(PROGRAM_PATH),
+            labels: Some(labels),
+            attach_stdin: Some(true),
+            attach_stdout: Some(true),
+            open_stdin: Some(true),
+            stdin_once: Some(true),
+            host_config: Some(host),
+            ..ContainerCreateBody::default()
+        }
+    }
+}
+
+async fn remove(client: Docker, id: String) {
+    if let Err(problem) = remove_own_container(&client, &id).await {
+        tracing::warn!(%problem, container = id, "cannot remove a relay");
+    }
+}

@@ -1,0 +1,185 @@
+//! The run loop: it keeps relays and routes in line with the faults and with the containers of the engine.
+
+mod containers;
+mod relays;
+mod traffic;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bollard::Docker;
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use mesita_api::ApiError;
+use mesita_api::faults::LinkFault;
+use mesita_docker::containerizer::owner_labels;
+use mesita_docker::engine::Engine;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::LinkFaultsConfig;
+use crate::core::plan::{self, Container};
+use crate::relay::{RelayError, RelayLauncher};
+use relays::Relays;
+
+/// Interval between looks at the containers without an event. They replace relays that have ended or did not start.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// Attempts to bring the faults into effect before a failure is reported. One fails if a container ends while it gets its relay.
+const MAX_ATTEMPTS: u32 = 3;
+
+pub(crate) type Reply = oneshot::Sender<Result<(), ApiError>>;
+
+#[derive(Debug)]
+pub(crate) enum Command {
+    Add(u64, LinkFault, Reply),
+    Remove(u64, Reply),
+    Stop,
+}
+
+/// Carries out commands, one at a time, until [`Command::Stop`] or until all senders are gone. The channel closes when
+/// the containers of all relays are gone.
+pub(crate) async fn run(config: LinkFaultsConfig, mut commands: mpsc::UnboundedReceiver<Command>) {
+    let engine = Engine::default();
+    let mut supervisor: Option<Supervisor> = None;
+    loop {
+        let command = match &mut supervisor {
+            Some(supervisor) => supervisor.follow_engine_until_command(&mut commands).await,
+            None => commands.recv().await,
+        };
+        match command {
+            Some(Command::Add(id, fault, reply)) => match engine.client().await {
+                Ok(client) => {
+                    let supervisor = supervisor.get_or_insert_with(|| Supervisor::new(client, &config));
+                    // A caller that has gone away does not know of the fault, and would never heal it.
+                    if let Err(Ok(())) = reply.send(supervisor.add(id, fault).await) {
+                        supervisor.remove(id).await;
+                    }
+                }
+                Err(problem) => drop(reply.send(Err(RelayError::from(problem).into()))),
+            },
+            Some(Command::Remove(id, reply)) => {
+                let was_active = match &mut supervisor {
+                    Some(supervisor) => supervisor.remove(id).await,
+                    None => false,
+                };
+                drop(reply.send(if was_active {
+                    Ok(())
+                } else {
+                    Err(ApiError::NotFound(format!("there is no fault {id}")))
+                }));
+            }
+            Some(Command::Stop) | None => break,
+        }
+    }
+    if let Some(supervisor) = supervisor {
+        supervisor.relays.stop(&supervisor.containers).await;
+    }
+}
+
+struct Supervisor {
+    client: Docker,
+    faults: BTreeMap<u64, LinkFault>,
+    /// The containers of the engine at the last look.
+    containers: Vec<Container>,
+    relays: Relays,
+    changes: Option<BoxStream<'static, ()>>,
+    /// Failures in a row. A lasting problem is logged once.
+    failed_refreshes: u32,
+}
+
+impl Supervisor {
+    fn new(client: &Docker, config: &LinkFaultsConfig) -> Self {
+        let labels = owner_labels(&config.owner, config.run_id.as_deref());
+        Self {
+            client: client.clone(),
+            faults: BTreeMap::new(),
+            containers: Vec::new(),
+            relays: Relays::new(RelayLauncher::new(client.clone(), labels), config.seed),
+            changes: None,
+            failed_refreshes: 0,
+        }
+    }
+
+    fn active(&self) -> Vec<LinkFault> {
+        self.faults.values().cloned().collect()
+    }
+
+    async fn add(&mut self, id: u64, fault: LinkFault) -> Result<(), ApiError> {
+        if self.faults.contains_key(&id) {
+            return Err(ApiError::Conflict(format!("there is a fault {id} already")));
+        }
+        self.relays.ensure_image().await?;
+        self.containers = containers::list(&self.client).await?;
+        plan::check(&fault, &self.containers).map_err(|reason| ApiError::Invalid(reason.to_string()))?;
+        self.faults.insert(id, fault);
+        let mut result = self.start_and_apply().await;
+        for _ in 1..MAX_ATTEMPTS {
+            if result.is_err() {
+                result = self.refresh().await;
+            }
+        }
+        if result.is_err() {
+            self.remove(id).await;
+        }
+        Ok(result?)
+    }
+
+    /// Returns whether there was such a fault. This cannot fail: a relay that does not obey is ended, with its routes.
+    async fn remove(&mut self, id: u64) -> bool {
+        let was_active = self.faults.remove(&id).is_some();
+        if let Err(problem) = self.relays.apply(&self.active(), &self.containers).await {
+            tracing::debug!(%problem, "a relay was ended to heal its link");
+            self.relays.wait_for_removals().await;
+        }
+        was_active
+    }
+
+    async fn start_and_apply(&mut self) -> Result<(), RelayError> {
+        let faults = self.active();
+        let started = self.relays.start_missing(&faults, &self.containers).await;
+        let applied = self.relays.apply(&faults, &self.containers).await;
+        started.and(applied)
+    }
+
+    async fn refresh(&mut self) -> Result<(), RelayError> {
+        self.containers = containers::list(&self.client).await?;
+        // The peers of a new container get their routes first, because its relay takes a while to start.
+        let applied = self.relays.apply(&self.active(), &self.containers).await;
+        applied.and(self.start_and_apply().await)
+    }
+
+    async fn follow_engine_until_command(
+        &mut self,
+        commands: &mut mpsc::UnboundedReceiver<Command>,
+    ) -> Option<Command> {
+        while !self.faults.is_empty() || !self.relays.is_empty() {
+            let changes = self.changes.get_or_insert_with(|| containers::changes(&self.client));
+            tokio::select! {
+                biased;
+                command = commands.recv() => return command,
+                change = changes.next() => if change.is_none() {
+                    self.changes = None;
+                },
+                () = tokio::time::sleep(REFRESH_INTERVAL) => {}
+            }
+            let refreshed = self.refresh().await;
+            self.failed_refreshes =
+                if refreshed.is_ok() { 0 } else { self.failed_refreshes.saturating_add(1) };
+            if let (Err(problem), MAX_ATTEMPTS) = (refreshed, self.failed_refreshes) {
+                tracing::warn!(%problem, "faults between services may not apply to all their containers");
+            }
+        }
+        self.changes = None;
+        commands.recv().await
+    }
+}
+
+impl From<RelayError> for ApiError {
+    fn from(error: RelayError) -> Self {
+        match error {
+            RelayError::UnsupportedBuild | RelayError::OtherArchitecture { .. } => {
+                Self::NotImplemented(error.to_string())
+            }
+            _ => Self::Unavailable(error.to_string()),
+        }
+    }
+}

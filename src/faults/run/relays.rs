@@ -1,0 +1,179 @@
+//! The relays of a cluster, and the order in which their routes change so that no packet is lost.
+//!
+//! A relay stays without routes after a heal, until its container ends. So only the first fault of a service waits for
+//! the start of a container.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use mesita_api::faults::{LinkEffect, LinkFault};
+use tokio::task::JoinSet;
+
+use super::traffic::Traffic;
+use crate::core::plan::{self, Container, NamespaceId, Route};
+use crate::relay::{Relay, RelayError, RelayLauncher};
+
+/// Rounds of [`Relays::settle`]: a delivered packet, the kernel's answer, and the answer to that.
+const SETTLE_ROUNDS: usize = 3;
+
+pub(super) struct Relays {
+    launcher: RelayLauncher,
+    running: BTreeMap<NamespaceId, Relay>,
+    traffic: Arc<Traffic>,
+    /// Runs [`Traffic::deliver_on_time`].
+    _timer: JoinSet<()>,
+}
+
+impl Relays {
+    pub(super) fn new(launcher: RelayLauncher, seed: u64) -> Self {
+        let traffic = Arc::new(Traffic::new(seed));
+        let mut timer = JoinSet::new();
+        timer.spawn(Arc::clone(&traffic).deliver_on_time());
+        Self { launcher, running: BTreeMap::new(), traffic, _timer: timer }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    pub(super) async fn ensure_image(&self) -> Result<(), RelayError> {
+        self.launcher.ensure_image().await
+    }
+
+    pub(super) async fn wait_for_removals(&mut self) {
+        self.launcher.wait_for_removals().await;
+    }
+
+    /// Starts the relays that the faults need, all at once. They have no routes until [`Relays::apply`].
+    pub(super) async fn start_missing(
+        &mut self,
+        faults: &[LinkFault],
+        containers: &[Container],
+    ) -> Result<(), RelayError> {
+        self.end_useless(containers);
+        let is_missing = |container: &&Container| {
+            container.needs_relay(faults) && !self.running.contains_key(&container.namespace())
+        };
+        let launcher = &self.launcher;
+        let starts = containers.iter().filter(is_missing).filter_map(|container| {
+            let (service, traffic) = (container.service.clone()?, Arc::clone(&self.traffic));
+            let start = launcher.start(container, move |packets| traffic.receive(&service, packets));
+            Some(async move { (container.namespace(), start.await) })
+        });
+        let starts: Vec<_> = starts.collect();
+        let mut result = Ok(());
+        for (namespace, started) in join_all(starts).await {
+            match started {
+                Ok(relay) => drop(self.running.insert(namespace, relay)),
+                Err(problem) => result = Err(problem),
+            }
+        }
+        result
+    }
+
+    /// Brings the faults into effect among the containers that have a relay, and ends all other faults.
+    pub(super) async fn apply(
+        &mut self,
+        faults: &[LinkFault],
+        containers: &[Container],
+    ) -> Result<(), RelayError> {
+        self.end_useless(containers);
+        let owners = plan::address_owners(containers);
+        let mut wanted: Vec<(NamespaceId, BTreeSet<Route>)> = Vec::new();
+        let mut has_surplus_routes = false;
+        // New routes go first, so that the answers to released packets take them.
+        for container in containers {
+            let Some(relay) = self.running.get_mut(&container.namespace()) else { continue };
+            let routes = plan::routes(container, faults, &owners);
+            relay.add_routes(&routes);
+            has_surplus_routes |= relay.has_routes_beyond(&routes);
+            wanted.push((container.namespace(), routes));
+        }
+        let addresses = owners.iter().filter_map(|(address, owner)| {
+            Some((*address, owner.service.clone()?, self.running.get(&owner.namespace()).map(Relay::sink)))
+        });
+        self.traffic.configure(faults, addresses.collect());
+        let mut result = self.confirm().await;
+        if faults.iter().any(|fault| fault.effect == LinkEffect::Reset) {
+            result = result.and(self.reset_idle_connections(containers).await);
+        }
+        // Old routes go last, so that no packet on the plain network overtakes a released one.
+        if has_surplus_routes {
+            result = result.and(self.settle().await);
+            for (namespace, routes) in wanted {
+                self.running.entry(namespace).and_modify(|relay| relay.retain_routes(&routes));
+            }
+            result = result.and(self.settle().await);
+        }
+        result
+    }
+
+    /// Ends all faults and all relays, and waits until their containers are gone.
+    pub(super) async fn stop(mut self, containers: &[Container]) {
+        if let Err(problem) = self.apply(&[], containers).await {
+            tracing::debug!(%problem, "a relay has failed before its end");
+        }
+        self.end_useless(&[]);
+        self.wait_for_removals().await;
+    }
+
+    /// Ends the relays that have failed, or whose namespace no container uses any more.
+    fn end_useless(&mut self, containers: &[Container]) {
+        let running = containers.iter().filter(|container| container.is_running);
+        let used: BTreeSet<_> = running.map(Container::namespace).collect();
+        for (namespace, relay) in std::mem::take(&mut self.running) {
+            if used.contains(&namespace) && !relay.has_ended() {
+                self.running.insert(namespace, relay);
+            } else {
+                self.launcher.end(relay);
+            }
+        }
+    }
+
+    async fn reset_idle_connections(&mut self, containers: &[Container]) -> Result<(), RelayError> {
+        let mut result = Ok(());
+        for container in containers {
+            let namespace = container.namespace();
+            let (Some(service), Some(relay)) = (&container.service, self.running.get_mut(&namespace)) else {
+                continue;
+            };
+            match relay.connections().await {
+                Ok(connections) => self.traffic.probe(service, connections),
+                Err(problem) => result = self.end_failed(&namespace, problem),
+            }
+        }
+        result.and(self.settle().await)
+    }
+
+    /// Waits until the kernels have got and answered the packets that the switch has let pass.
+    async fn settle(&mut self) -> Result<(), RelayError> {
+        let mut result = Ok(());
+        for _ in 0..SETTLE_ROUNDS {
+            self.running.values_mut().for_each(Relay::sync);
+            result = result.and(self.confirm().await);
+        }
+        result
+    }
+
+    /// Waits until the relays have carried out their requests.
+    async fn confirm(&mut self) -> Result<(), RelayError> {
+        let mut result = Ok(());
+        for namespace in self.running.keys().cloned().collect::<Vec<_>>() {
+            if let Some(relay) = self.running.get_mut(&namespace)
+                && let Err(problem) = relay.confirm().await
+            {
+                result = self.end_failed(&namespace, problem);
+            }
+        }
+        result
+    }
+
+    /// Ends a relay whose routes are not known any more, and returns the problem.
+    fn end_failed(&mut self, namespace: &NamespaceId, problem: RelayError) -> Result<(), RelayError> {
+        if let Some(relay) = self.running.remove(namespace) {
+            self.launcher.end(relay);
+        }
+        Err(problem)
+    }
+}

@@ -1,0 +1,92 @@
+//! Moves packets between the relays and the [`Switch`].
+//!
+//! The task that reads a relay calls the switch itself, under a lock, so that packets do not wait while the run loop
+//! waits for the engine.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mesita_api::discovery::ProjectService;
+use mesita_api::faults::LinkFault;
+use mesita_base::clock::{SystemClock, sleep_until};
+use mesita_base::time::{Clock as _, Mono};
+use tokio::sync::Notify;
+
+use crate::core::netlink::Connection;
+use crate::core::switch::{AddressOwner, Switch};
+use crate::relay::PacketSink;
+
+pub(super) struct Traffic {
+    state: Mutex<TrafficState>,
+    clock: SystemClock,
+    /// Tells [`Traffic::deliver_on_time`] that the next arrival has changed.
+    rescheduled: Notify,
+}
+
+struct TrafficState {
+    switch: Switch,
+    sinks: BTreeMap<IpAddr, PacketSink>,
+}
+
+impl Traffic {
+    pub(super) fn new(seed: u64) -> Self {
+        let state = Mutex::new(TrafficState { switch: Switch::new(seed), sinks: BTreeMap::new() });
+        Self { state, clock: SystemClock::new(), rescheduled: Notify::new() }
+    }
+
+    /// Replaces the faults, and the service and the relay behind each address.
+    pub(super) fn configure(
+        &self,
+        faults: &[LinkFault],
+        addresses: Vec<(IpAddr, ProjectService, Option<PacketSink>)>,
+    ) {
+        let (mut owners, mut sinks) = (BTreeMap::new(), BTreeMap::new());
+        for (address, service, sink) in addresses {
+            owners.insert(address, AddressOwner { service, has_relay: sink.is_some() });
+            sinks.extend(sink.map(|sink| (address, sink)));
+        }
+        self.step(|state, now| {
+            state.sinks = sinks;
+            state.switch.configure(now, faults, owners);
+        });
+    }
+
+    pub(super) fn receive(&self, sender: &ProjectService, packets: Vec<Vec<u8>>) {
+        self.step(|state, now| {
+            packets.into_iter().for_each(|bytes| state.switch.receive(now, sender, bytes))
+        });
+    }
+
+    pub(super) fn probe(&self, service: &ProjectService, connections: Vec<Connection>) {
+        self.step(|state, _| connections.into_iter().for_each(|one| state.switch.probe(service, one)));
+    }
+
+    /// Delivers delayed packets. It never returns.
+    pub(super) async fn deliver_on_time(self: Arc<Self>) {
+        loop {
+            let next = self.step(|_, _| {}).map(|arrival| self.clock.instant(arrival));
+            tokio::select! {
+                () = sleep_until(next) => {}
+                () = self.rescheduled.notified() => {}
+            }
+        }
+    }
+
+    /// Changes the state, and delivers what has arrived. Returns the time of the next arrival.
+    fn step(&self, change: impl FnOnce(&mut TrafficState, Mono)) -> Option<Mono> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let (now, before) = (self.clock.now().mono, state.switch.next_arrival());
+        change(&mut state, now);
+        for packet in state.switch.take_arrived(now) {
+            if let Some(sink) = state.sinks.get(&packet.destination) {
+                sink.deliver(&packet.bytes);
+            }
+        }
+        let next = state.switch.next_arrival();
+        if next.is_some_and(|next| before.is_none_or(|before| next < before)) {
+            self.rescheduled.notify_one();
+        }
+        next
+    }
+}
