@@ -21,7 +21,7 @@ pub const MIN_BYTES_PER_SECOND: u64 = 1_000;
 /// Injects faults, and ends them.
 #[async_trait]
 pub trait FaultApi: Send + Sync {
-    /// `POST /`: returns when the fault is in effect.
+    /// `POST /`: returns when the fault is in effect. It replaces a fault of the same kind on the same link.
     async fn inject(&self, fault: Fault) -> Result<ActiveFault, ApiError>;
 
     /// `GET /`: the faults that are in effect, the oldest first.
@@ -29,6 +29,21 @@ pub trait FaultApi: Send + Sync {
 
     /// `DELETE /ID`, `DELETE /?project=NAME` and `DELETE /`: ends faults, and returns them.
     async fn heal(&self, selection: FaultSelection) -> Result<Vec<ActiveFault>, ApiError>;
+
+    /// `GET /agents`: the agents, in the order of their numbers.
+    async fn agents(&self) -> Result<Vec<NumberedAgent>, ApiError>;
+}
+
+/// An agent with the number that [`Fault::LostAgent`] needs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct NumberedAgent {
+    /// Its number, from 0.
+    pub number: usize,
+    /// Its id in Mesos, which `/v2` shows as the `slaveId` of tasks. `None` until the agent has registered.
+    pub id: Option<String>,
+    /// Whether the agent runs. One that is lost does not.
+    pub is_running: bool,
 }
 
 /// Something that a test breaks on purpose.

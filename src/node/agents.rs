@@ -2,23 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesita_agent::containerizer::{self, Containerizer, Events};
+use mesita_agent::containerizer::{self, ContainerError, Containerizer};
 use mesita_agent::core::container::Kind;
 use mesita_agent::log_shipping::run::{FileRotation, LogShipper, ShipperSettings};
 use mesita_api::config::{Executor, Listen, NodeConfig};
+use mesita_api::faults::NumberedAgent;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{
     AgentApi, ContainerDns, Diagnostics, MasterConnector, MetricsApi, NamesApi, ServiceNetwork,
 };
 use mesita_api::resources::Resources;
 use mesita_base::clock::SystemClock;
+use mesita_base::id::AgentId;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
+use super::containerizers::{AgentDirectories, fakes, start_containerizers};
 use super::damage::{Copies, explain_store};
 use super::data::Data;
 use super::in_process_leader::InProcessLeader;
@@ -92,24 +95,36 @@ impl Environment {
     }
 }
 
-/// The agents of a node.
+/// The agents of a node. The node shares them with the API for faults.
 pub(super) struct Agents {
     environment: Environment,
     slots: Vec<AgentSlot>,
     /// Whether tasks keep running when the node stops.
     tasks_outlive: bool,
+    /// Held while an agent is killed or started again.
+    changing: tokio::sync::Mutex<()>,
 }
 
 /// An agent, running or killed.
 struct AgentSlot {
-    /// The address of its API. `None` if it has no listener.
-    address: Option<SocketAddr>,
     resources: Resources,
     clock: Arc<SystemClock>,
-    /// Containerizers that only pretend to run tasks.
-    fakes: BTreeMap<Kind, Arc<containerizer::FakeContainerizer>>,
     /// Claim on host ports, held as long as the node lives.
     _ports: Option<PortBlock>,
+    state: Mutex<SlotState>,
+}
+
+/// What changes when an agent starts or ends.
+#[derive(Default)]
+struct SlotState {
+    /// The address of its API. `None` if it has no listener.
+    address: Option<SocketAddr>,
+    /// Holds the port of a killed agent until it starts again.
+    reserved_port: Option<TcpSocket>,
+    /// The id that the agent had when it was killed.
+    earlier_id: Option<AgentId>,
+    /// Containerizers that only pretend to run tasks.
+    fakes: BTreeMap<Kind, Arc<containerizer::FakeContainerizer>>,
     agent: Option<RunningAgent>,
     /// Containerizers from before the agent was killed. Their containers may still run when the node stops.
     earlier_containerizers: Vec<Arc<dyn Containerizer>>,
@@ -127,12 +142,28 @@ pub(super) fn store_name(number: usize) -> String {
     format!("agent-{number}")
 }
 
+impl AgentSlot {
+    fn state(&self) -> MutexGuard<'_, SlotState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn handle(&self) -> Option<Arc<mesita_agent::run::Handle>> {
+        self.state().agent.as_ref().map(|agent| Arc::clone(&agent.handle))
+    }
+
+    /// The containerizers of the agent, if it runs.
+    fn containerizers(&self) -> Vec<Arc<dyn Containerizer>> {
+        self.state().agent.iter().flat_map(|agent| agent.containerizers.values()).cloned().collect()
+    }
+}
+
 impl Agents {
     /// Starts the agents one after another.
     pub(super) async fn start(environment: Environment) -> Result<Self, StartError> {
         // The node removes a temporary directory when it stops, so tasks cannot outlive the node there.
         let tasks_outlive = environment.config.tasks_outlive && !environment.data.is_ephemeral();
-        let mut agents = Self { environment, slots: Vec::new(), tasks_outlive };
+        let mut agents =
+            Self { environment, slots: Vec::new(), tasks_outlive, changing: tokio::sync::Mutex::default() };
         for number in 0..agents.environment.config.agents {
             let slot = agents.slot(number)?;
             agents.slots.push(slot);
@@ -149,15 +180,7 @@ impl Agents {
             None => share_of_host(config.agents, &data.agent_work_dir(number)?, data.agent_notes(number))?,
         };
         let clock = Arc::new(SystemClock::new());
-        Ok(AgentSlot {
-            address: None,
-            resources,
-            clock,
-            fakes: BTreeMap::new(),
-            _ports: ports,
-            agent: None,
-            earlier_containerizers: Vec::new(),
-        })
+        Ok(AgentSlot { resources, clock, _ports: ports, state: Mutex::default() })
     }
 
     async fn listener(&self, number: usize) -> Result<Option<TcpListener>, StartError> {
@@ -175,7 +198,8 @@ impl Agents {
         if let Some(listener) = bound_listener {
             return listen::adopt(listener, "agent").map(Some);
         }
-        let wanted = match self.slots[number].address {
+        let earlier_address = self.slots[number].state().address;
+        let wanted = match earlier_address {
             Some(address) => Listen { address, required: true },
             None if number == 0 => config.agent,
             None => Listen { address: SocketAddr::new(config.agent.address.ip(), 0), required: true },
@@ -183,12 +207,12 @@ impl Agents {
         listen::bind(wanted, "agent").await.map(Some)
     }
 
-    async fn start_one(&mut self, number: usize) -> Result<(), StartError> {
+    async fn start_one(&self, number: usize) -> Result<(), StartError> {
         let listener = self.listener(number).await?;
         let address = listener.as_ref().map(|listener| listen::address_of(listener, "agent")).transpose()?;
         let Environment { config, data, failures, .. } = &self.environment;
-        let slot = &mut self.slots[number];
-        slot.address = address;
+        let slot = &self.slots[number];
+        slot.state().address = address;
         let work_dir = data.agent_work_dir(number)?;
 
         let told = address.unwrap_or_else(|| listen::no_address_of(number));
@@ -220,7 +244,7 @@ impl Agents {
             notes: data.agent_notes(number),
         };
         let containerizers = match config.executor {
-            Executor::Fake => fakes(&mut slot.fakes, &events),
+            Executor::Fake => fakes(&mut slot.state().fakes, &events),
             Executor::Process | Executor::Docker => {
                 start_containerizers(&self.environment, self.tasks_outlive, host, home, events).await?
             }
@@ -242,16 +266,46 @@ impl Agents {
             let metrics = self.environment.metrics(number, handle.clone());
             serve_api(&mut jobs, listener, &handle, metrics, &self.environment);
         }
-        slot.agent = Some(RunningAgent { jobs, handle, containerizers });
+        let mut state = slot.state();
+        (state.agent, state.reserved_port) = (Some(RunningAgent { jobs, handle, containerizers }), None);
         Ok(())
     }
 
     /// Ends an agent as a crash would. Returns false if the agent was not running, or did not end in time.
-    pub(super) async fn kill(&mut self, number: usize) -> bool {
+    pub(super) async fn kill(&self, number: usize) -> bool {
+        let _changing = self.changing.lock().await;
+        self.crash(number).await
+    }
+
+    /// Ends an agent with all its tasks, as if its machine had lost power.
+    pub(super) async fn lose(&self, number: usize) -> Result<(), ContainerError> {
+        let _changing = self.changing.lock().await;
+        let Some(slot) = self.slots.get(number) else { return Ok(()) };
+        // The agent may have been killed before, while its containers kept running.
+        self.crash(number).await;
+        let containerizers: Vec<Arc<dyn Containerizer>> = {
+            let state = slot.state();
+            let fakes = state.fakes.values().map(|fake| Arc::clone(fake) as _);
+            state.earlier_containerizers.iter().cloned().chain(fakes).collect()
+        };
+        for containerizer in containerizers.iter().rev() {
+            containerizer.power_off(CLOSE_TIMEOUT).await?;
+        }
+        Ok(())
+    }
+
+    async fn crash(&self, number: usize) -> bool {
         let Environment { config, .. } = &self.environment;
-        let Some(slot) = self.slots.get_mut(number) else { return false };
-        let Some(agent) = slot.agent.take() else { return false };
+        let Some(slot) = self.slots.get(number) else { return false };
+        let agent = {
+            let mut state = slot.state();
+            let Some(agent) = state.agent.take() else { return false };
+            state.earlier_id = agent.handle.agent_id().or_else(|| state.earlier_id.take());
+            agent
+        };
         let ended = agent.jobs.crash(config.stop_deadline).await;
+        let address = slot.state().address;
+        slot.state().reserved_port = address.and_then(listen::reserve);
         for (kind, containerizer) in agent.containerizers {
             match (config.executor, kind) {
                 (Executor::Fake, _) => {}
@@ -263,7 +317,7 @@ impl Agents {
                 }
                 (_, Kind::Docker) => {
                     containerizer.detach();
-                    slot.earlier_containerizers.push(containerizer);
+                    slot.state().earlier_containerizers.push(containerizer);
                 }
             }
         }
@@ -271,16 +325,31 @@ impl Agents {
     }
 
     /// Starts a killed agent again.
-    pub(super) async fn restart(&mut self, number: usize) -> Result<(), StartError> {
+    pub(super) async fn restart(&self, number: usize) -> Result<(), StartError> {
+        let _changing = self.changing.lock().await;
         match self.slots.get(number) {
-            Some(slot) if slot.agent.is_none() => self.start_one(number).await,
+            Some(slot) if slot.handle().is_none() => self.start_one(number).await,
             _ => Err(StartError::NotEnded(Part::Agent(number))),
         }
     }
 
-    /// The background jobs of an agent, if it runs.
-    pub(super) fn running(&self, number: usize) -> Option<&BackgroundJobs> {
-        Some(&self.slots.get(number)?.agent.as_ref()?.jobs)
+    /// Calls `act` with the background jobs of an agent. Returns false if the agent does not run.
+    pub(super) fn with_jobs(&self, number: usize, act: &dyn Fn(&BackgroundJobs)) -> bool {
+        let state = self.slots.get(number).map(AgentSlot::state);
+        state.is_some_and(|state| state.agent.as_ref().map(|agent| act(&agent.jobs)).is_some())
+    }
+
+    /// All agents with their numbers and ids.
+    pub(super) fn numbered(&self) -> Vec<NumberedAgent> {
+        let describe = |(number, slot): (usize, &AgentSlot)| {
+            let handle = slot.handle();
+            let id = handle
+                .as_ref()
+                .and_then(|handle| handle.agent_id())
+                .or_else(|| slot.state().earlier_id.clone());
+            NumberedAgent { number, id: id.map(|id| id.to_string()), is_running: handle.is_some() }
+        };
+        self.slots.iter().enumerate().map(describe).collect()
     }
 
     /// The clocks of all agents, with the agents' numbers.
@@ -289,18 +358,14 @@ impl Agents {
     }
 
     /// Containerizers that only pretend to run tasks, with the numbers of their agents.
-    pub(super) fn fakes(&self) -> impl Iterator<Item = (usize, &Arc<containerizer::FakeContainerizer>)> {
-        let slots = self.slots.iter().enumerate();
-        slots.flat_map(|(number, slot)| slot.fakes.values().map(move |fake| (number, fake)))
+    pub(super) fn fakes(&self) -> impl Iterator<Item = (usize, Arc<containerizer::FakeContainerizer>)> {
+        let slots = self.slots.iter().map(|slot| slot.state().fakes.clone()).enumerate();
+        slots.flat_map(|(number, fakes)| fakes.into_values().map(move |fake| (number, fake)))
     }
 
     /// The APIs of the agents that run, without a socket.
     pub(super) fn apis(&self) -> impl Iterator<Item = Arc<dyn AgentApi>> {
-        self.running_agents().map(|agent| Arc::clone(&agent.handle) as _)
-    }
-
-    fn running_agents(&self) -> impl Iterator<Item = &RunningAgent> {
-        self.slots.iter().filter_map(|slot| slot.agent.as_ref())
+        self.slots.iter().filter_map(AgentSlot::handle).map(|handle| handle as _)
     }
 
     /// The number of agents, running or killed.
@@ -310,17 +375,14 @@ impl Agents {
 
     /// The addresses of the agents' APIs.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        self.slots.iter().filter_map(|slot| slot.address).collect()
+        self.slots.iter().filter_map(|slot| slot.state().address).collect()
     }
 
     /// Makes every agent end its tasks and leave the cluster. Returns a description of each problem.
     pub(super) fn drain(&self) -> impl Future<Output = Vec<String>> + use<> {
-        let drains = self.running_agents().map(|agent| {
-            let handle = Arc::clone(&agent.handle);
-            async move {
-                let id = handle.agent_id().map_or_else(|| "without an id".to_owned(), |id| id.to_string());
-                drain_problems(&id, handle.drain().await)
-            }
+        let drains = self.slots.iter().filter_map(AgentSlot::handle).map(|handle| async move {
+            let id = handle.agent_id().map_or_else(|| "without an id".to_owned(), |id| id.to_string());
+            drain_problems(&id, handle.drain().await)
         });
         let drains = futures_util::future::join_all(drains.collect::<Vec<_>>());
         async { drains.await.concat() }
@@ -330,38 +392,32 @@ impl Agents {
     /// ended.
     pub(super) async fn end_tasks(&self) -> Vec<String> {
         let mut left = Vec::new();
-        let before = self.slots.iter().flat_map(|slot| &slot.earlier_containerizers);
-        for containerizer in
-            self.running_agents().flat_map(|agent| agent.containerizers.values()).chain(before)
-        {
+        let mut all: Vec<_> = self.slots.iter().flat_map(AgentSlot::containerizers).collect();
+        all.extend(self.slots.iter().flat_map(|slot| slot.state().earlier_containerizers.clone()));
+        for containerizer in all {
             left.extend(containerizer.destroy_all(CLOSE_TIMEOUT).await.err().map(String::from));
         }
         left
     }
 
     /// Stops all agents together. Returns true if all ended within the configured deadline.
-    pub(super) fn stop(
-        &mut self,
-        skip_requested: &watch::Receiver<bool>,
-    ) -> impl Future<Output = bool> + use<> {
+    pub(super) fn stop(&self, skip_requested: &watch::Receiver<bool>) -> impl Future<Output = bool> + use<> {
         let deadline = self.environment.config.stop_deadline;
-        let running_agents = self.slots.iter_mut().filter_map(|slot| slot.agent.as_mut());
-        let stopping: Vec<_> = running_agents
-            .map(|agent| {
-                let jobs = std::mem::replace(&mut agent.jobs, BackgroundJobs::new().0);
-                jobs.stop(deadline, grace_skipped(skip_requested.clone()))
-            })
-            .collect();
+        let stop = |slot: &AgentSlot| {
+            let jobs = std::mem::replace(&mut slot.state().agent.as_mut()?.jobs, BackgroundJobs::new().0);
+            Some(jobs.stop(deadline, grace_skipped(skip_requested.clone())))
+        };
+        let stopping: Vec<_> = self.slots.iter().filter_map(stop).collect();
         async { !futures_util::future::join_all(stopping).await.contains(&false) }
     }
 
     /// Ends the remaining containers, or releases them if tasks outlive the node. Returns a description of what could
     /// not be ended.
-    pub(super) async fn close(self) -> Vec<String> {
+    pub(super) async fn close(&self) -> Vec<String> {
         if !self.tasks_outlive {
             return self.end_tasks().await;
         }
-        self.running_agents().flat_map(|agent| agent.containerizers.values()).for_each(|it| it.detach());
+        self.slots.iter().flat_map(AgentSlot::containerizers).for_each(|it| it.detach());
         Vec::new()
     }
 }
@@ -427,21 +483,6 @@ fn extra_environment(config: &NodeConfig, master: Option<SocketAddr>) -> Vec<(St
     variables
 }
 
-/// The fake containerizers of an agent. After a restart the agent gets the same ones back, with their running tasks.
-fn fakes(
-    had: &mut BTreeMap<Kind, Arc<containerizer::FakeContainerizer>>,
-    events: &Events,
-) -> BTreeMap<Kind, Arc<dyn Containerizer>> {
-    let fakes = [Kind::Process, Kind::Docker].map(|kind| {
-        let fake = had
-            .entry(kind)
-            .or_insert_with(|| Arc::new(containerizer::FakeContainerizer::new(events.clone())));
-        fake.report_to(events.clone());
-        (kind, Arc::clone(fake) as Arc<dyn Containerizer>)
-    });
-    fakes.into()
-}
-
 /// Serves the API of an agent until the agent ends. As in Mesos, an agent that is marked as gone stops answering.
 fn serve_api(
     jobs: &mut BackgroundJobs,
@@ -477,111 +518,4 @@ fn start_log_proxy(
         tasks_outlive: agent.stop_grace.is_none(),
     };
     LogShipper::start(jobs, settings)
-}
-
-/// The directories of an agent.
-struct AgentDirectories<'a> {
-    /// The data directory of the node.
-    directory: &'a std::path::Path,
-    /// Whether the node removes that directory when it stops.
-    is_temporary: bool,
-    /// The directory of this agent in it.
-    of_agent: &'a std::path::Path,
-    /// The directory for the notes of its containerizers.
-    notes: std::path::PathBuf,
-}
-
-/// Chooses the launcher, which is the parent of process tasks. If tasks must not outlive this node, it also ends
-/// those that outlived an earlier node.
-async fn launcher_of(
-    config: &NodeConfig,
-    tasks_outlive: bool,
-    directory: std::path::PathBuf,
-) -> Result<containerizer::Launcher, StartError> {
-    match config.launcher_path.clone() {
-        Some(program) if tasks_outlive => Ok(containerizer::Launcher::OutlivesAgent { program, directory }),
-        Some(program) => {
-            containerizer::ProcessContainerizer::end_outliving(program.clone(), &directory).await?;
-            Ok(containerizer::Launcher::EndsWithAgent(program))
-        }
-        None if tasks_outlive || directory.exists() => Err(StartError::NoLauncher),
-        None => Ok(containerizer::Launcher::Thread),
-    }
-}
-
-/// Ends processes in the directory of an agent that an earlier node left because it was killed.
-async fn end_leftover_processes(home: &std::path::Path) -> Result<(), StartError> {
-    let failed =
-        |problem: String| containerizer::ContainerizerError::Left { place: home.to_owned(), problem };
-    let of = home.to_owned();
-    let ended = tokio::task::spawn_blocking(move || containerizer::end_strays(|path| path.starts_with(&of)));
-    let ended =
-        ended.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))?;
-    if !ended.is_empty() {
-        tracing::warn!(directory = %home.display(), count = ended.len(), "ended processes of an earlier node");
-    }
-    Ok(())
-}
-
-async fn start_containerizers(
-    environment: &Environment,
-    tasks_outlive: bool,
-    host: IpAddr,
-    home: AgentDirectories<'_>,
-    events: Events,
-) -> Result<BTreeMap<Kind, Arc<dyn Containerizer>>, StartError> {
-    let config = &environment.config;
-    let mut all: BTreeMap<Kind, Arc<dyn Containerizer>> = BTreeMap::new();
-    let rotation =
-        containerizer::Rotation { max_bytes: config.log_file_bytes, older_files: config.older_log_files };
-    if config.executor == Executor::Process {
-        let launcher = launcher_of(config, tasks_outlive, home.notes.join("launcher")).await?;
-        if !tasks_outlive && !home.is_temporary {
-            end_leftover_processes(home.of_agent).await?;
-        }
-        let process = containerizer::ProcessContainerizer::start(launcher, events.clone())
-            .await?
-            .with_rotation(rotation);
-        let process: Arc<dyn Containerizer> = match &environment.services {
-            Some(node) => Arc::new(containerizer::PortReservingContainerizer::new(process, Arc::clone(node))),
-            None => Arc::new(process),
-        };
-        all.insert(Kind::Process, process);
-    }
-    #[cfg(feature = "docker")]
-    {
-        let run_id = config.run_id.clone();
-        let AgentDirectories { directory, is_temporary, notes, .. } = home;
-        let owner = mesita_docker::containerizer::DataOwner { directory: directory.to_owned(), is_temporary };
-        let docker_config = mesita_docker::containerizer::DockerConfig {
-            publish: host,
-            // On several machines, a published port leads to its service on each of them, as with Docker compose.
-            publish_projects: if environment.services.is_some() {
-                std::net::Ipv4Addr::UNSPECIFIED.into()
-            } else {
-                host
-            },
-            owner,
-            log_checkpoint_dir: notes,
-            run_id,
-            allowed: config.docker.clone(),
-            rotation,
-            services: environment.services.clone(),
-            dns: environment.container_dns.clone(),
-        };
-        let docker = mesita_docker::containerizer::DockerContainerizer::new(
-            docker_config,
-            events,
-            environment.archives.clone(),
-        );
-        all.insert(Kind::Docker, Arc::new(docker));
-    }
-    #[cfg(not(feature = "docker"))]
-    {
-        let _ = (host, home.directory, events, &environment.container_dns, &environment.archives);
-        if config.executor == Executor::Docker {
-            return Err(StartError::NoDocker);
-        }
-    }
-    Ok(all)
 }

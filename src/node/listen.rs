@@ -15,7 +15,6 @@ use tokio::net::UdpSocket;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::StartError;
-use super::wires::Part;
 
 /// How many further ports a node tries when its default port is taken.
 const NEXT_PORTS: u16 = 100;
@@ -68,13 +67,9 @@ impl Addresses {
         }
     }
 
-    /// The addresses of the APIs of a part.
-    pub(super) fn of(&self, part: Part) -> Vec<SocketAddr> {
-        let (lists, number) = match part {
-            Part::Master(number) => (vec![&self.masters, &self.marathons], number),
-            Part::Agent(number) => (vec![&self.agents], number),
-        };
-        lists.into_iter().filter_map(|list| list.get(number).copied()).collect()
+    /// The addresses of the APIs of a master.
+    pub(super) fn of_master(&self, number: usize) -> impl Iterator<Item = SocketAddr> {
+        [&self.masters, &self.marathons].into_iter().filter_map(move |list| list.get(number).copied())
     }
 
     /// Base URLs of the masters' Mesos APIs.

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use mesita_api::config::{Advertise, Executor, Listen, NodeConfig};
+use mesita_api::faults::FaultApi;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{
     Diagnostics, DirectorySource, MasterConnector, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
@@ -28,6 +29,7 @@ use super::dns::Dns;
 use super::error::StartError;
 use super::flags;
 use super::in_process_leader::{InProcessLeader, MasterApis};
+use super::injected_faults::InjectedFaults;
 use super::journal::{Journal, What};
 use super::listen::{self, BoundListeners};
 use super::master_links::{ApiSetup, MasterGroup, RegistrySetup, keep_address, registry_setup};
@@ -64,6 +66,8 @@ pub(super) struct Environment {
     pub(super) archives: OnceLock<Arc<dyn ArchiveSource>>,
     /// What the listeners share if other machines cannot join the cluster.
     pub(super) own_cluster: Arc<mesita_server::OwnCluster>,
+    /// The faults that tests inject over HTTP. `None` if other machines can join the cluster.
+    pub(super) injected_faults: Option<InjectedFaults>,
 }
 
 impl Environment {
@@ -77,8 +81,10 @@ impl Environment {
     ) -> Result<Self, StartError> {
         let secret_keys = SecretKeys::open(data.root())
             .map_err(|source| StartError::DataDir { path: data.root().to_owned(), source })?;
+        let journal = Journal::new();
         Ok(Self {
             own_cluster: Arc::new(mesita_server::OwnCluster::new(data.root())),
+            injected_faults: InjectedFaults::of_node(&config, &data, leading, &journal),
             data,
             cluster_id: Rng::new(rand::random()).uuid().to_string(),
             master_group: MasterGroup::of(config.masters),
@@ -87,7 +93,7 @@ impl Environment {
             failures,
             bound_listeners,
             bound: Mutex::default(),
-            journal: Journal::new(),
+            journal,
             secret_keys,
             directory: discovery::run::Handle::default(),
             names: dns.api(),
@@ -228,7 +234,7 @@ impl RunningMaster {
         // The scheduler API redirects its clients to the leader. The other APIs pass requests on to the leader.
         let leading = Arc::new(environment.leading.clone());
         let router = mesita_server::router(scheduler, leading.clone(), leading.clone(), leading.clone())
-            .merge(start_page(&mut jobs, &leading))
+            .merge(start_page_and_faults(&mut jobs, environment))
             .merge(mesita_server::history_router(leading))
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));
@@ -261,16 +267,19 @@ fn serve_apis(
     serve(jobs, "marathon server", marathon, router, hostnames, access, pending());
 }
 
-/// Starts the job that keeps open web pages up to date. Returns the routes of the page.
-fn start_page(jobs: &mut BackgroundJobs, leading: &InProcessLeader) -> axum::Router {
-    let leading = Arc::new(leading.clone());
+/// Starts the job that keeps open web pages up to date. Returns the routes of the page, and those for faults if the
+/// cluster takes them.
+fn start_page_and_faults(jobs: &mut BackgroundJobs, environment: &Environment) -> axum::Router {
+    let leading = Arc::new(environment.leading.clone());
+    let faults = environment.injected_faults.clone().map(|faults| Arc::new(faults) as Arc<dyn FaultApi>);
     let page = mesita_server::Page::new(Arc::clone(&leading) as _, Arc::clone(&leading) as _, leading);
+    let page = page.with_faults(faults.clone());
     let (router, shutdown) = (page.router(), jobs.shutdown());
     jobs.spawn("web page", async move {
         page.run(shutdown).await;
         Ok(())
     });
-    router
+    faults.map(mesita_server::faults_router).into_iter().fold(router, axum::Router::merge)
 }
 
 /// The metrics of a master. The first one also shows those of the parts that the node has once.

@@ -50,11 +50,11 @@ pub struct Node {
     /// `None` for a master that was killed.
     masters: Vec<Option<RunningMaster>>,
     leading: InProcessLeader,
-    agents: Agents,
+    agents: Arc<Agents>,
     network: FaultyNetwork,
     data: Data,
     addresses: Addresses,
-    /// Sockets that hold the ports of killed parts until these start again.
+    /// Sockets that hold the ports of killed masters until these start again.
     reserved: BTreeMap<Part, Vec<TcpSocket>>,
     stop_deadline: Duration,
     /// The cluster has removed this node, so the tasks of its agents must end, too.
@@ -119,7 +119,7 @@ impl Node {
             shared_parts: masters.is_empty().then(|| Arc::clone(&environment.shared_parts)),
             archives: environment.archives.get().cloned(),
         };
-        let agents = Agents::start(environment_of_agents).await?;
+        let agents = start_agents(&mut jobs, environment_of_agents, &environment).await?;
         if masters.is_empty() {
             data.write_owner(outlives)?;
         }
@@ -226,7 +226,10 @@ impl Node {
                 self.deferred_failures.push_back(fatal);
             }
         }
-        self.reserved.insert(part, self.addresses.of(part).into_iter().filter_map(listen::reserve).collect());
+        if let Part::Master(number) = part {
+            self.reserved
+                .insert(part, self.addresses.of_master(number).filter_map(listen::reserve).collect());
+        }
         has_ended
     }
 
@@ -235,12 +238,15 @@ impl Node {
     /// # Errors
     /// The part runs already, does not exist, or cannot start.
     pub async fn restart(&mut self, part: Part) -> Result<(), StartError> {
-        if self.running(part).is_some() {
+        if self.with_jobs(part, &|_| {}) {
             return Err(StartError::NotEnded(part));
         }
         self.data.faults().heal_store(&self.store_of(part));
         match part {
-            Part::Agent(number) => self.agents.restart(number).await?,
+            Part::Agent(number) => {
+                self.agents.restart(number).await?;
+                self.environment.injected_faults.iter().for_each(|faults| faults.on_agent_restarted(number));
+            }
             Part::Master(number) => match self.masters.get_mut(number) {
                 Some(place @ None) => *place = Some(RunningMaster::start(&self.environment, number).await?),
                 _ => return Err(StartError::NotEnded(part)),
@@ -252,19 +258,19 @@ impl Node {
 
     /// Suspends a part, as SIGSTOP suspends a process. Returns false if the part does not run.
     pub fn pause(&self, part: Part) -> bool {
-        let Some(jobs) = self.running(part) else { return false };
-        // Send no more requests to a master before it stops answering.
-        self.note_pause(part, true);
-        jobs.pause();
-        true
+        self.with_jobs(part, &|jobs| {
+            // Send no more requests to a master before it stops answering.
+            self.note_pause(part, true);
+            jobs.pause();
+        })
     }
 
     /// Resumes a suspended part. Returns false if the part does not run.
     pub fn resume(&self, part: Part) -> bool {
-        let Some(jobs) = self.running(part) else { return false };
-        jobs.resume();
-        self.note_pause(part, false);
-        true
+        self.with_jobs(part, &|jobs| {
+            jobs.resume();
+            self.note_pause(part, false);
+        })
     }
 
     fn note_pause(&self, part: Part, is_paused: bool) {
@@ -287,7 +293,7 @@ impl Node {
             parts: parts
                 .map(|(part, clock)| (part, FaultTarget { store: self.store_of(part), clock }))
                 .collect(),
-            fakes: self.agents.fakes().map(|(number, fake)| (number, Arc::clone(fake))).collect(),
+            fakes: self.agents.fakes().collect(),
             journal: self.environment.journal.clone(),
         }
     }
@@ -305,11 +311,13 @@ impl Node {
         masters.chain((0..self.agents.count()).map(Part::Agent))
     }
 
-    /// The background jobs of a part, if it runs.
-    fn running(&self, part: Part) -> Option<&BackgroundJobs> {
+    /// Calls `act` with the background jobs of a part. Returns false if the part does not run.
+    fn with_jobs(&self, part: Part, act: &dyn Fn(&BackgroundJobs)) -> bool {
         match part {
-            Part::Agent(number) => self.agents.running(number),
-            Part::Master(number) => Some(&self.masters.get(number)?.as_ref()?.jobs),
+            Part::Agent(number) => self.agents.with_jobs(number, act),
+            Part::Master(number) => {
+                self.masters.get(number).and_then(Option::as_ref).map(|master| act(&master.jobs)).is_some()
+            }
         }
     }
 
@@ -409,7 +417,9 @@ impl Node {
     fn ends_whole_cluster(&self) -> bool {
         let config = &self.environment.config;
         let tasks_end = !config.tasks_outlive || self.data.is_ephemeral();
-        config.peers.is_none() && tasks_end && !config.stop_grace.is_zero()
+        // The order would wait for the tasks of an agent that is down.
+        let is_complete = self.agents.apis().count() == self.agents.count();
+        config.peers.is_none() && tasks_end && is_complete && !config.stop_grace.is_zero()
     }
 
     /// Stops every role, and every task that must not outlive the node. Apps end before those that they depend on. Tasks
@@ -417,9 +427,13 @@ impl Node {
     ///
     /// # Errors
     /// A description of everything that still runs or could not be removed.
-    pub async fn stop(mut self, skip_grace: impl Future<Output = ()>) -> Result<(), Vec<String>> {
+    pub async fn stop(self, skip_grace: impl Future<Output = ()>) -> Result<(), Vec<String>> {
         // The cluster starts the tasks of a removed node elsewhere. End them before the agents stop and release them.
         let mut left = if self.is_removed { self.agents.end_tasks().await } else { Vec::new() };
+        // Services may need their links to end in order.
+        if let Some(faults) = &self.environment.injected_faults {
+            left.extend(Box::pin(faults.stop(self.stop_deadline)).await);
+        }
         let mut skip_grace = std::pin::pin!(skip_grace);
         let mut is_skipped = false;
         if self.ends_whole_cluster() {
@@ -448,6 +462,7 @@ impl Node {
             left.push(format!("a part of the node did not stop within {} s", self.stop_deadline.as_secs()));
         }
         left.extend(self.agents.close().await);
+        drop(self.agents);
         self.leading.clear();
         let root = self.data.root().to_owned();
         if let Err(error) = self.data.close() {
@@ -480,6 +495,20 @@ fn claim_data(environment: &master::Environment, outlives: bool) -> Result<(), S
         tracing::warn!(file = %file.display(), %error, "callers in containers cannot use a token");
     }
     Ok(())
+}
+
+/// Starts the agents, and lets the API for faults reach them.
+async fn start_agents(
+    jobs: &mut BackgroundJobs,
+    environment: Environment,
+    of_masters: &master::Environment,
+) -> Result<Arc<Agents>, StartError> {
+    let agents = Arc::new(Agents::start(environment).await?);
+    if let Some(faults) = &of_masters.injected_faults {
+        faults.set_agents(&agents);
+        jobs.spawn("faults", faults.clone().run(jobs.shutdown()));
+    }
+    Ok(agents)
 }
 
 /// Starts the masters. The first of several campaigns at once, without an election timeout, because no master leads

@@ -20,6 +20,7 @@ mod error;
 mod executor;
 #[cfg(test)]
 mod executor_tests;
+mod faults;
 mod guard;
 mod history;
 mod jsonp;
@@ -57,6 +58,7 @@ use axum::http::{HeaderMap, Response, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::MethodRouter;
 pub use diagnostics::{OwnProcess, with_diagnostics};
+pub use faults::faults_router;
 pub use history::history_router;
 pub use marathon::at_marathon_port;
 use mesita_api::interfaces::cluster::ClusterApi;

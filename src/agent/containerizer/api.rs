@@ -79,6 +79,12 @@ pub trait Containerizer: Send + Sync {
     /// it stops and its tasks must end with it.
     fn destroy_all(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>>;
 
+    /// Kills every container of an agent that has crashed, as if its machine had lost power. [`Containerizer::recover`]
+    /// then reports them as lost. The default is for containerizers that keep nothing of an ended container.
+    fn power_off(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
+        self.destroy_all(timeout)
+    }
+
     /// Stops starting and reporting containers, but leaves them running: the agent stops and its tasks go on. Another
     /// containerizer can find them again at once. The default does nothing.
     fn detach(&self) {}

@@ -501,6 +501,18 @@ impl Containerizer for DockerContainerizer {
         state.trackers.abort_all();
     }
 
+    fn power_off(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
+        self.detach();
+        Box::pin(async move {
+            let late =
+                |_| ContainerError::TimedOut(format!("containers still run after {} s", timeout.as_secs()));
+            tokio::time::timeout(timeout, self.shared.power_off())
+                .await
+                .map_err(late)?
+                .map_err(ContainerError::Engine)
+        })
+    }
+
     fn destroy_all(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
         Box::pin(async move {
             match tokio::time::timeout(timeout, self.shared.destroy_all()).await {

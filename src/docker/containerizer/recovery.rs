@@ -21,7 +21,7 @@ use crate::engine::{explain, is_absent};
 
 impl Shared {
     /// Every container of an agent, running or not.
-    async fn list(&self, agent_id: &AgentId) -> Result<Vec<ContainerSummary>, String> {
+    pub(super) async fn list(&self, agent_id: &AgentId) -> Result<Vec<ContainerSummary>, String> {
         let label = format!("{}={agent_id}", labels::AGENT);
         claims::list(self.engine.client().await?, &[&label]).await
     }
@@ -80,6 +80,8 @@ impl Shared {
             self.remove(holder).await?;
         }
         self.release_unused_claims().await?;
+        self.forget_power_loss()
+            .map_err(|error| format!("cannot remove the note of a loss of power: {error}"))?;
         Ok(survivors)
     }
 
@@ -127,6 +129,7 @@ impl Shared {
                 if !copier.finish(copier.run(&self.engine, &name, None, has_ended)).await {
                     tracing::warn!(container = %name, "the last output of a container is missing");
                 }
+                let exit = if self.has_lost_power() { Exit::Lost } else { exit };
                 Ok(SurvivorState::Ended { exit, at: self.clock.now().wall, out_of_memory })
             }
             // The container never started, or the engine is just starting it for an agent that was killed.
@@ -137,18 +140,20 @@ impl Shared {
         }
     }
 
-    pub(super) async fn destroy_all(&self) -> Result<(), String> {
-        // Wait for starts in progress, and let no other begin.
+    /// Waits for starts in progress, and lets no other begin.
+    pub(super) async fn end_starts(&self) {
         if !self.starts.is_closed() {
             if let Ok(all) = self.starts.acquire_many(self.permits).await {
                 all.forget();
             }
             self.starts.close();
         }
+    }
+
+    pub(super) async fn destroy_all(&self) -> Result<(), String> {
+        self.end_starts().await;
         self.state().running.clear();
-        // An agent that never had containers can stop without the engine.
-        let used = self.state().used;
-        let Some(agent_id) = self.state().agent_id.clone().filter(|_| used) else { return Ok(()) };
+        let Some(agent_id) = self.agent_with_containers() else { return Ok(()) };
         let mut backoff = Backoff::new(RETRY_DELAYS.0 / 10, 2.0, RETRY_DELAYS.1);
         // The engine lists a container until its removal is complete.
         loop {

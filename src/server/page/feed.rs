@@ -1,7 +1,8 @@
 //! What the open pages know of the cluster, and the messages that tell them what changed.
 //!
-//! A message is a JSON object on a line of its own. Its members replace what the page knows: `overview`, `cluster`, or
-//! single `services` by id (`removed` lists those that are gone). All pages share the bytes of a message.
+//! A message is a JSON object on a line of its own. Its members replace what the page knows: `overview`, `cluster`,
+//! `faults`, or single `services` by id (`removed` lists those that are gone). All pages share the bytes of a
+//! message.
 
 use std::collections::BTreeMap;
 

@@ -24,6 +24,7 @@ use axum::routing::get;
 use futures_util::StreamExt as _;
 use mesita_api::ApiError;
 use mesita_api::documents::Document;
+use mesita_api::faults::FaultApi;
 use mesita_api::interfaces::cluster::ClusterApi;
 use mesita_api::interfaces::{MarathonApi, OperatorApi};
 use mesita_api::page::{AgentSelection, PageDocument};
@@ -58,6 +59,13 @@ impl Page {
     ) -> Self {
         let publisher = Publisher::new(Arc::clone(&operator), marathon, cluster);
         Self { operator, publisher }
+    }
+
+    /// Also shows the faults of a cluster that takes them.
+    #[must_use]
+    pub fn with_faults(mut self, faults: Option<Arc<dyn FaultApi>>) -> Self {
+        self.publisher.faults = faults;
+        self
     }
 
     /// Sends the state of the cluster to the open pages until the shutdown.

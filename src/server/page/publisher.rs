@@ -1,6 +1,6 @@
 //! Follows the cluster for all open pages. While no page is open, this costs nothing.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt as _, TryFutureExt as _};
 use mesita_api::ApiError;
 use mesita_api::documents::Document;
+use mesita_api::faults::FaultApi;
 use mesita_api::interfaces::cluster::{ClusterApi, ClusterStatus, NodeSelection};
 use mesita_api::interfaces::{MarathonApi, OperatorApi};
 use mesita_api::marathon::{MarathonError, Request};
@@ -75,6 +76,8 @@ pub(super) struct Publisher {
     operator: Arc<dyn OperatorApi>,
     marathon: Arc<dyn MarathonApi>,
     cluster: Arc<dyn ClusterApi>,
+    /// `None` if the cluster takes no faults.
+    pub(super) faults: Option<Arc<dyn FaultApi>>,
     feed: Arc<Mutex<Feed>>,
     /// Wakes the publisher for the first page.
     opened: Arc<Notify>,
@@ -86,7 +89,7 @@ impl Publisher {
         marathon: Arc<dyn MarathonApi>,
         cluster: Arc<dyn ClusterApi>,
     ) -> Self {
-        Self { operator, marathon, cluster, feed: Arc::default(), opened: Arc::default() }
+        Self { operator, marathon, cluster, faults: None, feed: Arc::default(), opened: Arc::default() }
     }
 
     fn feed(&self) -> MutexGuard<'_, Feed> {
@@ -160,8 +163,12 @@ impl Publisher {
             _ => Vec::new(),
         };
         let id = |service: &Value| service["id"].as_str().unwrap_or_default().to_owned();
+        let mut parts = BTreeMap::from([("overview", overview), ("cluster", cluster)]);
+        if let Some(faults) = &self.faults {
+            parts.insert("faults", serde_json::to_value(faults.list().await?).map_err(invalid)?);
+        }
         Ok(ClusterView {
-            parts: [("overview", overview), ("cluster", cluster)].into(),
+            parts,
             services: services.into_iter().map(|service| (id(&service), service)).collect(),
         })
     }

@@ -4,6 +4,7 @@ import { machines } from "./agents.js";
 import { hasToken, request, setToken } from "./api.js";
 import { cluster } from "./cluster.js";
 import { h, update } from "./dom.js";
+import { ago, plural } from "./format.js";
 import { frameworks } from "./frameworks.js";
 import { overview } from "./overview.js";
 import { service } from "./service.js";
@@ -47,6 +48,17 @@ function drawConnection() {
   element.className = `connection ${store.connection}`;
 }
 
+/** The banner above each view, so that a forgotten fault does not look like a bug. */
+function faultBanner() {
+  if (store.faults.length === 0) return [];
+  const item = ({ id, fault, description, since }) => h("li", { "data-key": id },
+    fault.link && `${fault.link.project}: `, description, " ",
+    h("span", { class: "quiet" }, `(${ago(since)}) `), h("code", null, `mesita fault heal ${id}`));
+  return [h("section", { class: "faults" },
+    h("h2", null, `${plural(store.faults.length, "injected fault")} in effect`),
+    h("ul", null, store.faults.map(item)))];
+}
+
 /** Asks for a token. `mesita ui` makes this unnecessary. */
 function login() {
   const submit = (event) => {
@@ -65,6 +77,7 @@ function login() {
 
 function draw() {
   drawConnection();
+  update(document.getElementById("faults"), faultBanner());
   if (store.connection === "login") {
     update(main, [login()]);
     return;

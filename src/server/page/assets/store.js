@@ -16,6 +16,8 @@ export const store = {
   overview: null,
   /** Masters, nodes and warnings. */
   cluster: null,
+  /** The faults that a test has injected. */
+  faults: [],
   /** Services by id. */
   services: new Map(),
   /** Grows whenever the services change, so that views need not sort them after each change of something else. */
@@ -42,6 +44,7 @@ const changed = paced(() => listeners.forEach((listener) => listener()));
 function apply(message) {
   if (message.overview) store.overview = message.overview;
   if (message.cluster) store.cluster = message.cluster;
+  if (message.faults) store.faults = message.faults;
   for (const service of message.services ?? []) store.services.set(service.id, service);
   for (const id of message.removed ?? []) store.services.delete(id);
   if (message.services || message.removed) store.servicesRevision += 1;
@@ -65,6 +68,7 @@ async function follow(signal, heard) {
     if (isFirst && messages.length > 0) {
       // The first messages contain the whole state.
       store.services.clear();
+      store.faults = [];
       store.servicesRevision += 1;
       isFirst = false;
     }

@@ -1,0 +1,151 @@
+//! The list of the faults that are in effect, and its rules. This module carries out none of them.
+
+use std::mem::discriminant;
+
+use mesita_api::ApiError;
+use mesita_api::faults::{ActiveFault, Fault, LinkFault};
+use mesita_api::projects::ProjectStatus;
+use mesita_base::time::Timestamp;
+
+/// Most faults that are in effect at the same time. A test needs a few, and each one of a link costs work on the engine.
+const MAX_ACTIVE_FAULTS: usize = 100;
+
+/// The faults that are in effect, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct FaultTable {
+    entries: Vec<FaultEntry>,
+    last_id: u64,
+}
+
+/// A fault that is in effect.
+#[derive(Clone, Debug)]
+pub(super) struct FaultEntry {
+    pub(super) active: ActiveFault,
+    /// The last release of the fault's project at the injection. 0 if there is none.
+    pub(super) release: u64,
+}
+
+impl FaultTable {
+    pub(super) fn entries(&self) -> &[FaultEntry] {
+        &self.entries
+    }
+
+    /// Gives a new fault its id. Also returns the earlier faults that it replaces.
+    ///
+    /// # Errors
+    /// The table is full.
+    pub(super) fn admit(
+        &mut self,
+        fault: Fault,
+        now: Timestamp,
+    ) -> Result<(ActiveFault, Vec<ActiveFault>), ApiError> {
+        let earlier = self.entries.iter().map(|entry| &entry.active);
+        let replaced: Vec<_> = earlier.filter(|earlier| replaces(&fault, &earlier.fault)).cloned().collect();
+        if self.entries.len() - replaced.len() >= MAX_ACTIVE_FAULTS {
+            return Err(ApiError::Conflict(format!(
+                "{MAX_ACTIVE_FAULTS} faults are in effect, which is the most; heal some of them first"
+            )));
+        }
+        self.last_id += 1;
+        let description = fault.to_string();
+        Ok((ActiveFault { id: self.last_id, fault, since: now.rfc3339_millis(), description }, replaced))
+    }
+
+    pub(super) fn add(&mut self, entry: FaultEntry) {
+        self.entries.push(entry);
+    }
+
+    pub(super) fn remove(&mut self, fault: impl Fn(&ActiveFault) -> bool) {
+        self.entries.retain(|entry| !fault(&entry.active));
+    }
+}
+
+impl FaultEntry {
+    /// Whether the fault belongs to a project that was deleted since. The releases also tell that of a project that has
+    /// come back meanwhile.
+    pub(super) fn is_obsolete(&self, projects: &[ProjectStatus]) -> bool {
+        let Fault::Link(link) = &self.active.fault else { return false };
+        projects.iter().find(|project| project.name == link.project).is_none_or(|project| {
+            let mut later = project.releases.iter().filter(|release| release.number > self.release);
+            later.any(|release| release.operation == "delete")
+        })
+    }
+}
+
+/// Each direction of a link has at most one effect of each kind.
+fn replaces(new: &Fault, earlier: &Fault) -> bool {
+    let (Fault::Link(new), Fault::Link(earlier)) = (new, earlier) else { return false };
+    let connects = |link: &LinkFault, from: &str, to: &str| link.from == from && link.to == to;
+    let shares_direction = connects(earlier, &new.from, &new.to)
+        || connects(earlier, &new.to, &new.from) && !(new.one_way && earlier.one_way);
+    new.project == earlier.project
+        && shares_direction
+        && discriminant(&new.effect) == discriminant(&earlier.effect)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_api::faults::LinkEffect;
+    use mesita_api::projects::Release;
+
+    use super::*;
+
+    /// `link` is `a>b` for one direction, and `a=b` for both.
+    fn fault(project: &str, link: &str, effect: LinkEffect) -> Fault {
+        let (from, to) = link.split_once(['>', '=']).expect("two services");
+        let (project, from, to) = (project.to_owned(), from.to_owned(), to.to_owned());
+        Fault::Link(LinkFault { project, from, to, one_way: link.contains('>'), effect })
+    }
+
+    fn inject(table: &mut FaultTable, fault: Fault) -> Result<Vec<u64>, ApiError> {
+        let (active, replaced) = table.admit(fault, Timestamp::default())?;
+        table.remove(|earlier| replaced.contains(earlier));
+        table.add(FaultEntry { active, release: 2 });
+        Ok(replaced.iter().map(|earlier| earlier.id).collect())
+    }
+
+    #[test]
+    fn a_fault_replaces_those_of_its_kind_in_its_directions() {
+        let (mut table, delay) = (FaultTable::default(), |ms| LinkEffect::Delay { ms, jitter_ms: 0 });
+        for (project, link, effect, replaced) in [
+            ("shop", "web>db", delay(1), vec![]),
+            ("shop", "db>web", delay(2), vec![]),
+            ("shop", "web=db", LinkEffect::Cut, vec![]),
+            ("blog", "web=db", delay(3), vec![]),
+            ("shop", "db=web", delay(4), vec![1, 2]),
+            ("shop", "web>db", delay(5), vec![5]),
+        ] {
+            assert_eq!(inject(&mut table, fault(project, link, effect)), Ok(replaced), "{link} {effect:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_table_takes_only_replacements() {
+        let mut table = FaultTable::default();
+        let cut = |number: usize| fault("shop", &format!("web=db{number}"), LinkEffect::Cut);
+        let is_taken = (0..=MAX_ACTIVE_FAULTS).map(|number| inject(&mut table, cut(number)).is_ok());
+        assert_eq!(is_taken.filter(|is_taken| *is_taken).count(), MAX_ACTIVE_FAULTS);
+        assert_eq!(inject(&mut table, cut(0)), Ok(vec![1]));
+    }
+
+    #[test]
+    fn a_fault_ends_with_its_project_even_if_that_comes_back() {
+        let mut table = FaultTable::default();
+        inject(&mut table, fault("shop", "web=db", LinkEffect::Cut)).expect("room");
+        inject(&mut table, Fault::LostAgent(0)).expect("room");
+        let obsolete = |name: &str, operations: &[&str]| {
+            let release = |(operation, number): (&&str, u64)| Release {
+                number,
+                operation: (*operation).to_owned(),
+                time: String::new(),
+                verdict: None,
+            };
+            let releases = operations.iter().zip(1..).map(release).collect();
+            let projects = [ProjectStatus { name: name.to_owned(), releases, ..ProjectStatus::default() }];
+            table.entries().iter().filter(|entry| entry.is_obsolete(&projects)).count()
+        };
+        assert_eq!(obsolete("shop", &["delete", "apply", "restart"]), 0);
+        assert_eq!(obsolete("shop", &["delete", "apply", "delete", "apply"]), 1);
+        assert_eq!(obsolete("blog", &[]), 1);
+    }
+}

@@ -1,0 +1,285 @@
+//! Answers the API for faults in a cluster of one user.
+//!
+//! A request walks like this: [`FaultApi::inject`] starts a task, so that a client that disconnects leaves no change half
+//! done. The task waits for earlier changes, checks the fault (`link_faults::check`, `FaultTable::admit`), has
+//! [`LinkFaults`] or [`Agents::lose`] carry it out, and records it. [`InjectedFaults::run`] ends the faults of deleted
+//! projects. Faults of masters, disks and clocks are in `fault_injector`.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use mesita_api::ApiError;
+use mesita_api::config::NodeConfig;
+use mesita_api::faults::{ActiveFault, Fault, FaultApi, FaultSelection, LinkFault, NumberedAgent};
+use mesita_base::clock::SystemClock;
+use mesita_base::spawn::{Fatal, Shutdown};
+use mesita_base::time::Clock as _;
+use tokio::sync::Notify;
+
+use super::StartError;
+use super::agents::Agents;
+use super::data::Data;
+use super::fault_table::{FaultEntry, FaultTable};
+use super::in_process_leader::InProcessLeader;
+use super::journal::{Journal, What};
+use super::link_faults::{self, LinkFaults};
+
+/// Interval between checks whether a project with faults was deleted. Without such faults there are no checks.
+const PROJECT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The faults that were injected into a cluster. Clones share them.
+#[derive(Clone)]
+pub(super) struct InjectedFaults(Arc<SharedFaults>);
+
+struct SharedFaults {
+    leading: InProcessLeader,
+    /// The agents start after the masters, which serve this API.
+    agents: OnceLock<Weak<Agents>>,
+    links: Result<LinkFaults, ApiError>,
+    journal: Journal,
+    table: Mutex<FaultTable>,
+    /// Held during each change.
+    has_stopped: tokio::sync::Mutex<bool>,
+    link_added: Notify,
+}
+
+impl InjectedFaults {
+    /// `None` for a node that other machines can join, because it may serve production.
+    pub(super) fn of_node(
+        config: &NodeConfig,
+        data: &Data,
+        leading: &InProcessLeader,
+        journal: &Journal,
+    ) -> Option<Self> {
+        config.peers.is_none().then(|| {
+            Self(Arc::new(SharedFaults {
+                leading: leading.clone(),
+                agents: OnceLock::new(),
+                links: link_faults::of_node(config, data),
+                journal: journal.clone(),
+                table: Mutex::default(),
+                has_stopped: tokio::sync::Mutex::new(false),
+                link_added: Notify::new(),
+            }))
+        })
+    }
+
+    pub(super) fn set_agents(&self, agents: &Arc<Agents>) {
+        self.0.agents.get_or_init(|| Arc::downgrade(agents));
+    }
+
+    /// Forgets the loss of an agent that was started again without this API.
+    pub(super) fn on_agent_restarted(&self, number: usize) {
+        self.0.table().remove(|active| active.fault == Fault::LostAgent(number));
+    }
+
+    /// Ends the faults of projects that are deleted, until the shutdown.
+    pub(super) async fn run(self, mut shutdown: Shutdown) -> Result<(), Fatal> {
+        let following = async {
+            loop {
+                self.0.link_added.notified().await;
+                while self.0.has_link_faults() {
+                    tokio::time::sleep(PROJECT_CHECK_INTERVAL).await;
+                    self.heal_obsolete().await;
+                }
+            }
+        };
+        tokio::select! {
+            () = following => {}
+            () = shutdown.requested() => {}
+        }
+        Ok(())
+    }
+
+    /// Refuses further changes, and ends the faults of links. Lost agents stay down. Returns a description of what is left.
+    pub(super) async fn stop(&self, deadline: Duration) -> Option<String> {
+        let stopping = async {
+            *self.0.has_stopped.lock().await = true;
+            if let Ok(links) = &self.0.links {
+                links.stop().await;
+            }
+            self.0.table().remove(|active| matches!(active.fault, Fault::Link(_)));
+        };
+        let stopped = tokio::time::timeout(deadline, stopping).await;
+        stopped.err().map(|_| format!("the injected faults did not end within {} s", deadline.as_secs()))
+    }
+
+    async fn heal_obsolete(&self) {
+        // Read the faults first: a later one may belong to a project that the list lacks.
+        let mut obsolete = self.0.table().entries().to_vec();
+        if !self.0.has_link_faults() {
+            return;
+        }
+        let healed = async {
+            let projects = link_faults::projects(&self.0.leading).await?;
+            obsolete.retain(|entry| entry.is_obsolete(&projects));
+            if !obsolete.is_empty() {
+                self.heal_where(move |active| obsolete.iter().any(|entry| entry.active == *active)).await?;
+            }
+            Ok::<(), ApiError>(())
+        };
+        if let Err(error) = healed.await {
+            tracing::debug!(%error, "cannot end the faults of deleted projects; trying again later");
+        }
+    }
+
+    /// Ends faults, and returns them. One that does not end stays in the table, and does not keep the others from ending.
+    async fn heal_where(
+        &self,
+        is_selected: impl Fn(&ActiveFault) -> bool + Send + 'static,
+    ) -> Result<Vec<ActiveFault>, ApiError> {
+        let shared = Arc::clone(&self.0);
+        to_completion(async move {
+            let _change = shared.begin_change().await?;
+            let selected: Vec<_> = shared.active().into_iter().filter(is_selected).collect();
+            let mut outcome = Ok(());
+            for active in &selected {
+                outcome = outcome.and(shared.end(active).await);
+            }
+            outcome.map(|()| selected)
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl FaultApi for InjectedFaults {
+    async fn inject(&self, fault: Fault) -> Result<ActiveFault, ApiError> {
+        let shared = Arc::clone(&self.0);
+        to_completion(async move {
+            let _change = shared.begin_change().await?;
+            match fault {
+                Fault::Link(link) => Box::pin(shared.break_link(link)).await,
+                Fault::LostAgent(number) => Box::pin(shared.lose_agent(number)).await,
+            }
+        })
+        .await
+    }
+
+    async fn list(&self) -> Result<Vec<ActiveFault>, ApiError> {
+        // A client that has just deleted a project must not see its faults.
+        self.heal_obsolete().await;
+        Ok(self.0.active())
+    }
+
+    async fn heal(&self, selection: FaultSelection) -> Result<Vec<ActiveFault>, ApiError> {
+        let wanted = selection.clone();
+        let healed = self.heal_where(move |active| wanted.includes(active)).await?;
+        match selection {
+            FaultSelection::One(id) if healed.is_empty() => {
+                Err(ApiError::NotFound(format!("no fault with the id {id} is in effect")))
+            }
+            _ => Ok(healed),
+        }
+    }
+
+    async fn agents(&self) -> Result<Vec<NumberedAgent>, ApiError> {
+        Ok(self.0.agents()?.numbered())
+    }
+}
+
+impl SharedFaults {
+    fn table(&self) -> MutexGuard<'_, FaultTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn active(&self) -> Vec<ActiveFault> {
+        self.table().entries().iter().map(|entry| entry.active.clone()).collect()
+    }
+
+    fn has_link_faults(&self) -> bool {
+        self.table().entries().iter().any(|entry| matches!(entry.active.fault, Fault::Link(_)))
+    }
+
+    fn agents(&self) -> Result<Arc<Agents>, ApiError> {
+        let agents = self.agents.get().and_then(Weak::upgrade);
+        agents.ok_or_else(|| ApiError::Unavailable("the cluster is starting or stopping".to_owned()))
+    }
+
+    fn links(&self) -> Result<&LinkFaults, ApiError> {
+        self.links.as_ref().map_err(ApiError::clone)
+    }
+
+    async fn begin_change(&self) -> Result<tokio::sync::MutexGuard<'_, bool>, ApiError> {
+        let has_stopped = self.has_stopped.lock().await;
+        if *has_stopped {
+            return Err(ApiError::Unavailable("the cluster is stopping".to_owned()));
+        }
+        Ok(has_stopped)
+    }
+
+    async fn break_link(&self, link: LinkFault) -> Result<ActiveFault, ApiError> {
+        let links = self.links()?;
+        let release = link_faults::check(&self.leading, &link).await?;
+        let (active, replaced) =
+            self.table().admit(Fault::Link(link.clone()), SystemClock::new().now().wall)?;
+        // The new fault comes first, so that the link never works in between.
+        links.add(active.id, link).await.map_err(|error| match error {
+            // The engine has failed. Clients would take the status 503 for a cluster without a leader.
+            ApiError::Unavailable(problem) => ApiError::Internal(problem),
+            other => other,
+        })?;
+        self.record(FaultEntry { active: active.clone(), release });
+        self.link_added.notify_one();
+        for earlier in &replaced {
+            self.end(earlier).await?;
+        }
+        Ok(active)
+    }
+
+    async fn lose_agent(&self, number: usize) -> Result<ActiveFault, ApiError> {
+        let (agents, fault) = (self.agents()?, Fault::LostAgent(number));
+        if let Some(earlier) = self.active().into_iter().find(|active| active.fault == fault) {
+            return Ok(earlier);
+        }
+        let count = agents.count();
+        if number >= count {
+            return Err(ApiError::NotFound(format!(
+                "there is no agent {number}: the cluster has {count}, numbered from 0"
+            )));
+        }
+        let (active, _) = self.table().admit(fault, SystemClock::new().now().wall)?;
+        let lost = agents.lose(number).await;
+        // The agent is down in any case, and only the end of this fault brings it back.
+        self.record(FaultEntry { active: active.clone(), release: 0 });
+        lost.map_err(|error| {
+            ApiError::Internal(format!(
+                "agent {number} is lost, but some of its tasks may still run: {error}"
+            ))
+        })?;
+        Ok(active)
+    }
+
+    fn record(&self, entry: FaultEntry) {
+        self.note(entry.active.description.clone());
+        self.table().add(entry);
+    }
+
+    async fn end(&self, active: &ActiveFault) -> Result<(), ApiError> {
+        match active.fault {
+            Fault::Link(_) => self.links()?.remove(active.id).await?,
+            Fault::LostAgent(number) => match Box::pin(self.agents()?.restart(number)).await {
+                Ok(()) | Err(StartError::NotEnded(_)) => {}
+                Err(error) => {
+                    return Err(ApiError::Internal(format!("agent {number} does not start: {error}")));
+                }
+            },
+        }
+        self.table().remove(|other| other.id == active.id);
+        self.note(format!("healed: {}", active.description));
+        Ok(())
+    }
+
+    fn note(&self, text: String) {
+        tracing::info!("{text}");
+        self.journal.record(What::Fault(text));
+    }
+}
+
+/// Runs a change to its end, even if the caller stops waiting for it.
+async fn to_completion<T: Send + 'static>(
+    change: impl Future<Output = Result<T, ApiError>> + Send + 'static,
+) -> Result<T, ApiError> {
+    tokio::spawn(change).await.map_err(|error| ApiError::Internal(error.to_string()))?
+}

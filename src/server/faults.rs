@@ -1,0 +1,68 @@
+//! mesita's own API for the faults that a test injects, below `/mesita/v1/faults`.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, RawQuery, Request, State};
+use axum::http::Response;
+use axum::middleware::from_fn;
+use axum::routing::{delete, get};
+use mesita_api::ApiError;
+use mesita_api::faults::{FaultApi, FaultSelection, PATH};
+use serde_json::json;
+
+use super::access::authorize;
+use super::cluster::{answer, read_json};
+
+type Api = State<Arc<dyn FaultApi>>;
+
+/// The routes. A caller who may read can list the faults, and only an admin can change them.
+pub fn faults_router(api: Arc<dyn FaultApi>) -> Router {
+    Router::new()
+        .route(PATH, get(list).post(inject).delete(heal_several))
+        .route(&format!("{PATH}/agents"), get(agents))
+        .route(&format!("{PATH}/{{id}}"), delete(heal_one))
+        .with_state(api)
+        .route_layer(from_fn(authorize))
+}
+
+async fn list(State(api): Api) -> Response<Body> {
+    answer(api.list().await.map(|faults| json!({ "faults": faults })), PATH)
+}
+
+async fn agents(State(api): Api) -> Response<Body> {
+    answer(api.agents().await.map(|agents| json!({ "agents": agents })), PATH)
+}
+
+async fn inject(State(api): Api, request: Request) -> Response<Body> {
+    match read_json(request).await {
+        Ok(fault) => answer(api.inject(fault).await, PATH),
+        Err(response) => *response,
+    }
+}
+
+async fn heal_one(State(api): Api, Path(id): Path<String>) -> Response<Body> {
+    let malformed = |_| ApiError::Invalid(format!("{id:?} is not the id of a fault, which is a number"));
+    heal(&*api, id.parse().map(FaultSelection::One).map_err(malformed)).await
+}
+
+async fn heal_several(State(api): Api, RawQuery(query): RawQuery) -> Response<Body> {
+    heal(&*api, selection(&query.unwrap_or_default())).await
+}
+
+async fn heal(api: &dyn FaultApi, selection: Result<FaultSelection, ApiError>) -> Response<Body> {
+    let healed = async { api.heal(selection?).await };
+    answer(healed.await.map(|faults| json!({ "faults": faults })), PATH)
+}
+
+/// Refuses unknown parameters, because a misspelled one would otherwise end the faults of all projects.
+fn selection(query: &str) -> Result<FaultSelection, ApiError> {
+    match Vec::from_iter(form_urlencoded::parse(query.as_bytes())).as_slice() {
+        [] => Ok(FaultSelection::All),
+        [(key, name)] if key == "project" => Ok(FaultSelection::Project(name.to_string())),
+        _ => Err(ApiError::Invalid(format!(
+            "the query {query:?} is not valid: write project=NAME, or no query"
+        ))),
+    }
+}
