@@ -14,6 +14,7 @@
 //!   cluster.shutdown()?;
 //!   # Ok::<(), Box<dyn std::error::Error>>(())
 //!   ```
+//! - **A compose project under faults**, with the feature `compose`: `Cluster::up`, in the same guide.
 //! - **A framework, or a tool for operators**: the interfaces in [`client`], over HTTP ([`client::http`]) or without a
 //!   socket ([`Cluster::scheduler`]); their messages are in [`api::v1`], amounts of resources in [`resources`].
 //! - **A node in a process of one's own**: [`node::Node`], which [`config::NodeConfig`] describes.

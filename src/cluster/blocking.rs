@@ -1,6 +1,7 @@
 //! A cluster for tests that are not `async`.
 
 use std::ops::Deref;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -22,8 +23,8 @@ use super::{Builder, Cluster, ClusterError, Event, Events, Part, WaitError};
 /// cluster.shutdown().unwrap();
 /// ```
 pub struct BlockingCluster {
-    cluster: Cluster,
-    runtime: Runtime,
+    pub(super) cluster: Cluster,
+    pub(super) runtime: Arc<Runtime>,
 }
 
 impl Deref for BlockingCluster {
@@ -39,7 +40,7 @@ impl BlockingCluster {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| ClusterError::Start(error.to_string()))?;
         let cluster = runtime.block_on(builder.start())?;
-        Ok(Self { cluster, runtime })
+        Ok(Self { cluster, runtime: Arc::new(runtime) })
     }
 
     /// As [`Cluster::leader`].

@@ -38,6 +38,8 @@ pub struct Cluster {
     is_kept: Arc<AtomicBool>,
     keeps_on_failure: bool,
     pub(super) root: PathBuf,
+    #[cfg(feature = "compose")]
+    pub(super) executor: super::Executor,
     /// Sends requests to the cluster's thread. Dropping the sender stops the cluster.
     requests: Option<mpsc::Sender<NodeRequest>>,
     ended: Mutex<blocking::Receiver<()>>,
@@ -225,6 +227,8 @@ pub(super) struct Options {
 
 /// Starts a node on a runtime and thread of its own.
 pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluster, ClusterError> {
+    #[cfg(feature = "compose")]
+    let executor = config.executor;
     let logs = Logs::new();
     let is_kept = Arc::new(AtomicBool::new(false));
     let (requests, received) = mpsc::channel(1);
@@ -261,6 +265,8 @@ pub(super) async fn start(config: NodeConfig, options: Options) -> Result<Cluste
         is_kept,
         keeps_on_failure: options.keeps_on_failure,
         root: running.root,
+        #[cfg(feature = "compose")]
+        executor,
         requests: Some(requests),
         ended: Mutex::new(ended),
         result: Some(result),

@@ -103,28 +103,35 @@
 //! output. (If the program has set up logging, the log is there instead.) [`Cluster::log`] returns the log of one
 //! part. With [`Builder::keep_on_failure`] the cluster also keeps its files, and prints where they are. `mesita reap`
 //! removes them.
+#![cfg_attr(feature = "compose", doc = include_str!("projects.md"))]
 
 mod blocking;
+#[cfg(feature = "compose")]
+mod blocking_projects;
 mod builder;
-#[cfg(feature = "cli")]
-mod compose;
 mod error;
 mod events;
 mod faults;
 mod handle;
 mod logs;
+#[cfg(feature = "compose")]
+mod projects;
 mod waits;
 
 pub use blocking::BlockingCluster;
+#[cfg(feature = "compose")]
+pub use blocking_projects::{BlockingLink, BlockingOutage, BlockingProject, BlockingService};
 pub use builder::Builder;
-#[cfg(feature = "cli")]
-pub use compose::ComposeProject;
 pub use error::ClusterError;
 pub use events::Events;
 pub use faults::{Skew, Task};
 pub use handle::Cluster;
 pub use mesita_api::config::Executor;
-#[cfg(feature = "cli")]
+#[cfg(feature = "compose")]
 pub use mesita_api::projects::{ProjectStatus, ServiceStatus};
+#[cfg(feature = "compose")]
+pub use mesita_deploy::testing::{
+    Checkpoint, Command, Link, LogMark, Outage, Output, Project, ProjectError, ProjectOptions, Service,
+};
 pub use mesita_node::{Event, Part, What};
 pub use waits::WaitError;

@@ -2,13 +2,11 @@
 
 use std::process::Stdio;
 
-use mesita::Cluster;
-use mesita::cluster::Executor;
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{containers_of, engine, networks_of};
-use crate::support::{own_run_id, signal_process, wait_for};
+use crate::engine::engine;
+use crate::support::{signal_process, wait_for};
 
 const SLEEP: &str = "exec sleep 1000";
 
@@ -34,30 +32,4 @@ fn the_cluster_finishes_an_up_that_was_killed() {
 
     assert_eq!(engine("POST", &format!("{job}/kill?signal=USR1"), b"").0, 204);
     wait_for("the service after the job", || ids(&shop, "web").pop());
-}
-
-#[test]
-fn the_library_runs_a_compose_file() {
-    let Some(shop) = ComposeFolder::new() else { return };
-    let file = shop.path().join("compose.yaml");
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let builder = Cluster::builder().executor(Executor::Docker).testing().run_id(own_run_id());
-    let cluster = runtime.block_on(builder.start()).expect("a cluster");
-
-    shop.save(&json!({ "services": { "web": shop.service(SLEEP, json!({})) } }));
-    let project = runtime.block_on(cluster.compose_up(&file)).expect("it runs");
-    let before = ids(&shop, "web");
-    assert_eq!(before.len(), 1);
-    runtime.block_on(project.stop()).expect("stopped");
-    assert!(ids(&shop, "web").is_empty());
-    runtime.block_on(project.start()).expect("started");
-    assert_eq!(ids(&shop, "web"), before);
-
-    shop.save(&json!({ "services": { "web": shop.service(SLEEP, json!({ "command": ["/missing"] })) } }));
-    let failure = runtime.block_on(cluster.compose_up(&file)).expect_err("it cannot start").to_string();
-    assert!(failure.contains("web") && failure.contains("/missing"), "{failure}");
-
-    runtime.block_on(project.down()).expect("removed");
-    assert_eq!((containers_of(&own_run_id()), networks_of(&own_run_id())), (Vec::new(), Vec::new()));
-    runtime.block_on(cluster.shutdown()).expect("it ends");
 }

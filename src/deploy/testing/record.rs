@@ -10,9 +10,12 @@ use std::path::{Path, PathBuf};
 
 use bollard::query_parameters::{ListNetworksOptionsBuilder, ListVolumesOptionsBuilder};
 use futures_util::future::try_join_all;
+use mesita_agent::containerizer::Leftovers;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
+use mesita_docker::containerizer::Reaper;
 use mesita_docker::engine::is_absent;
+use mesita_node::reap_directories;
 use mesita_os::files::{passable_directory, private_directory, private_options, write_private};
 use mesita_os::owner::{self, Owner};
 use serde::{Deserialize, Serialize};
@@ -153,12 +156,20 @@ pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> 
         else {
             continue;
         };
+        // A temporary cluster may have containers besides those of the project, such as the helpers of faults.
+        let is_cluster_gone =
+            !record.data_dir.exists() || !reap_directories(Some(&record.data_dir), true).is_empty();
+        if is_cluster_gone {
+            let reaped =
+                Reaper::default().reap(&Leftovers::StoppedNode(record.data_dir.clone()), false).await;
+            problems.extend(reaped.map_or_else(|error| vec![error.to_string()], |reaped| reaped.problems));
+        }
         let engine = ProjectContainers { project: record.name.clone(), ..engine.clone() };
         if let Err(error) = record.remove(&engine).await {
             problems.push(format!("a part of {}, whose test was killed, stays: {error}", record.name));
             continue;
         }
-        let directories = mesita_node::reap_directories(Some(&record.data_dir), false).into_iter();
+        let directories = reap_directories(Some(&record.data_dir), false).into_iter();
         problems.extend(
             directories.filter_map(|(path, problem)| Some(format!("{} stays: {}", path.display(), problem?))),
         );

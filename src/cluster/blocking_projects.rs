@@ -1,0 +1,167 @@
+//! Compose projects for tests that are not `async`.
+
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::faults::LinkEffect;
+use mesita_api::projects::ProjectStatus;
+use mesita_deploy::testing::{
+    Checkpoint, Command, Link, LogMark, Outage, Output, Project, ProjectError, ProjectOptions, Service,
+};
+use tokio::runtime::Runtime;
+
+use super::BlockingCluster;
+
+/// Defines the twin of a type. Each listed method blocks on its namesake; `=> Twin` wraps the result. `Deref` gives it the
+/// methods that do not wait.
+macro_rules! blocking_twin {
+    ($(#[$more:meta])* $twin:ident($inner:ident) {
+        $(fn $method:ident($($argument:ident: $type:ty),*) -> $output:ty $(=> $wrapper:ident)?;)*
+    }) => {
+        #[doc = concat!("A [`", stringify!($inner), "`] whose methods block. They panic if they are called within a runtime.")]
+        #[derive(Debug)]
+        $(#[$more])*
+        pub struct $twin {
+            inner: $inner,
+            runtime: Arc<Runtime>,
+        }
+
+        impl $twin {
+            fn new(inner: $inner, runtime: &Arc<Runtime>) -> Self {
+                Self { inner, runtime: Arc::clone(runtime) }
+            }
+
+            $(
+                #[doc = concat!("As [`", stringify!($inner), "::", stringify!($method), "`], with the same errors.")]
+                pub fn $method(&self, $($argument: $type),*) -> Result<$output, ProjectError> {
+                    self.runtime.block_on(self.inner.$method($($argument),*))
+                        $(.map(|inner| $wrapper::new(inner, &self.runtime)))?
+                }
+            )*
+        }
+
+        impl Deref for $twin {
+            type Target = $inner;
+
+            fn deref(&self) -> &$inner {
+                &self.inner
+            }
+        }
+    };
+}
+
+blocking_twin!(#[must_use = "dropping a project removes it"] BlockingProject(Project) {
+    fn heal() -> ();
+    fn wait_healthy(timeout: Duration) -> ();
+    fn status() -> ProjectStatus;
+    fn checkpoint() -> Checkpoint;
+    fn reset(checkpoint: &Checkpoint) -> ();
+});
+
+blocking_twin!(#[derive(Clone)] BlockingService(Service) {
+    fn udp_address(port: u16) -> SocketAddr;
+    fn exec(command: impl Into<Command>) -> Output;
+    fn run(command: impl Into<Command>) -> Output;
+    fn read_file(path: &str) -> Vec<u8>;
+    fn write_file(path: &str, content: impl AsRef<[u8]>) -> ();
+    fn copy_in(source: impl AsRef<Path>, destination: &str) -> ();
+    fn copy_out(source: &str, destination: impl AsRef<Path>) -> ();
+    fn logs() -> String;
+    fn log_mark() -> LogMark;
+    fn logs_after(mark: LogMark) -> String;
+    fn wait_for_log(text: &str, timeout: Duration) -> String;
+    fn wait_for_log_after(mark: LogMark, text: &str, timeout: Duration) -> String;
+    fn scale(replicas: u32) -> ();
+    fn stop() -> ();
+    fn start() -> ();
+    fn restart() -> ();
+    fn pause() -> ();
+    fn unpause() -> ();
+    fn kill() -> ();
+    fn signal(signal: &str) -> ();
+    fn wait_exit(timeout: Duration) -> i32;
+    fn agent() -> usize;
+});
+
+blocking_twin!(#[derive(Clone)] #[must_use = "a link does nothing until a fault is chosen"] BlockingLink(Link) {
+    fn cut() -> BlockingOutage => BlockingOutage;
+    fn hang() -> BlockingOutage => BlockingOutage;
+    fn reset() -> BlockingOutage => BlockingOutage;
+    fn delay(delay: Duration) -> BlockingOutage => BlockingOutage;
+    fn delay_with_jitter(delay: Duration, jitter: Duration) -> BlockingOutage => BlockingOutage;
+    fn limit(bytes_per_second: u64) -> BlockingOutage => BlockingOutage;
+    fn inject(effect: LinkEffect) -> BlockingOutage => BlockingOutage;
+});
+
+blocking_twin!(#[derive(Clone)] BlockingOutage(Outage) {
+    fn heal() -> ();
+});
+
+impl BlockingCluster {
+    /// As [`Cluster::up`](super::Cluster::up).
+    ///
+    /// # Errors
+    /// The same.
+    pub fn up(&self, options: impl Into<ProjectOptions>) -> Result<BlockingProject, ProjectError> {
+        Ok(BlockingProject::new(self.runtime.block_on(self.cluster.up(options))?, &self.runtime))
+    }
+
+    /// As [`Cluster::lose_agent`](super::Cluster::lose_agent).
+    ///
+    /// # Errors
+    /// The same.
+    pub fn lose_agent(&self, number: usize) -> Result<BlockingOutage, ProjectError> {
+        Ok(BlockingOutage::new(self.runtime.block_on(self.cluster.lose_agent(number))?, &self.runtime))
+    }
+}
+
+impl BlockingProject {
+    /// As [`Project::services`].
+    #[must_use]
+    pub fn services(&self) -> Vec<BlockingService> {
+        self.inner
+            .services()
+            .into_iter()
+            .map(|service| BlockingService::new(service, &self.runtime))
+            .collect()
+    }
+
+    /// As [`Project::service`], with the same errors.
+    pub fn service(&self, name: &str) -> Result<BlockingService, ProjectError> {
+        Ok(BlockingService::new(self.inner.service(name)?, &self.runtime))
+    }
+
+    /// As [`Project::link`], with the same errors.
+    pub fn link(&self, from: &str, to: &str) -> Result<BlockingLink, ProjectError> {
+        Ok(BlockingLink::new(self.inner.link(from, to)?, &self.runtime))
+    }
+
+    /// As [`Project::report`].
+    #[must_use]
+    pub fn report(&self) -> String {
+        self.runtime.block_on(self.inner.report())
+    }
+
+    /// As [`Project::down`], with the same errors.
+    pub fn down(self) -> Result<(), ProjectError> {
+        self.runtime.block_on(self.inner.down())
+    }
+}
+
+impl BlockingService {
+    /// As [`Service::replica`].
+    #[must_use]
+    pub fn replica(&self, number: u32) -> Self {
+        Self::new(self.inner.replica(number), &self.runtime)
+    }
+}
+
+impl BlockingLink {
+    /// As [`Link::one_way`].
+    pub fn one_way(self) -> Self {
+        Self { inner: self.inner.one_way(), ..self }
+    }
+}
