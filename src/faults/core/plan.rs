@@ -16,7 +16,7 @@ pub(crate) struct Container {
     pub(crate) is_running: bool,
     /// As in `docker run --network`.
     pub(crate) network_mode: String,
-    /// Its addresses, by the names of its networks. If it does not run, the fixed ones that it will have again.
+    /// Its addresses, by the names of its networks. If it does not run, those that it will have, where known.
     pub(crate) networks: BTreeMap<String, Vec<IpAddr>>,
     /// The ids of its endpoints in these networks.
     pub(crate) endpoints: BTreeSet<String>,
@@ -67,11 +67,13 @@ impl Container {
         self.service.as_ref() == Some(service)
     }
 
-    /// Whether it runs, and one of the faults is about its service.
+    /// Whether one of the faults is about its service.
+    pub(crate) fn has_fault(&self, faults: &[LinkFault]) -> bool {
+        faults.iter().flat_map(ends_of).any(|service| self.is_of(&service))
+    }
+
     pub(crate) fn needs_relay(&self, faults: &[LinkFault]) -> bool {
-        self.is_running
-            && self.addresses().next().is_some()
-            && faults.iter().flat_map(ends_of).any(|service| self.is_of(&service))
+        self.is_running && self.addresses().next().is_some() && self.has_fault(faults)
     }
 }
 
@@ -92,8 +94,8 @@ pub(crate) fn address_owners(containers: &[Container]) -> BTreeMap<IpAddr, &Cont
 /// The routes that the faults need in a container. Even a fault in one direction needs them on both sides, because
 /// `rp_filter` drops packets that arrive on another device than the answer would take.
 ///
-/// They also lead to the fixed addresses of stopped containers. So a container that starts again gets no answer before
-/// it has its relay, and cannot slip through the fault.
+/// They also lead to containers that do not run yet. So such a container gets no answer before it has its relay, and
+/// its first connection cannot slip through the fault.
 pub(crate) fn routes(
     own: &Container,
     faults: &[LinkFault],

@@ -10,13 +10,14 @@ use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State, Endp
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
+use mesita_api::faults::LinkFault;
 use mesita_docker::containerizer::service_of_container;
-use mesita_docker::engine::EngineError;
+use mesita_docker::engine::{EngineError, is_absent};
 
 use crate::core::plan::Container;
 use crate::relay::{RELAY_LABEL, RelayError};
 
-/// The events of containers and networks that change who has an address.
+/// The events of containers and networks that can give an address to another container.
 const ACTIONS: [&str; 6] = ["create", "start", "die", "destroy", "connect", "disconnect"];
 /// Events that count as one change if they wait together.
 const MAX_MERGED_EVENTS: usize = 1024;
@@ -24,10 +25,29 @@ const MAX_MERGED_EVENTS: usize = 1024;
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// All containers, because one of another project can take the address of a stopped service in a shared network.
-pub(super) async fn list(client: &Docker) -> Result<Vec<Container>, RelayError> {
+pub(super) async fn list(client: &Docker, faults: &[LinkFault]) -> Result<Vec<Container>, RelayError> {
     let options = ListContainersOptionsBuilder::new().all(true).build();
     let listed = client.list_containers(Some(options)).await.map_err(EngineError::from)?;
-    Ok(listed.into_iter().filter_map(read).collect())
+    let mut containers: Vec<_> = listed.into_iter().filter_map(read).collect();
+    for container in containers.iter_mut().filter(|one| !one.is_running && one.has_fault(faults)) {
+        add_early_addresses(client, container).await?;
+    }
+    Ok(containers)
+}
+
+/// The list has the addresses of a container only after its start, when its program may have connected already. Its
+/// networks know them a little earlier.
+async fn add_early_addresses(client: &Docker, container: &mut Container) -> Result<(), EngineError> {
+    for (name, addresses) in &mut container.networks {
+        let members = match client.inspect_network(name, None).await {
+            Err(error) if is_absent(&error) => None,
+            other => other?.containers,
+        };
+        if let Some(endpoint) = members.and_then(|mut members| members.remove(&container.id)) {
+            *addresses = parse([endpoint.ipv4_address, endpoint.ipv6_address]);
+        }
+    }
+    Ok(())
 }
 
 /// Has an item whenever [`list`] may have changed. It ends with the connection to the engine.
@@ -65,12 +85,14 @@ fn read(listed: ContainerSummary) -> Option<Container> {
 }
 
 fn addresses(endpoint: EndpointSettings, is_running: bool) -> Vec<IpAddr> {
-    let texts = if is_running {
-        [endpoint.ip_address, endpoint.global_ipv6_address]
-    } else {
-        let fixed = endpoint.ipam_config.unwrap_or_default();
-        [fixed.ipv4_address, fixed.ipv6_address]
-    };
-    // The engine writes a missing address as an empty text.
-    texts.into_iter().filter_map(|text| text?.parse().ok()).collect()
+    if is_running {
+        return parse([endpoint.ip_address, endpoint.global_ipv6_address]);
+    }
+    let fixed = endpoint.ipam_config.unwrap_or_default();
+    parse([fixed.ipv4_address, fixed.ipv6_address])
+}
+
+/// The engine writes a missing address as an empty text, and some addresses with the length of their prefix.
+fn parse(texts: [Option<String>; 2]) -> Vec<IpAddr> {
+    texts.into_iter().filter_map(|text| text?.split('/').next()?.parse().ok()).collect()
 }

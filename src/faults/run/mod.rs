@@ -108,7 +108,7 @@ impl Supervisor {
             return Err(ApiError::Conflict(format!("there is a fault {id} already")));
         }
         self.relays.ensure_image().await?;
-        self.containers = containers::list(&self.client).await?;
+        self.containers = containers::list(&self.client, &self.active()).await?;
         plan::check(&fault, &self.containers).map_err(|reason| ApiError::Invalid(reason.to_string()))?;
         self.faults.insert(id, fault);
         let mut result = self.start_and_apply().await;
@@ -141,7 +141,7 @@ impl Supervisor {
     }
 
     async fn refresh(&mut self) -> Result<(), RelayError> {
-        self.containers = containers::list(&self.client).await?;
+        self.containers = containers::list(&self.client, &self.active()).await?;
         // The peers of a new container get their routes first, because its relay takes a while to start.
         let applied = self.relays.apply(&self.active(), &self.containers).await;
         applied.and(self.start_and_apply().await)
