@@ -12,6 +12,8 @@ use async_trait::async_trait;
 use mesita_api::ApiError;
 use mesita_api::config::NodeConfig;
 use mesita_api::faults::{ActiveFault, Fault, FaultApi, FaultSelection, LinkFault, NumberedAgent};
+use mesita_api::interfaces::OperatorApi;
+use mesita_api::v1::master;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
@@ -27,6 +29,10 @@ use super::link_faults::{self, LinkFaults};
 
 /// Interval between checks whether a project with faults was deleted. Without such faults there are no checks.
 const PROJECT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Longest wait for an agent to register again. A test may also have cut it off from the masters.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks whether that agent has registered.
+const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The faults that were injected into a cluster. Clones share them.
 #[derive(Clone)]
@@ -260,7 +266,7 @@ impl SharedFaults {
         match active.fault {
             Fault::Link(_) => self.links()?.remove(active.id).await?,
             Fault::LostAgent(number) => match Box::pin(self.agents()?.restart(number)).await {
-                Ok(()) | Err(StartError::NotEnded(_)) => {}
+                Ok(()) | Err(StartError::NotEnded(_)) => self.wait_for_agent(number).await?,
                 Err(error) => {
                     return Err(ApiError::Internal(format!("agent {number} does not start: {error}")));
                 }
@@ -268,6 +274,27 @@ impl SharedFaults {
         }
         self.table().remove(|other| other.id == active.id);
         self.note(format!("healed: {}", active.description));
+        Ok(())
+    }
+
+    /// Waits until the leading master can use an agent again, for at most [`RETURN_TIMEOUT`].
+    async fn wait_for_agent(&self, number: usize) -> Result<(), ApiError> {
+        let agents = self.agents()?;
+        let find_active = || async {
+            let id = agents.numbered().into_iter().nth(number)?.id?;
+            let call =
+                master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
+            let known = OperatorApi::call(&self.leading, call, None).await.ok()??.get_agents?.agents;
+            known.into_iter().find(|one| one.active && one.agent_info.id.iter().any(|own| own.value == id))
+        };
+        let waiting = async {
+            while find_active().await.is_none() {
+                tokio::time::sleep(RETURN_CHECK_INTERVAL).await;
+            }
+        };
+        if tokio::time::timeout(RETURN_TIMEOUT, waiting).await.is_err() {
+            tracing::warn!("agent {number} runs again, but has not registered with a master yet");
+        }
         Ok(())
     }
 

@@ -168,6 +168,8 @@ fn the_other_apis_only_let_a_container_read() {
         ("POST", "/teardown"),
         ("DELETE", "/v2/volumes/data"),
         ("DELETE", "/v2/leader"),
+        ("POST", "/mesita/v1/faults"),
+        ("DELETE", "/mesita/v1/faults"),
     ] {
         master.is_refused(method, path, &Value::Null, "admin token");
     }

@@ -9,6 +9,7 @@ use mesita_base::time::{Clock, Timestamp};
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::services::agent_names::NamesOfAgents;
 use mesita_deploy::services::client::MarathonClient;
+use mesita_deploy::services::faults;
 use mesita_deploy::services::lookup::{self, Purpose};
 use mesita_deploy::services::names::{short_id, shown_id};
 use mesita_deploy::services::state::{EndedInstance, Health, Instance, Service};
@@ -84,6 +85,10 @@ impl Ps {
         Global { output: self.format.unwrap_or(global.output), ..global.clone() }
     }
 
+    fn is_for_people(&self, global: &Global) -> bool {
+        global.output == Format::Table && !global.quiet && !self.services
+    }
+
     fn shows(&self, state: State) -> bool {
         let mut wanted = self.status.iter().chain(&self.filter).peekable();
         wanted.peek().is_none() || wanted.any(|wanted| *wanted == state)
@@ -153,10 +158,20 @@ async fn find_named(
 
 /// Lists services, the instances of some, or all instances.
 pub(crate) async fn ps(arguments: &Ps, global: &Global, target: &Target) -> Result<Report, ClientError> {
+    let report = Box::pin(list(arguments, global, target)).await?;
+    if arguments.is_for_people(global) {
+        for fault in faults::affecting(target, target.project()).await {
+            global.printer().note(&faults::reminder(&fault));
+        }
+    }
+    Ok(report)
+}
+
+async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     let project = services.project();
     let paint = Paint::stdout(global.color);
-    let is_for_people = global.output == Format::Table && !global.quiet && !arguments.services;
+    let is_for_people = arguments.is_for_people(global);
     let lists_all = arguments.all || arguments.names.iter().any(|name| name == "/");
     if !arguments.names.is_empty() && !lists_all {
         let list = find_named(&services, &arguments.names).await?;

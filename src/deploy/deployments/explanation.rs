@@ -9,6 +9,7 @@ use crate::cluster::target::Target;
 use crate::escape::plain;
 use crate::logs::reader::{Line, LogReader, Source, Stream};
 use crate::services::client::MarathonClient;
+use crate::services::faults;
 use crate::services::names::with_short_names;
 use crate::services::state::Service;
 
@@ -35,6 +36,8 @@ pub async fn explanation(
             String::new()
         }
     )];
+    let faults = Box::pin(faults::affecting(target, service.project.as_deref())).await;
+    lines.extend(faults.iter().map(|fault| format!("- {}", faults::reminder(fault))));
     let reasons = json["reasons"].as_array().cloned().unwrap_or_default();
     let shown = reasons.iter().filter_map(|reason| reason.as_str());
     lines.extend(shown.map(|reason| format!("- {}", with_short_names(reason, services.project()))));
@@ -55,6 +58,7 @@ pub async fn explanation(
     lines.extend(shown_output(&output));
     if let Some(object) = json.as_object_mut() {
         object.insert("schema".to_owned(), 1.into());
+        object.insert("faults".to_owned(), json!(faults));
         let output = output.into_iter().map(|(stream, text)| (stream.name().to_owned(), json!(text)));
         object.insert("lastOutput".to_owned(), output.collect());
     }

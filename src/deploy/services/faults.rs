@@ -112,6 +112,15 @@ pub async fn affecting(target: &Target, project: Option<&str>) -> Vec<ActiveFaul
     faults
 }
 
+/// Brings lost agents back, because only they can remove their containers.
+pub async fn heal_agents(target: &Target) {
+    for ActiveFault { id, .. } in affecting(target, None).await {
+        if let Err(error) = async { FaultClient::new(target)?.heal(&FaultSelection::One(id)).await }.await {
+            tracing::warn!(%error, "a lost agent does not come back");
+        }
+    }
+}
+
 /// Names a fault and the command that ends it.
 #[must_use]
 pub fn reminder(ActiveFault { id, description, .. }: &ActiveFault) -> String {

@@ -24,6 +24,7 @@ use mesita_deploy::project::orphans::OrphanPolicy;
 use mesita_deploy::project::volumes::ProjectVolumes;
 use mesita_deploy::project::{cluster_search, containers, leftovers, orphans, volume_origin, volumes};
 use mesita_deploy::services::client::MarathonClient;
+use mesita_deploy::services::faults;
 use mesita_deploy::services::state::Service;
 use mesita_deploy::{ClientError, Exit};
 use mesita_docker::containerizer::Reaper;
@@ -228,6 +229,7 @@ async fn stop_in(
         return stop_in_shared_cluster(&services, subject, arguments, printer).await;
     }
     confirm_data_loss(&services, &list, arguments, printer).await?;
+    Box::pin(faults::heal_agents(&cluster.target)).await;
     let stopped = shown(&list, own.project.name.as_deref());
     let ended =
         stop::delete_project(&services, own.project.name.as_deref(), &list, arguments.timeout, &printer)

@@ -16,6 +16,7 @@ use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::local::project_state::{DeploymentRecord, ProjectState};
 use mesita_deploy::local::stop::end_process;
 use mesita_deploy::project::{cluster_search, release, volume_origin};
+use mesita_deploy::services::faults;
 use mesita_docker::engine::find_image;
 
 use super::existing::ExistingProject;
@@ -83,6 +84,10 @@ pub(super) async fn run(mut arguments: Down, context: &Context) -> Result<(), Cl
         context
             .printer
             .warning(&format!("No resource found to remove for project {:?}.", existing.project.title()));
+    }
+    let own = existing.found.as_ref().filter(|found| found.cluster.own.is_some());
+    if let Some(found) = own.filter(|_| arguments.services.is_empty() && !context.flags.dry_run) {
+        Box::pin(faults::heal_agents(&found.cluster.target)).await;
     }
     Box::pin(remove_containers(&existing, &services, &arguments)).await?;
     let lock = existing.lock.take();

@@ -1,0 +1,286 @@
+//! `mesita fault`: injects faults into a temporary cluster, lists them, and ends them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use mesita_api::config::duration;
+use mesita_api::docker::parse_bytes;
+use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault, NumberedAgent};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::local::folder;
+use mesita_deploy::services::client::MarathonClient;
+use mesita_deploy::services::faults::FaultClient;
+use mesita_deploy::services::state::{Instance, Service};
+use mesita_deploy::{ClientError, Exit};
+use serde_json::json;
+
+use crate::options::global::Global;
+use crate::output::{Report, Table, ago};
+
+/// The units of rates in bits per second, with the bytes per second that one of each stands for.
+const BIT_UNITS: [(&str, u64); 3] = [("kbit", 125), ("mbit", 125_000), ("gbit", 125_000_000)];
+
+/// Subcommands of `fault`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum FaultCommand {
+    /// Drop all packets between two services, as a pulled cable does.
+    Cut(Link),
+    /// Let connections between two services open, but pass no data.
+    Hang(Link),
+    /// End open and new connections between two services with "connection reset by peer".
+    Reset(Link),
+    /// Make each round trip between two services take longer.
+    Delay {
+        #[command(flatten)]
+        link: Link,
+        /// The additional time, such as 200ms or 2s.
+        #[arg(value_name = "TIME", value_parser = parse_milliseconds)]
+        ms: u64,
+        /// The most that a round trip differs from that, up or down.
+        #[arg(long = "jitter", value_name = "TIME", value_parser = parse_milliseconds)]
+        jitter_ms: Option<u64>,
+    },
+    /// Limit the bandwidth between two services.
+    Limit {
+        #[command(flatten)]
+        link: Link,
+        /// Bytes per second, such as 64kB or 1MB, or bits per second, such as 10mbit.
+        #[arg(value_name = "RATE", value_parser = parse_rate)]
+        bytes_per_second: u64,
+    },
+    /// End an agent with all its containers and processes, as if its machine had lost power.
+    ///
+    /// After 10 s the master gives the agent up, and its services move to the other agents. Those with data in volumes
+    /// wait until `heal` brings the agent back. `--agents N` gives `dev` and `with` several agents.
+    KillAgent {
+        /// The number of the agent, from 0. `mesita fault ls` shows what each agent runs.
+        number: usize,
+    },
+    /// List the faults that are in effect, and the agents with their services.
+    Ls,
+    /// End faults: the one with an ID, those between two services, or all of the cluster.
+    Heal {
+        /// The ID of a fault, or one of the two services.
+        #[arg(value_name = "ID|SERVICE")]
+        first: Option<String>,
+        /// The other service.
+        #[arg(value_name = "OTHER")]
+        second: Option<String>,
+    },
+}
+
+/// The link between two services.
+#[derive(Debug, Args)]
+pub(crate) struct Link {
+    /// A service of the project.
+    #[arg(value_name = "SERVICE")]
+    from: String,
+    /// The other service. The same name again means the network among its instances.
+    #[arg(value_name = "OTHER")]
+    to: String,
+    /// Affect only the packets that the first service sends to the second one.
+    #[arg(long)]
+    one_way: bool,
+}
+
+/// Requires a unit, because a user who types `200` hardly means seconds.
+fn parse_milliseconds(text: &str) -> Result<u64, &'static str> {
+    let time = duration::parse(text).ok().filter(|time| text.parse::<u64>().is_err() || time.is_zero());
+    let milliseconds = time.as_ref().map(Duration::as_millis).and_then(|count| u64::try_from(count).ok());
+    milliseconds.ok_or("write a whole number with a unit, such as 200ms or 2s")
+}
+
+fn parse_rate(text: &str) -> Result<u64, &'static str> {
+    let text = text.strip_suffix("/s").unwrap_or(text).to_ascii_lowercase();
+    let in_bits = BIT_UNITS.iter().find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?, *bytes)));
+    let rate = match in_bits {
+        // A size in KiB keeps the fraction of the number.
+        Some((number, bytes)) => {
+            parse_bytes(&format!("{number}k")).and_then(|size| Some(size.checked_mul(bytes)? >> 10))
+        }
+        None => parse_bytes(&text),
+    };
+    rate.ok_or("write bytes per second, such as 64kB or 1MB, or bits per second, such as 512kbit or 10mbit")
+}
+
+/// Runs a subcommand of `mesita fault`.
+pub(crate) async fn fault(
+    command: FaultCommand,
+    global: &Global,
+    target: &Target,
+) -> Result<Exit, ClientError> {
+    global.printer().report(&carry_out(command, global, target).await?).map(|()| Exit::Ok)
+}
+
+async fn carry_out(command: FaultCommand, global: &Global, target: &Target) -> Result<Report, ClientError> {
+    let (client, services) = (FaultClient::new(target)?, MarathonClient::new(target)?);
+    // This comes first, because its error says why a node takes no faults.
+    let active = client.list().await?;
+    let deployed = services.with_live_instances().await?;
+    let project = meant_project(target, global, &deployed);
+    let (link, effect) = match command {
+        FaultCommand::Ls => {
+            let project = project.ok().flatten();
+            return Ok(list(&active, &client.agents().await?, &deployed, project.as_deref()));
+        }
+        FaultCommand::Heal { first, second } => {
+            return heal(&client, &selections(first, second, project, &active)?).await;
+        }
+        FaultCommand::KillAgent { number } => {
+            project?;
+            return inject(&client, &Fault::LostAgent(number)).await;
+        }
+        FaultCommand::Cut(link) => (link, LinkEffect::Cut),
+        FaultCommand::Hang(link) => (link, LinkEffect::Hang),
+        FaultCommand::Reset(link) => (link, LinkEffect::Reset),
+        FaultCommand::Delay { link, ms, jitter_ms } => {
+            (link, LinkEffect::Delay { ms, jitter_ms: jitter_ms.unwrap_or(0) })
+        }
+        FaultCommand::Limit { link, bytes_per_second } => (link, LinkEffect::Limit { bytes_per_second }),
+    };
+    effect.check().map_err(|error| ClientError::with(Exit::Usage, error.to_string()))?;
+    let (Link { from, to, one_way }, project) = (link, project?.ok_or_else(no_project)?);
+    inject(&client, &Fault::Link(LinkFault { project, from, to, one_way, effect })).await
+}
+
+/// The project that the user names, else that of the folder, else the only one of the cluster.
+///
+/// # Errors
+/// The project does not run. The cluster is then that of another project, which a mistake must not break.
+pub(super) fn meant_project(
+    target: &Target,
+    global: &Global,
+    deployed: &[(Service, Vec<Instance>)],
+) -> Result<Option<String>, ClientError> {
+    let running: Vec<&str> = deployed.iter().filter_map(|(service, _)| service.project.as_deref()).collect();
+    let means_cluster = global.cluster.addr.is_some() && folder::chosen_name().is_none();
+    match target.project() {
+        Some(name) if running.contains(&name) => Ok(Some(name.to_owned())),
+        Some(name) if !means_cluster => {
+            let problem = format!("the project {name} does not run in the cluster at {}", target.address());
+            Err(ClientError::with(Exit::NotFound, problem).hint("`mesita up -d` starts it"))
+        }
+        _ => Ok(running
+            .first()
+            .filter(|first| running.iter().all(|name| name == *first))
+            .map(|name| (*name).to_owned())),
+    }
+}
+
+fn no_project() -> ClientError {
+    ClientError::with(
+        Exit::Usage,
+        "links are between the services of a compose project, and the cluster has none or several",
+    )
+    .hint("run this command in the folder of the project, or name the project with -p")
+}
+
+async fn inject(client: &FaultClient, fault: &Fault) -> Result<Report, ClientError> {
+    let active = client.inject(fault).await?;
+    let ActiveFault { id, description, .. } = &active;
+    let line = format!("fault {id}: {description}");
+    Ok(report(&[active], vec![line]))
+}
+
+/// The faults that the arguments of `heal` name.
+fn selections(
+    first: Option<String>,
+    second: Option<String>,
+    project: Result<Option<String>, ClientError>,
+    active: &[ActiveFault],
+) -> Result<Vec<FaultSelection>, ClientError> {
+    let Some(first) = first else { return project.map(|_| vec![FaultSelection::All]) };
+    let Some(second) = second else {
+        let id = first.parse().map_err(|_| {
+            ClientError::with(Exit::Usage, format!("{first:?} is not the ID of a fault"))
+                .hint("name two services, or an ID from `mesita fault ls`")
+        })?;
+        return project.map(|_| vec![FaultSelection::One(id)]);
+    };
+    let project = project?.ok_or_else(no_project)?;
+    let is_between = |active: &&ActiveFault| {
+        let Fault::Link(link) = &active.fault else { return false };
+        link.project == project && [(&first, &second), (&second, &first)].contains(&(&link.from, &link.to))
+    };
+    let found: Vec<_> =
+        active.iter().filter(is_between).map(|active| FaultSelection::One(active.id)).collect();
+    if found.is_empty() {
+        let problem = format!("no fault is in effect between {first} and {second}");
+        return Err(ClientError::with(Exit::NotFound, problem).hint("`mesita fault ls` lists the faults"));
+    }
+    Ok(found)
+}
+
+async fn heal(client: &FaultClient, selections: &[FaultSelection]) -> Result<Report, ClientError> {
+    let mut healed = Vec::new();
+    for selection in selections {
+        healed.extend(client.heal(selection).await?);
+    }
+    let lines = healed.iter().map(|active| format!("healed fault {}: {}", active.id, active.description));
+    Ok(report(&healed, lines.collect()))
+}
+
+/// Lists the faults, and below them what each agent runs.
+fn list(
+    active: &[ActiveFault],
+    agents: &[NumberedAgent],
+    deployed: &[(Service, Vec<Instance>)],
+    project: Option<&str>,
+) -> Report {
+    let mut table = Table::new(&["ID", "PROJECT", "FAULT", "SINCE"]);
+    let now = SystemClock::new().now().wall;
+    for ActiveFault { id, fault, since, description } in active {
+        let project = if let Fault::Link(link) = fault { &link.project } else { "-" };
+        table.row(vec![id.to_string(), project.to_owned(), description.clone(), ago(since, now)]);
+    }
+    let mut report = report(active, if active.is_empty() { Vec::new() } else { table.lines() });
+    let (mut table, mut rows) = (Table::new(&["AGENT", "STATE", "SERVICES"]), Vec::new());
+    for agent in agents {
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        for (service, instances) in deployed {
+            for _ in instances.iter().filter(|instance| agent.id.as_ref() == Some(&instance.agent_id)) {
+                *counts.entry(service.short_name(project)).or_default() += 1;
+            }
+        }
+        let shown = |(name, count): (&&str, &usize)| {
+            if *count == 1 { (*name).to_owned() } else { format!("{name} ({count})") }
+        };
+        let services = if counts.is_empty() {
+            "-".to_owned()
+        } else {
+            Vec::from_iter(counts.iter().map(shown)).join(", ")
+        };
+        let state = if agent.is_running { "running" } else { "lost" };
+        table.row(vec![agent.number.to_string(), state.to_owned(), services]);
+        rows.push(json!({ "number": agent.number, "id": agent.id, "state": state, "services": counts }));
+    }
+    report.json["agents"] = rows.into();
+    report.lines.extend(std::iter::once(String::new()).chain(table.lines()));
+    report
+}
+
+/// A report about these faults. Without `lines`, it says that there are none.
+fn report(faults: &[ActiveFault], lines: Vec<String>) -> Report {
+    let lines = if lines.is_empty() { vec!["no fault is in effect".to_owned()] } else { lines };
+    let ids = faults.iter().map(|active| active.id.to_string()).collect();
+    Report { json: json!({ "schema": 1, "faults": faults }), items: Some("faults"), lines, ids }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rates_and_times_are_read_as_people_type_them() {
+        let rates = ["64kB", "1MB/s", "2000", "10mbit", "1.5Mbit", "8kbit"].map(|text| parse_rate(text).ok());
+        assert_eq!(rates, [65_536, 1 << 20, 2_000, 1_250_000, 187_500, 1_000].map(Some));
+        for text in ["", "fast", "-1", "mbit", "1kmbit", "10mbps", "99999999999999gbit"] {
+            assert!(parse_rate(text).is_err(), "{text}");
+        }
+        let times = ["200ms", "2s", "0", "200", "soon"].map(|text| parse_milliseconds(text).ok());
+        assert_eq!(times, [Some(200), Some(2_000), Some(0), None, None]);
+    }
+}
