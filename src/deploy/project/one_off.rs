@@ -88,15 +88,7 @@ impl OneOffTask {
 
     /// Keeps the cluster from ending the task, for as long as the caller polls the future.
     pub async fn hold(&self, client: &ProjectClient) -> Infallible {
-        loop {
-            tokio::time::sleep(RENEWAL_INTERVAL).await;
-            // The task may just have ended, and a new leader begins a new lease by itself.
-            match tokio::time::timeout(RENEWAL_INTERVAL, client.renew(self.name())).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(%error, "the lease of the task was not renewed"),
-                Err(_) => tracing::debug!("the cluster did not confirm the lease of the task"),
-            }
-        }
+        hold_lease(client, self.name()).await
     }
 
     /// Lets the task start, and waits until it has, or cannot.
@@ -134,6 +126,19 @@ impl OneOffTask {
             Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(engine_error(error)),
             _ => Ok(()),
         }
+    }
+}
+
+/// Renews the lease of the one-off task with this name, for as long as the caller polls the future.
+pub async fn hold_lease(client: &ProjectClient, name: &str) -> Infallible {
+    loop {
+        // The task may just have ended, a new leader begins a new lease by itself, and earlier versions have no leases.
+        match tokio::time::timeout(RENEWAL_INTERVAL, client.renew(name)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::debug!(%error, "the lease of the task was not renewed"),
+            Err(_) => tracing::debug!("the cluster did not confirm the lease of the task"),
+        }
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
     }
 }
 

@@ -34,6 +34,11 @@ impl Rollout {
         Self { compose: definitions.compose.clone(), orphans: definitions.orphans() }
     }
 
+    /// The same as [`Rollout::of`], for a deployment of only some services.
+    pub fn keeping_orphans(definitions: &Definitions) -> Self {
+        Self { compose: definitions.compose.clone(), orphans: OrphanPolicy::default() }
+    }
+
     /// Creates or replaces services as one deployment. With `force`, it replaces running deployments of the same services.
     /// `timeout` limits the wait for orphans in a cluster without the API for projects.
     ///

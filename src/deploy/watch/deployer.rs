@@ -41,7 +41,15 @@ impl<'a> Deployer<'a> {
         reporter: &'a dyn Reporter,
     ) -> Self {
         let (mounts, background) = (BTreeMap::new(), FuturesUnordered::new());
-        Self { services, target, reporter, rollout: rollout_of(definitions), apps, mounts, background }
+        Self {
+            services,
+            target,
+            reporter,
+            rollout: Rollout::keeping_orphans(definitions),
+            apps,
+            mounts,
+            background,
+        }
     }
 
     /// Runs the work in the background until a part of it ends. Never completes if there is none.
@@ -62,7 +70,7 @@ impl<'a> Deployer<'a> {
         definitions: &Definitions,
         rebuilt: &BTreeSet<String>,
     ) -> Result<(), ClientError> {
-        self.rollout = rollout_of(definitions);
+        self.rollout = Rollout::keeping_orphans(definitions);
         let (mut deployed, mut changed) = (Vec::new(), Vec::new());
         for app in &apps {
             let is_changed = !self.apps.contains(app);
@@ -182,10 +190,6 @@ impl<'a> Deployer<'a> {
     pub(super) fn forget_files(&mut self, id: &str) {
         self.mounts.remove(id);
     }
-}
-
-fn rollout_of(definitions: &Definitions) -> Rollout {
-    Rollout { compose: definitions.compose.clone(), ..Rollout::default() }
 }
 
 /// The name of a service in the compose file, or else the ID of the app.

@@ -90,7 +90,7 @@ pub(crate) async fn run(
     let mut interrupt = Interrupt::install()?;
     // Dropped when the task has ended, and with it a cluster that this command started.
     let files = definitions.hold_files();
-    let rollout = Rollout { compose: definitions.compose.clone(), ..Rollout::default() };
+    let rollout = Rollout::keeping_orphans(&definitions);
     let apps = tokio::select! {
         apps = Box::pin(definitions.into_apps_for(running.as_ref(), &printer)) => apps?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),

@@ -4,19 +4,22 @@
 //! the cluster.
 //!
 //! The task is an app of its own ([`definition`]), so that it reaches the networks and volumes of the other services.
-//! [`run_app`] deploys it, connects this program with it, and removes it when the task has ended.
+//! [`run_app`] deploys it, connects this program with it, and removes it when the task has ended. If this program is
+//! killed, the cluster removes the task of a compose project when its lease runs out.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::docker::{Mount, MountSource, Parameter};
-use mesita_api::task_labels::{DEPENDS_ON, HEALTH, ONE_OFF, RESTART, SERVICE, WITH_RESTART};
+use mesita_api::task_labels::{DEPENDS_ON, HEALTH, ONE_OFF, PROJECT, RESTART, SERVICE, WITH_RESTART};
 use mesita_api::tasks::SPOOL_VARIABLE;
 use mesita_api::v1::{self, TaskState};
 use mesita_deploy::cluster::target::Target;
+use mesita_deploy::project::one_off::hold_lease;
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::instances;
 use mesita_deploy::services::names::service_of;
+use mesita_deploy::services::projects::ProjectClient;
 use mesita_deploy::{ClientError, Exit};
 use serde_json::{Value, json};
 
@@ -204,9 +207,17 @@ pub(crate) async fn run_app(
     add_input(&mut app, &input)?;
     app["env"][SPOOL_VARIABLE] = "true".into();
     let services = MarathonClient::new(target)?;
+    let project = app["labels"][PROJECT].as_str().map(|name| ProjectClient::new(target, name)).transpose()?;
     services.deploy(&[app], false, &printer).await?;
     let run = OneOffTask { services: &services, target, id: &id };
-    let exit = run.follow(input, timeout, printer, interrupt).await;
+    let lease = async {
+        let Some(project) = &project else { return std::future::pending().await };
+        hold_lease(project, id.rsplit('/').next().unwrap_or_default()).await
+    };
+    let exit = tokio::select! {
+        exit = Box::pin(run.follow(input, timeout, printer, interrupt)) => exit,
+        never = Box::pin(lease) => match never {},
+    };
     match services.remove(&id).await {
         // An interrupt has removed it already.
         Err(error) if error.exit != Exit::NotFound => exit.and(Err(error)),

@@ -134,6 +134,14 @@ impl Plan {
             },
         })
     }
+
+    /// Compose prints the output of hooks among that of the containers. Here, the agent runs the hooks.
+    pub(in crate::compose) fn warning_about_hooks(&self, project: &Project) -> Option<String> {
+        let has_hooks = |name: &&String| project.services.get(*name).is_some_and(|one| one.hooks.is_some());
+        let names: Vec<&str> = self.attached.iter().filter(has_hooks).map(String::as_str).collect();
+        (!names.is_empty())
+            .then(|| format!("the output of the hooks of {} is shown only if one fails", names.join(", ")))
+    }
 }
 
 #[cfg(test)]
@@ -143,16 +151,35 @@ mod tests {
 
     use super::*;
 
-    /// The attached containers, the watched services and the stopped ones.
-    fn plan(flags: &AttachFlags, named: &[String]) -> String {
+    fn project(services: &str) -> Project {
         let directory = tempfile::tempdir().unwrap();
-        let services = "{db: {image: a, container_name: store}, quiet: {image: a, attach: false}, web: {image: a, scale: 2}}";
         std::fs::write(directory.path().join("compose.yaml"), format!("name: shop\nservices: {services}"))
             .unwrap();
         let request = Request { current_directory: directory.path().to_owned(), ..Request::default() };
-        let plan = Plan::new(flags, &folder::load(&request).unwrap().project, named).unwrap();
+        folder::load(&request).unwrap().project
+    }
+
+    /// The attached containers, the watched services and the stopped ones.
+    fn plan(flags: &AttachFlags, named: &[String]) -> String {
+        let services = "{db: {image: a, container_name: store}, quiet: {image: a, attach: false}, web: {image: a, scale: 2}}";
+        let plan = Plan::new(flags, &project(services), named).unwrap();
         let lists = [plan.attached_names, Vec::from_iter(plan.watched), Vec::from_iter(plan.stopped)];
         lists.map(|list| list.join(" ")).join(" / ")
+    }
+
+    #[test]
+    fn hooks_of_attached_services_lead_to_a_warning() {
+        let project = project("{db: {image: a}, web: {image: a, pre_stop: [{command: drain}]}}");
+        let warning = |name: &str| {
+            Plan::new(&AttachFlags::default(), &project, &[name.to_owned()])
+                .unwrap()
+                .warning_about_hooks(&project)
+        };
+        assert_eq!(
+            warning("web").as_deref(),
+            Some("the output of the hooks of web is shown only if one fails")
+        );
+        assert_eq!(warning("db"), None);
     }
 
     #[test]

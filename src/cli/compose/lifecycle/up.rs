@@ -95,6 +95,7 @@ pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, Client
         context.printer.warning("--menu has no effect: mesita has no keyboard menu");
     }
     let plan = Plan::new(&arguments.foreground, &prepared.loaded.project, &named)?;
+    plan.warning_about_hooks(&prepared.loaded.project).iter().for_each(|text| context.printer.warning(text));
     let (connection, lock) = Box::pin(prepared.connect()).await?;
     let Some(cluster) = connection.client() else {
         return Box::pin(prepared.send(&connection, lock)).await?.await.map(|()| Exit::Ok);

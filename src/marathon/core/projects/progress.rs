@@ -183,10 +183,12 @@ impl Services {
         }
     }
 
-    /// The client of a one-off task still runs.
+    /// The client of a one-off task still runs. A task that was deployed through `/v2` has a lease only from its first renewal,
+    /// because clients of earlier versions send none.
     pub(in crate::core) fn renew_lease(&mut self, app_id: &str, now: Mono) {
-        if let Some(end) = self.projects.one_offs.get_mut(app_id) {
-            *end = Some(now.after(Duration::from_secs(LEASE_SECONDS)));
+        let end = now.after(Duration::from_secs(LEASE_SECONDS));
+        if self.projects.one_offs.insert(app_id.to_owned(), Some(end)).is_none() {
+            self.projects.note_change();
         }
     }
 
@@ -201,13 +203,15 @@ impl Services {
                 continue;
             };
             let app = &definitions.current.app;
-            let has_client = app.kept.iter().flat_map(|kept| &kept.one_off).any(|one| one.ends_with_client);
+            let one_off = app.kept.as_ref().and_then(|kept| kept.one_off.as_ref());
+            let has_client = one_off.is_none_or(|one_off| one_off.ends_with_client);
             let is_abandoned = has_client && self.projects.one_offs[&id].is_some_and(|end| end <= now.mono);
             let has_run = !is_create_only(app)
                 && self.ended(&id).any(|one| one.instance.version_ns >= definitions.config_ns);
             let is_stopped = app.instances() == 0 && self.instances_of(&id).next().is_none();
             let is_awaited = self.projects.of_group(group).any(|release| release.order.started.contains(&id));
-            if is_abandoned || (has_run || is_stopped) && !is_awaited {
+            // A client of `/v2` removes its app itself.
+            if is_abandoned || (has_run || is_stopped) && !is_awaited && one_off.is_some() {
                 removed.push(id);
             }
         }

@@ -294,6 +294,19 @@ fn a_one_off_task_ends_with_its_client() {
 }
 
 #[test]
+fn a_one_off_task_of_v2_ends_with_its_client_only_if_that_renews_a_lease() {
+    let mut job = definition("job", 1, "");
+    job["labels"]["mesita/one-off"] = "true".into();
+    let (mut script, tasks) = Script::running(&[job]);
+    script.run_for(seconds(2 * LEASE_SECONDS));
+    script.handle(Input::RenewLease { app_id: "/shop/job".to_owned() });
+    script.run_for(seconds(LEASE_SECONDS - 1));
+    assert!(script.take_kills().is_empty());
+    script.run_for(seconds(2));
+    assert_eq!(script.take_kills(), tasks);
+}
+
+#[test]
 fn services_of_v2_are_taken_over_without_a_restart() {
     let (mut script, tasks) = Script::running(&[definition("web", 2, "")]);
     let receipt = script.release(&apply(&[service("web", 2, "")]));
