@@ -167,7 +167,10 @@ fn the_current_context_chooses_the_engine_and_each_request_names_a_version() {
     for wanted in ["/grpc", "/session", "/containers/create"] {
         assert!(paths.iter().any(|path| path.contains(wanted)), "{wanted} is missing in {paths:?}");
     }
-    assert!(paths.iter().all(|path| path.starts_with("/v1.") || path == "/version"), "{paths:?}");
+    assert!(
+        paths.iter().all(|path| path.starts_with("/v1.") || path == "/version" || path == "/_ping"),
+        "{paths:?}"
+    );
     let refused = run(&project, &["run", "app"], &[("DOCKER_CONTEXT", "gone")]);
     assert!(text(&refused.stderr).contains("\"gone\" does not exist"), "{}", text(&refused.stderr));
 }

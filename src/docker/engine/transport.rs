@@ -19,7 +19,7 @@ use super::config::folder_of_user;
 use super::dial::{Dialer, cause};
 use super::endpoint::{Endpoint, Route};
 use super::raw_connection::HttpConnection;
-use super::version::{Agreement, ApiVersion, OLDEST_TESTED};
+use super::version::{Agreement, ApiVersion, OLDEST_TESTED, answer_from_ping};
 
 /// How long the engine may take to begin its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -89,6 +89,16 @@ impl Transport {
     }
 
     async fn ask_version(&self) -> io::Result<serde_json::Value> {
+        // Docker starts two programs to answer `GET /version`, which takes a fifth of the time of `compose exec`. So a local
+        // engine is asked that only if the headers of a ping are not enough. For a remote one, a second connection costs more.
+        if self.wanted_version.is_none() && matches!(self.endpoint.route, Route::Socket(_)) {
+            let pong = HttpConnection::open(&self.dialer).await?.get(self.host(), "/_ping").await?;
+            let header = |name: &str| pong.headers().get(name)?.to_str().ok();
+            let answer = answer_from_ping(header("server"), header("api-version"));
+            if let Some(answer) = answer.filter(|_| pong.status().is_success()) {
+                return Ok(answer);
+            }
+        }
         let mut connection = HttpConnection::open(&self.dialer).await?;
         // Every engine answers this request without a version.
         let response = connection.get(self.host(), &format!("{}/version", self.base_path())).await?;
@@ -230,7 +240,7 @@ mod tests {
         }
         let body = format!(r#"{{"ApiVersion": "{version}"}}"#);
         let answer = format!(
-            "HTTP/1.1 200 OK\r\nApi-Version: {version}\r\nContent-Length: {}\r\n\r\n{body}",
+            "HTTP/1.1 200 OK\r\nServer: Docker/28\r\nApi-Version: {version}\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
         stream.write_all(answer.as_bytes()).await.expect("written");
@@ -247,7 +257,7 @@ mod tests {
         let listener = UnixListener::bind(&socket).expect("a socket");
         let engine = async {
             let mut paths = Vec::new();
-            for version in ["1.41", "1.41", "1.50", "1.50", "1.50"] {
+            for version in ["1.41", "1.41", "1.53", "1.53", "1.53", "1.53"] {
                 paths.push(answer(&listener, version).await);
             }
             paths
@@ -258,7 +268,7 @@ mod tests {
             }
         };
         let (paths, ()) = tokio::join!(engine, requests);
-        assert_eq!(paths, ["/version", "/v1.41/_ping", "/v1.41/_ping", "/version", "/v1.50/_ping"]);
+        assert_eq!(paths, ["/_ping", "/v1.41/_ping", "/v1.41/_ping", "/_ping", "/version", "/v1.51/_ping"]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The oldest supported version.
 const OLDEST: ApiVersion = ApiVersion(1, 24);
@@ -68,10 +68,15 @@ impl Agreement {
     }
 }
 
+/// What [`Agreement::new`] needs, from the headers of the answer to `GET /_ping`. `None` if they do not say enough: the engine
+/// may be Podman, or so new that its oldest version matters.
+pub(super) fn answer_from_ping(server: Option<&str>, newest: Option<&str>) -> Option<Value> {
+    let is_enough = server?.starts_with("Docker/") && ApiVersion::parse(newest?)? <= NEWEST_TESTED;
+    is_enough.then(|| json!({ "ApiVersion": newest }))
+}
+
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
