@@ -77,6 +77,7 @@ build_wheel() {
     maturin build --release --locked --out "$work"
     python3 -m zipfile --extract "$work"/*.whl "$work/wheel"
     cmp "$work/$name" "$work"/wheel/*.data/scripts/mesita || fail "the wheel holds another build of the program"
+    [ -f "$work/wheel/mesita/pytest_plugin.py" ] || fail "the wheel lacks the pytest plugin"
 }
 
 install_missing_tools

@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
+use crate::commands::checkpoint::CheckpointCommand;
 use crate::commands::cluster::ClusterCommand;
 use crate::commands::completion::Completion;
 use crate::commands::config::ConfigCommand;
@@ -15,6 +16,7 @@ use crate::commands::events::Events;
 use crate::commands::exec::Exec;
 use crate::commands::explain::Explain;
 use crate::commands::export::Export;
+use crate::commands::fault::FaultCommand;
 use crate::commands::image::ImageCommand;
 use crate::commands::import::ImportCommand;
 use crate::commands::logs::Logs;
@@ -140,6 +142,17 @@ pub(crate) enum Command {
     Reap(Reap),
     /// Explain why a service is not running as it should.
     Explain(Explain),
+    /// Break the network between two services or lose an agent on purpose, to test how the project copes.
+    ///
+    /// This works in the clusters of `dev`, `up` and `with`, and not in a `mesita node`. A fault lasts until `mesita fault
+    /// heal`, or until its cluster ends.
+    #[command(subcommand)]
+    Fault(FaultCommand),
+    /// Save the volumes of a running project, and return to them between tests.
+    ///
+    /// The project must run on this machine. Checkpoints lie in the data directory of its cluster, and end with that.
+    #[command(subcommand)]
+    Checkpoint(CheckpointCommand),
     /// Check this machine and its cluster, and say how to mend what is wrong.
     ///
     /// The exit code is 1 if something does not work, and 0 if there are only warnings.

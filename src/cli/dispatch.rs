@@ -13,9 +13,9 @@ use mesita_node::settings::{Layers, NodeCommand};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    cluster, completion, config, cp, debug, demo_web, deploy, dev, doctor, down, events, exec, explain,
-    export, image, import, logs, man, node, plan, projects, ps, reap, restart, run, scale, secret, stop, top,
-    ui, up, version, volume, wait, with,
+    checkpoint, cluster, completion, config, cp, debug, demo_web, deploy, dev, doctor, down, events, exec,
+    explain, export, fault, image, import, logs, man, node, plan, projects, ps, reap, restart, run, scale,
+    secret, stop, top, ui, up, version, volume, wait, with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -129,6 +129,8 @@ async fn dispatch(
         Command::Reap(arguments) => reap::reap(&arguments, printer).await,
         Command::With(arguments) => Box::pin(with::with(arguments, printer)).await,
         Command::Explain(arguments) => show(printer, &explain::explain(&arguments, &target().await?).await?),
+        Command::Fault(command) => Box::pin(fault::fault(command, global, &target().await?)).await,
+        Command::Checkpoint(command) => Box::pin(checkpoint::run(command, global, &target().await?)).await,
         Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global), printer)).await,
         Command::Debug(command) => {
             Box::pin(debug::debug(command, layers, any_cluster(global), printer)).await

@@ -35,9 +35,23 @@ const PASSED_ON: [(&str, &str); 14] = [
 const READING_COMMANDS: [&str; 5] = ["dev", "up", "deploy", "plan", "down"];
 
 /// The commands that act on the project of the current folder, unless flags choose another one.
-const PROJECT_COMMANDS: [&str; 14] = [
-    "down", "ps", "logs", "wait", "events", "scale", "restart", "stop", "cp", "top", "ui", "explain",
-    "export", "volume",
+const PROJECT_COMMANDS: [&str; 16] = [
+    "down",
+    "ps",
+    "logs",
+    "wait",
+    "events",
+    "scale",
+    "restart",
+    "stop",
+    "cp",
+    "top",
+    "ui",
+    "explain",
+    "export",
+    "volume",
+    "fault",
+    "checkpoint",
 ];
 
 /// The commands whose words after the service belong to another program. Only flags before the service choose the project.

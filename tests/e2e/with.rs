@@ -165,26 +165,3 @@ fn the_shell_script_of_the_readme_runs() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     nothing_is_left(&run_id);
 }
-
-#[test]
-fn the_pytest_file_of_the_readme_runs() {
-    let mut look = std::process::Command::new("python3");
-    let has_pytest = look.args(["-c", "import pytest"]).stderr(Stdio::null()).status();
-    if !has_pytest.is_ok_and(|status| status.success()) {
-        assert!(std::env::var("MESITA_REQUIRE_PYTEST").is_err(), "there is no pytest");
-        eprintln!("SKIPPED: there is no pytest (MESITA_REQUIRE_PYTEST=1 makes this fail)");
-        return;
-    }
-    let run_id = own("pytest");
-    let folder = example("pytest", "test_services.py");
-    let output = std::process::Command::new("python3")
-        .env(RUN_ID, &run_id)
-        .env("PATH", path_with(&folder))
-        .args(["-m", "pytest", "-q", "-p", "no:cacheprovider"])
-        .current_dir(folder.path())
-        .output()
-        .expect("it runs");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
-    nothing_is_left(&run_id);
-}

@@ -1,6 +1,7 @@
 //! One module for each command, named like it. It has the arguments of the command and the function that runs it.
 //! What several commands need is in `mesita_deploy` or beside this module.
 
+pub(crate) mod checkpoint;
 pub(crate) mod cluster;
 pub(crate) mod completion;
 pub(crate) mod config;
@@ -15,6 +16,7 @@ pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod explain;
 pub(crate) mod export;
+pub(crate) mod fault;
 pub(crate) mod image;
 pub(crate) mod import;
 pub(crate) mod logs;

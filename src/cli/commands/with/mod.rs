@@ -2,10 +2,13 @@
 //!
 //! The cluster uses free ports and temporary directories. It stops when the command ends, when the process that
 //! started `with` ends, or, without a command, when standard input ends. So the caller never has to clean up.
+//!
+//! With `--isolate`, the project is that of a test (`deploy::testing`). With `--driver`, standard input carries the requests
+//! of the Python package (`driver`).
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -19,23 +22,26 @@ use mesita_deploy::project::sources::{ComposeServices, Definitions, Sources};
 use mesita_deploy::project::volumes::TemporaryVolumes;
 use mesita_deploy::project::{foreign_owner, leftovers, volume_origin};
 use mesita_deploy::services::client::MarathonClient;
+use mesita_deploy::testing::{self, Project, ProjectOptions, TestCluster};
 use mesita_deploy::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
-use mesita_os::ended::exit_code;
 use mesita_os::watched::Parent;
-use serde_json::Value;
-use tokio::process::{Child, Command};
+use serde_json::{Value, json};
+use tokio::process::Child;
 use tokio::sync::oneshot;
 
+use self::child::{code, start, stop};
 use crate::interaction::signals::Interrupt;
 use crate::output::Printer;
 use crate::own_cluster::{ready, setup};
 
+mod child;
+mod driver;
+mod requests;
+
 /// Time that agents get to register.
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(20);
-/// Time that the command gets to end after SIGTERM. After that, `with` kills it.
-const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// What to do about a missing secret: the command must set it, because no other program can reach the cluster before.
 const SECRETS_HINT: &str =
@@ -59,6 +65,14 @@ pub(crate) struct With {
     /// Simulate tasks instead of running them. A simulated task is healthy and stays in TASK_RUNNING until it is killed.
     #[arg(long)]
     pub(crate) fake: bool,
+    /// Give the compose project a name, ports, networks and volumes of its own, so that several commands can test it at once.
+    /// The command finds the port 8000 of the service `web` in `MESITA_SERVICE_WEB_8000`. If it fails, the state and the last
+    /// lines of the services are printed.
+    #[arg(long, requires = "files", conflicts_with = "fake")]
+    pub(crate) isolate: bool,
+    /// Serve the requests of the Python package, which speaks this version of their protocol.
+    #[arg(long, hide = true, value_name = "VERSION", conflicts_with_all = ["files", "command", "fake"])]
+    pub(crate) driver: Option<u32>,
     /// Maximum time to wait until the apps are healthy.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: std::time::Duration,
@@ -97,10 +111,9 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
         }
         ClientError { exit: error.exit.beside_command(), ..error }
     };
-    let definitions = match &arguments.files[..] {
-        [] => None,
-        files => Some(Sources::of_files(files).read()?),
-    };
+    arguments.driver.map(driver::check_version).transpose()?;
+    let has_definitions = !arguments.files.is_empty() && !arguments.isolate;
+    let definitions = has_definitions.then(|| Sources::of_files(&arguments.files).read()).transpose()?;
     let config = config(&arguments, definitions.as_ref())?;
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
@@ -161,7 +174,7 @@ fn config(arguments: &With, definitions: Option<&Definitions>) -> Result<NodeCon
             return Err(wrong(format!("{name} {count}: the number must be from 1 to 1000")));
         }
     }
-    if definitions.is_some_and(Definitions::are_compose) {
+    if arguments.isolate || arguments.driver.is_some() || definitions.is_some_and(Definitions::are_compose) {
         // Only the user who starts the cluster can deploy to it.
         config.docker = HostAccess::of_engine_user();
     } else {
@@ -194,11 +207,12 @@ async fn run_with_cluster(
     interrupt: &mut Interrupt,
 ) -> Result<Exit, ClientError> {
     let ready = tokio::select! {
-        ready = Box::pin(begin(node, content, arguments.timeout, printer)) => ready,
+        ready = Box::pin(begin(node, content, &arguments, printer)) => ready,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
         _ = &mut *parent => return Err(ClientError::new("the process that started this command has ended")),
     };
-    let line = ready?;
+    // Dropping the project removes it.
+    let (line, project) = ready?;
     let command = arguments.command;
     if command.is_empty() || printer.is_json() {
         printer.document(&line)?;
@@ -207,12 +221,26 @@ async fn run_with_cluster(
         [] => None,
         [program, rest @ ..] => Some(start(program, rest, &line)?),
     };
+    let cluster = test_cluster(node, printer);
+    let working = async {
+        match arguments.driver {
+            Some(_) => {
+                Box::pin(driver::serve(cluster, printer)).await.map_or_else(End::Failed, |()| End::Input)
+            }
+            None => ended(&mut child).await,
+        }
+    };
     let end = tokio::select! {
-        end = ended(&mut child) => end,
+        end = working => end,
         _ = &mut *parent => End::Parent,
         () = interrupt.wait() => End::Interrupt,
         fatal = node.wait_for_failure() => End::Failed(ClientError::new(fatal.to_string())),
     };
+    if let (Some(project), End::Command(status)) = (&project, &end)
+        && !status.success()
+    {
+        project.report().await.lines().for_each(|line| printer.note(line));
+    }
     if let (Some(child), false) = (&mut child, matches!(end, End::Command(_))) {
         // A terminal also sends Ctrl-C to the command, which may take its time to end.
         let was_asked = matches!(end, End::Interrupt) && std::io::IsTerminal::is_terminal(&std::io::stdin());
@@ -230,22 +258,34 @@ async fn run_with_cluster(
     }
 }
 
-/// Waits until the cluster is ready and the apps are healthy. Returns the ready line.
+fn test_cluster(node: &Node, printer: Printer) -> TestCluster {
+    let target = Target::at(ready::line(node)["masters"][0].as_str().unwrap_or_default());
+    TestCluster { target, data_dir: node.data_dir().to_owned(), reporter: Arc::new(printer) }
+}
+
+/// Waits until the cluster is ready and the apps are healthy. Returns the ready line, and the project if it is isolated.
 async fn begin(
     node: &Node,
     content: Content,
-    timeout: Duration,
+    arguments: &With,
     printer: Printer,
-) -> Result<Value, ClientError> {
+) -> Result<(Value, Option<Project>), ClientError> {
     node.wait_for_agents(AGENTS_TIMEOUT).await.map_err(|registered| {
         ClientError::new(format!(
             "only {registered} of {} agents have registered",
             node.addresses().agents.len()
         ))
     })?;
-    let (line, Content { apps, compose, rollout }) = (ready::line(node), content);
+    let (mut line, Content { apps, compose, rollout }) = (ready::line(node), content);
+    let (cluster, timeout) = (test_cluster(node, printer), arguments.timeout);
+    if let Some((first, others)) = arguments.files.split_first().filter(|_| arguments.isolate) {
+        let options = others.iter().fold(ProjectOptions::new(first), ProjectOptions::file).timeout(timeout);
+        let project = Box::pin(testing::up(&cluster, options)).await?;
+        (line["project"], line["services"]) = (project.name().into(), addresses(&project));
+        return Ok((line, Some(project)));
+    }
     if !apps.is_empty() {
-        let target = Target::at(line["masters"][0].as_str().unwrap_or_default());
+        let target = cluster.target;
         let services = MarathonClient::new(&target)?;
         let refusals = RefusalWatch::begin(&services, compose).await?;
         let change = Box::pin(rollout.send(&services, &apps, true, timeout, &printer)).await?;
@@ -256,7 +296,16 @@ async fn begin(
             return Err(if lacks_secret { error.hint(SECRETS_HINT) } else { error });
         }
     }
-    Ok(line)
+    Ok((line, None))
+}
+
+/// For each service, the addresses of the TCP ports that this machine can reach.
+fn addresses(project: &Project) -> Value {
+    let of_service = |service: testing::Service| {
+        let reachable = |port: u16| Some((port.to_string(), json!(service.address(port).ok()?)));
+        (service.name().to_owned(), Value::from_iter(service.ports().into_iter().filter_map(reachable)))
+    };
+    project.services().into_iter().map(of_service).collect()
 }
 
 /// Whether a service cannot start because it needs a secret, which a new cluster does not have.
@@ -264,29 +313,6 @@ fn lacks_secret(failure: &DeploymentFailure, apps: &[Value]) -> bool {
     let DeploymentFailure::NotPlaceable { service, .. } = failure else { return false };
     let app = apps.iter().find(|app| app["id"] == *service);
     app.and_then(|app| app["secrets"].as_object()).is_some_and(|secrets| !secrets.is_empty())
-}
-
-fn start(program: &OsString, rest: &[OsString], line: &Value) -> Result<Child, ClientError> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let all =
-        |value: &Value| value.as_array().into_iter().flatten().map(text).collect::<Vec<String>>().join(",");
-    let mut command = Command::new(program);
-    command
-        .args(rest)
-        .env("MESITA_ADDR", text(&line["masters"][0]))
-        .env("MESITA_MASTERS", all(&line["masters"]))
-        .env("MESITA_AGENTS", all(&line["agents"]))
-        .env("MESITA_MARATHON", text(&line["marathon"]))
-        .env("MESITA_DNS", text(&line["dns"]))
-        .env("MESITA_READY", line.to_string())
-        .kill_on_drop(true);
-    command.spawn().map_err(|error| {
-        let code = if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 };
-        ClientError::with(
-            Exit::Command(code),
-            format!("{} cannot be run: {error}", program.to_string_lossy()),
-        )
-    })
 }
 
 /// Waits for the end of the command, or of standard input if there is no command.
@@ -304,36 +330,6 @@ async fn ended(child: &mut Option<Child>) -> End {
     // If the thread panicked, the input counts as ended, too.
     let _ = is_closed.await;
     End::Input
-}
-
-/// Stops the command: with SIGTERM if `sends_sigterm` is set, and with SIGKILL after [`STOP_GRACE_PERIOD`] or a
-/// second interrupt.
-async fn stop(
-    child: &mut Child,
-    sends_sigterm: bool,
-    interrupt: &mut Interrupt,
-) -> Result<ExitStatus, ClientError> {
-    let pid = child.id().and_then(|pid| i32::try_from(pid).ok()).filter(|_| sends_sigterm);
-    if let Some(pid) = pid {
-        // The command may have ended at this moment.
-        let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGTERM);
-    }
-    let lost = |error: std::io::Error| ClientError::new(format!("the command cannot be waited for: {error}"));
-    tokio::select! {
-        status = child.wait() => return status.map_err(lost),
-        () = tokio::time::sleep(STOP_GRACE_PERIOD) => {}
-        () = interrupt.wait_again() => {}
-    }
-    child.kill().await.map_err(lost)?;
-    child.wait().await.map_err(lost)
-}
-
-/// The exit code as a shell reports it.
-fn code(status: ExitStatus) -> Exit {
-    match exit_code(status) {
-        0 => Exit::Ok,
-        code => Exit::Command(code),
-    }
 }
 
 /// Runs blocking work on a thread of its own, and signals its end. The program can exit before the work is done.

@@ -1,0 +1,92 @@
+//! `mesita checkpoint`: saves the volumes of a running project, and returns to them.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::services::client::MarathonClient;
+use mesita_deploy::testing::checkpoint;
+use mesita_deploy::{ClientError, Exit};
+use serde_json::json;
+
+use super::fault::meant_project;
+use crate::options::global::Global;
+use crate::output::Report;
+
+/// Subcommands of `checkpoint`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum CheckpointCommand {
+    /// Heal the faults, stop the services, save the volumes, and wait until the services are healthy again.
+    Save(Operation),
+    /// Heal the faults, replace the content of the volumes by the saved one, and wait until new containers are healthy.
+    Restore(Operation),
+    /// List the checkpoints of the project.
+    Ls,
+    /// Remove a checkpoint.
+    Rm {
+        /// Its name.
+        name: String,
+    },
+}
+
+/// Arguments of `save` and `restore`.
+#[derive(Debug, Args)]
+pub(crate) struct Operation {
+    /// The name of the checkpoint.
+    #[arg(default_value = "default")]
+    name: String,
+    /// Maximum time to wait.
+    #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
+    timeout: Duration,
+}
+
+/// Runs a subcommand of `mesita checkpoint`.
+pub(crate) async fn run(
+    command: CheckpointCommand,
+    global: &Global,
+    target: &Target,
+) -> Result<Exit, ClientError> {
+    let deployed = MarathonClient::new(target)?.with_live_instances().await?;
+    let project = meant_project(target, global, &deployed)?.ok_or_else(|| {
+        ClientError::with(
+            Exit::Usage,
+            "a checkpoint belongs to a compose project, and the cluster has none or several",
+        )
+        .hint("run this command in the folder of the project, or name the project with -p")
+    })?;
+    let directory = checkpoint::directory_of(&project).await?;
+    let names = checkpoint::names(&directory);
+    let existing = |name: &String| match names.contains(name) {
+        true => Ok(checkpoint::named(&directory, name)?),
+        false => Err(ClientError::with(Exit::NotFound, format!("{project} has no checkpoint {name:?}"))
+            .hint("`mesita checkpoint ls` lists them, and `mesita checkpoint save` makes one")),
+    };
+    let (verb, name) = match command {
+        CheckpointCommand::Ls => return show(global, names.clone(), names),
+        CheckpointCommand::Save(Operation { name, timeout }) => {
+            Box::pin(checkpoint::save(target, &project, &checkpoint::named(&directory, &name)?, timeout))
+                .await?;
+            ("saved", name)
+        }
+        CheckpointCommand::Restore(Operation { name, timeout }) => {
+            Box::pin(checkpoint::restore(target, &project, &existing(&name)?, timeout)).await?;
+            ("restored", name)
+        }
+        CheckpointCommand::Rm { name } => {
+            let path = existing(&name)?;
+            std::fs::remove_dir_all(&path).map_err(|error| {
+                ClientError::new(format!("{} cannot be removed: {error}", path.display()))
+            })?;
+            ("removed", name)
+        }
+    };
+    show(global, vec![format!("{verb} the checkpoint {name} of {project}")], vec![name])
+}
+
+fn show(global: &Global, lines: Vec<String>, names: Vec<String>) -> Result<Exit, ClientError> {
+    let json = json!({ "schema": 1, "checkpoints": Vec::from_iter(names.iter().map(|name| json!({ "name": name }))) });
+    global
+        .printer()
+        .report(&Report { json, items: Some("checkpoints"), lines, ids: names })
+        .map(|()| Exit::Ok)
+}

@@ -1,0 +1,220 @@
+//! Serves the Python package, so that Python and Rust share one implementation of projects in tests.
+//!
+//! Each line of standard input is `{"id": …, "request": …}`, and gets one line with the same `id` and a `result` or an
+//! `error`. Requests run side by side, because a test may have threads. At the end of the input, all projects are removed.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use mesita_deploy::testing::{
+    self, Checkpoint, LogMark, Outage, Output, Project, ProjectError, Service, TestCluster,
+};
+use mesita_deploy::{ClientError, Exit};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+
+use super::requests::{ProjectCall, Request, ServiceCall};
+use crate::output::Printer;
+
+/// The same number as in `_driver.py`. A change of a request or a reply increases it.
+const PROTOCOL: u32 = 1;
+
+/// What the client has created. It names a checkpoint or a mark by its position.
+struct Driver {
+    cluster: TestCluster,
+    projects: RefCell<BTreeMap<String, Rc<Project>>>,
+    outages: RefCell<BTreeMap<u64, Outage>>,
+    checkpoints: RefCell<Vec<Checkpoint>>,
+    marks: RefCell<Vec<LogMark>>,
+}
+
+/// Refuses the package of another version.
+pub(super) fn check_version(version: u32) -> Result<(), ClientError> {
+    if version == PROTOCOL {
+        return Ok(());
+    }
+    Err(ClientError::with(
+        Exit::Usage,
+        "the Python package mesita and this program are of different versions",
+    )
+    .hint("install the wheel again, and unset MESITA_BIN"))
+}
+
+/// Answers requests until standard input ends.
+pub(super) async fn serve(cluster: TestCluster, printer: Printer) -> Result<(), ClientError> {
+    let (projects, outages, checkpoints, marks) = Default::default();
+    let driver = Driver { cluster, projects, outages, checkpoints, marks };
+    let (mut lines, mut running) = (BufReader::new(tokio::io::stdin()).lines(), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            line = lines.next_line() => match line {
+                Ok(Some(line)) => running.push(Box::pin(driver.reply(line))),
+                Ok(None) => break,
+                Err(error) => return Err(ClientError::new(format!("stdin cannot be read: {error}"))),
+            },
+            Some(reply) = running.next() => printer.document(&reply)?,
+        }
+    }
+    drop(running);
+    let removals =
+        join_all(driver.projects.take().into_values().map(|project| Box::pin(remove(project)))).await;
+    Ok(removals.into_iter().collect::<Result<(), _>>()?)
+}
+
+/// If another request still uses the project, its end removes it.
+async fn remove(project: Rc<Project>) -> Result<(), ProjectError> {
+    match Rc::into_inner(project) {
+        Some(project) => project.down().await,
+        None => Ok(()),
+    }
+}
+
+impl Driver {
+    async fn reply(&self, line: String) -> Value {
+        let mut message: Value = serde_json::from_str(&line).unwrap_or_default();
+        let request = serde_json::from_value(message.get_mut("request").map(Value::take).unwrap_or_default());
+        let outcome = match request {
+            Ok(request) => Box::pin(self.call(request)).await,
+            Err(error) => Err(ProjectError::Invalid(format!("an argument is not valid: {error}"))),
+        };
+        match outcome {
+            Ok(result) => json!({ "id": message["id"], "result": result }),
+            Err(error) => {
+                json!({ "id": message["id"], "error": { "kind": kind(&error), "message": error.to_string() } })
+            }
+        }
+    }
+
+    async fn call(&self, request: Request) -> Result<Value, ProjectError> {
+        Ok(match request {
+            Request::Up(arguments) => {
+                let project = Box::pin(testing::up(&self.cluster, arguments.into())).await?;
+                let services = Vec::from_iter(project.services().iter().map(|one| one.name().to_owned()));
+                let shown =
+                    json!({ "name": project.name(), "services": services, "warnings": project.warnings() });
+                self.projects.borrow_mut().insert(project.name().to_owned(), Rc::new(project));
+                shown
+            }
+            Request::Down { name } => {
+                let project = self.projects.borrow_mut().remove(&name);
+                Box::pin(remove(project.ok_or(ProjectError::Removed)?)).await?.into()
+            }
+            Request::LoseAgent { number } => {
+                self.keep(testing::lose_agent(&self.cluster.target, number).await?)
+            }
+            Request::Heal { fault } => {
+                let outage = self.outages.borrow().get(&fault).cloned();
+                outage.ok_or_else(|| unknown("fault"))?.heal().await?.into()
+            }
+            Request::Project { name, call } => {
+                Box::pin(self.call_project(&*self.project(&name)?, call)).await?
+            }
+            Request::Service { project, name, replica, call } => {
+                let service = self.project(&project)?.service(&name)?;
+                let service = replica.into_iter().fold(service, |service, number| service.replica(number));
+                Box::pin(self.call_service(&service, call)).await?
+            }
+        })
+    }
+
+    async fn call_project(&self, project: &Project, call: ProjectCall) -> Result<Value, ProjectError> {
+        Ok(match call {
+            ProjectCall::FindService { name } => project.service(&name).map(drop)?.into(),
+            ProjectCall::Inject { from, to, one_way, effect } => {
+                let link = project.link(&from, &to)?;
+                self.keep(if one_way { link.one_way() } else { link }.inject(effect).await?)
+            }
+            ProjectCall::Heal => project.heal().await?.into(),
+            ProjectCall::WaitHealthy { timeout } => project.wait_healthy(timeout.0).await?.into(),
+            ProjectCall::Status => json!(project.status().await?),
+            ProjectCall::Report => project.report().await.into(),
+            ProjectCall::Checkpoint => push(&self.checkpoints, project.checkpoint().await?),
+            ProjectCall::Reset { checkpoint } => {
+                let checkpoint = self.checkpoints.borrow().get(checkpoint).cloned();
+                project.reset(&checkpoint.ok_or_else(|| unknown("checkpoint"))?).await?.into()
+            }
+        })
+    }
+
+    async fn call_service(&self, service: &Service, call: ServiceCall) -> Result<Value, ProjectError> {
+        let address = |address: SocketAddr| json!([address.ip(), address.port()]);
+        let output = |Output { code, stdout_bytes, stderr, .. }| json!({ "code": code, "stdout": BASE64_STANDARD.encode(stdout_bytes), "stderr": stderr });
+        Ok(match call {
+            ServiceCall::Address { port } => address(service.address(port)?),
+            ServiceCall::UdpAddress { port } => address(service.udp_address(port).await?),
+            ServiceCall::Exec(command) => output(Box::pin(service.exec(command)).await?),
+            ServiceCall::Run(command) => output(Box::pin(service.run(command)).await?),
+            ServiceCall::ReadFile { path } => BASE64_STANDARD.encode(service.read_file(&path).await?).into(),
+            ServiceCall::WriteFile { path, content } => service.write_file(&path, content.0).await?.into(),
+            ServiceCall::CopyIn { source, destination } => {
+                service.copy_in(source, &destination).await?.into()
+            }
+            ServiceCall::CopyOut { source, destination } => {
+                service.copy_out(&source, destination).await?.into()
+            }
+            ServiceCall::Logs { after } => service.logs_after(self.mark(after)?).await?.into(),
+            ServiceCall::LogMark => push(&self.marks, service.log_mark().await?),
+            ServiceCall::WaitForLog { text, timeout, after } => {
+                service.wait_for_log_after(self.mark(after)?, &text, timeout.0).await?.into()
+            }
+            ServiceCall::Scale { replicas } => service.scale(replicas).await?.into(),
+            ServiceCall::Stop => service.stop().await?.into(),
+            ServiceCall::Start => service.start().await?.into(),
+            ServiceCall::Restart => service.restart().await?.into(),
+            ServiceCall::Pause => service.pause().await?.into(),
+            ServiceCall::Unpause => service.unpause().await?.into(),
+            ServiceCall::Kill => service.kill().await?.into(),
+            ServiceCall::Signal { signal } => service.signal(&signal).await?.into(),
+            ServiceCall::WaitExit { timeout } => service.wait_exit(timeout.0).await?.into(),
+            ServiceCall::Agent => service.agent().await?.into(),
+        })
+    }
+
+    fn project(&self, name: &str) -> Result<Rc<Project>, ProjectError> {
+        self.projects.borrow().get(name).cloned().ok_or(ProjectError::Removed)
+    }
+
+    fn mark(&self, position: Option<usize>) -> Result<LogMark, ProjectError> {
+        let Some(position) = position else { return Ok(LogMark::default()) };
+        self.marks.borrow().get(position).copied().ok_or_else(|| unknown("mark"))
+    }
+
+    fn keep(&self, outage: Outage) -> Value {
+        let (id, description) = (outage.fault().id, outage.fault().description.clone());
+        self.outages.borrow_mut().insert(id, outage);
+        json!({ "id": id, "description": description })
+    }
+}
+
+/// Adds an item, and returns its position.
+fn push<T>(items: &RefCell<Vec<T>>, item: T) -> Value {
+    let mut items = items.borrow_mut();
+    items.push(item);
+    (items.len() - 1).into()
+}
+
+fn unknown(subject: &str) -> ProjectError {
+    ProjectError::Invalid(format!("the {subject} is one of another cluster"))
+}
+
+/// Chooses the exception in `_errors.py`.
+fn kind(error: &ProjectError) -> &'static str {
+    match error {
+        ProjectError::Definition(_)
+        | ProjectError::NoSuchService { .. }
+        | ProjectError::NotPublished { .. }
+        | ProjectError::Invalid(_) => "definition",
+        ProjectError::Image(_) => "image",
+        ProjectError::NotRunning { .. } => "notRunning",
+        ProjectError::Failed { .. } => "service",
+        ProjectError::Timeout { .. } => "timeout",
+        _ => "other",
+    }
+}

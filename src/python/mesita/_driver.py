@@ -1,0 +1,99 @@
+"""The process that runs the cluster: `mesita with --driver`. Requests and replies are lines of JSON."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import json
+import os
+import shutil
+import subprocess
+import sysconfig
+import threading
+from concurrent.futures import Future
+from typing import Any
+
+from ._errors import KINDS, Error
+
+# pytest then shows the line of the test, and not the code of this package.
+__tracebackhide__ = True
+
+# The same number as in the program. A change of a request or a reply increases it.
+PROTOCOL = 1
+_ENDED = "the cluster has ended; if it was not closed, its standard error says why"
+
+
+def find_program() -> str:
+    """`MESITA_BIN`, else the program that the wheel has installed, else the one on `PATH`."""
+    search_path = os.pathsep.join([sysconfig.get_path("scripts"), *os.get_exec_path()])
+    program = os.environ.get("MESITA_BIN") or shutil.which("mesita", path=search_path)
+    if program is None:
+        raise Error("the program `mesita` is not on PATH; install mesita's wheel, or set MESITA_BIN")
+    return program
+
+
+class Driver:
+    """Several threads may call it at once. The process ends with its input, so also when this one is killed."""
+
+    def __init__(self, program: str, agents: int) -> None:
+        self._lock = threading.Lock()
+        self._numbers = itertools.count(1)
+        self._waiting: dict[int, Future[Any]] = {}
+        self._has_ended = False
+        arguments = [program, "with", f"--driver={PROTOCOL}", f"--agents={agents}"]
+        try:
+            # In a session of its own, it does not get the Ctrl-C of the terminal, and so can serve the teardown.
+            self._process = subprocess.Popen(
+                arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True
+            )
+        except OSError as error:
+            raise Error(f"{program} cannot be run: {error}") from error
+        assert self._process.stdin is not None and self._process.stdout is not None
+        self._requests, self._replies = self._process.stdin, self._process.stdout
+        ready = self._replies.readline()
+        if not ready:
+            self._replies.close()
+            raise Error(f"{program} has ended with the exit code {self.close()}; its standard error says why")
+        self.url: str = json.loads(ready)["masters"][0]
+        threading.Thread(target=self._read_replies, name="mesita", daemon=True).start()
+
+    def call(self, method: str, **arguments: object) -> Any:
+        """Sends a request, and waits for its result. The program limits the time of each one."""
+        reply: Future[Any] = Future()
+        with self._lock:
+            if self._has_ended:
+                raise Error(_ENDED)
+            number = next(self._numbers)
+            line = json.dumps({"id": number, "request": {"method": method, **arguments}}, allow_nan=False)
+            self._waiting[number] = reply
+        # If the process has ended, the reader fails the request.
+        with contextlib.suppress(BrokenPipeError):
+            self._requests.write(line.encode() + b"\n")
+            self._requests.flush()
+        answer = reply.result()
+        if answer is None:
+            raise Error(_ENDED)
+        if "error" in answer:
+            raise KINDS.get(answer["error"]["kind"], Error)(answer["error"]["message"])
+        return answer["result"]
+
+    def close(self) -> int:
+        """Ends the process, which first removes its projects. Returns its exit code."""
+        with self._lock:
+            self._has_ended = True
+        with contextlib.suppress(BrokenPipeError):
+            self._requests.close()
+        return self._process.wait()
+
+    def _read_replies(self) -> None:
+        try:
+            with self._replies:
+                for line in self._replies:
+                    answer = json.loads(line)
+                    with self._lock:
+                        self._waiting.pop(answer["id"]).set_result(answer)
+        finally:
+            with self._lock:
+                self._has_ended = True
+                for reply in self._waiting.values():
+                    reply.set_result(None)

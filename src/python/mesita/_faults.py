@@ -1,0 +1,74 @@
+"""Faults between services."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+from ._driver import Driver
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+__tracebackhide__ = True
+
+
+@dataclass(frozen=True)
+class Outage:
+    """A fault that is in effect until `heal`, the end of its `with` block, or the end of its project."""
+
+    _driver: Driver = field(repr=False)
+    id: int
+    description: str
+
+    def heal(self) -> None:
+        """Ends the fault. It is no error if it has ended already."""
+        self._driver.call("heal", fault=self.id)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, traceback: object) -> None:
+        # A failure's report is written after this block, when the fault is over.
+        if error is not None and hasattr(error, "add_note"):
+            error.add_note(f"mesita: meanwhile, {self.description}")
+        self.heal()
+
+
+@dataclass(frozen=True)
+class Link:
+    """The network between two services. Its faults apply to open connections and to new ones, and to all replicas."""
+
+    _driver: Driver = field(repr=False)
+    project: str
+    source: str
+    destination: str
+    is_one_way: bool = False
+
+    def one_way(self) -> Link:
+        """The same link, for only the packets that the first service sends to the second one."""
+        return replace(self, is_one_way=True)
+
+    def cut(self) -> Outage:
+        """No packet arrives, as with a pulled cable."""
+        return self._inject("cut")
+
+    def hang(self) -> Outage:
+        """New connections are accepted, but no data arrives."""
+        return self._inject("hang")
+
+    def reset(self) -> Outage:
+        """Open connections end with "connection reset by peer", and so does each new one."""
+        return self._inject("reset")
+
+    def delay(self, seconds: float, jitter: float = 0) -> Outage:
+        """Each round trip takes longer by `seconds`, plus or minus at most `jitter`. Packets keep their order."""
+        return self._inject({"delay": {"ms": round(seconds * 1000), "jitterMs": round(jitter * 1000)}})
+
+    def limit(self, bytes_per_second: float) -> Outage:
+        """All connections share this bandwidth, in each direction."""
+        return self._inject({"limit": {"bytesPerSecond": round(bytes_per_second)}})
+
+    def _inject(self, effect: object) -> Outage:
+        call = {"method": "inject", "from": self.source, "to": self.destination, "one_way": self.is_one_way}
+        return Outage(self._driver, **self._driver.call("project", name=self.project, call={**call, "effect": effect}))

@@ -1,0 +1,89 @@
+"""Fixtures for pytest, which finds this module through the wheel's entry point.
+
+Each process of `pytest-xdist` has a cluster of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ._cluster import Cluster
+from ._errors import DefinitionError, Error
+from ._project import Project
+
+_CLUSTER = pytest.StashKey[Cluster]()
+_FILE_NAMES = ("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addini("mesita_compose", "compose files of the fixture mesita_project", type="paths")
+    parser.addini("mesita_agents", "number of agents of the fixture mesita_cluster", default="1")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "mesita(*files, **options): the arguments of Cluster.up for mesita_project")
+
+
+@pytest.fixture(scope="session")
+def mesita_cluster(pytestconfig: pytest.Config) -> Iterator[Cluster]:
+    """A cluster for all tests of this process. Its `up` starts projects."""
+    agents = str(pytestconfig.getini("mesita_agents"))
+    if not agents.isdecimal():
+        raise DefinitionError(f"mesita_agents must be a number, not {agents!r}")
+    with Cluster(agents=int(agents)) as cluster:
+        pytestconfig.stash[_CLUSTER] = cluster
+        yield cluster
+        del pytestconfig.stash[_CLUSTER]
+
+
+@pytest.fixture
+def mesita_project(request: pytest.FixtureRequest, mesita_cluster: Cluster) -> Iterator[Project]:
+    """A healthy copy of the compose project for this test alone.
+
+    The files are those of the marker `mesita`, else those of the setting `mesita_compose`, else the nearest ones above the test.
+    """
+    folder = request.path.parent
+    files: list[Path] = []
+    options: dict[str, Any] = {}
+    # The marker of a function comes before those of its class and its module.
+    for marker in request.node.iter_markers("mesita"):
+        files = files or [folder / file for file in marker.args]
+        options = {**marker.kwargs, **options}
+    if options.get("env_file") is not None:
+        options["env_file"] = folder / options["env_file"]
+    files = files or request.config.getini("mesita_compose") or [_nearest_project(folder)]
+    with mesita_cluster.up(*files, **options) as project:
+        yield project
+        if not project.is_removed:
+            # The next test needs all agents.
+            project.heal()
+
+
+def _nearest_project(start: Path) -> Path:
+    for folder in (start, *start.parents):
+        if any((folder / name).is_file() for name in _FILE_NAMES):
+            return folder
+        if (folder / ".git").exists():
+            break
+    raise DefinitionError(
+        f"there is no compose.yaml in {start} or above it; name one with @pytest.mark.mesita(FILE) or the setting mesita_compose"
+    )
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Adds the reports of the running projects to a failed test that uses the cluster."""
+    report: pytest.TestReport = (yield).get_result()
+    cluster = item.config.stash.get(_CLUSTER, None)
+    if not report.failed or cluster is None or "mesita_cluster" not in getattr(item, "fixturenames", ()):
+        return
+    for project in cluster.projects:
+        try:
+            text = project.report()
+        except Error as error:
+            text = f"there is no report: {error}"
+        report.sections.append((f"mesita: {project.name}", text))

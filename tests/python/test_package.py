@@ -1,0 +1,72 @@
+"""Tests the Python package against the real program and engine. tests/e2e/python.rs runs them, and names the image."""
+
+import os
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
+
+import pytest
+
+import mesita
+
+pytestmark = pytest.mark.mesita("compose.yaml", variables={"IMAGE": os.environ["TEST_IMAGE"]})
+
+
+@pytest.mark.mesita(override={"services": {"web": {"environment": {"COLOUR": "red"}}}}, publish=[("db", 80)])
+def test_a_project_is_used_broken_and_reset(mesita_project, tmp_path):
+    web, db = mesita_project.service("web"), mesita_project.service("db")
+    assert [service.name for service in mesita_project.services] == ["db", "web"]
+    assert web.wait_for_log("started") == "web has started"
+    assert web.exec("echo $COLOUR $SIZE; cat", env={"SIZE": "L"}, stdin=b"\xff").stdout_bytes == b"red L\n\xff"
+    assert web.run(["pwd"], workdir="/dev").check().stdout == "/dev\n"
+    with pytest.raises(mesita.CommandError, match="exited with 3\noh"):
+        web.exec("echo oh >&2; exit 3").check()
+
+    db.write_file("/data/index.html", "seed")
+    seeded = mesita_project.checkpoint()
+    (tmp_path / "index.html").write_text("changed")
+    db.copy_in(tmp_path / "index.html", "/data")
+    url = db.url(80)
+    assert urlopen(url).read() == b"changed"
+
+    # The second thread waits for the link while the first one heals it.
+    with ThreadPoolExecutor() as pool, mesita_project.link("web", "db").hang() as outage:
+        answer = pool.submit(web.exec, "wget -qO- db")
+        assert web.exec("timeout 1 wget -qO- db").code != 0 and not answer.done()
+        assert outage.description in mesita_project.report()
+    assert answer.result().stdout == "changed"
+
+    mark = db.log_mark()
+    db.signal(signal.SIGKILL)
+    assert db.wait_exit() == 137
+    with pytest.raises(mesita.NotRunningError):
+        db.exec("true")
+    mesita_project.wait_healthy()
+    assert db.wait_for_log("started", after=mark) + "\n" == db.logs(after=mark)
+
+    mesita_project.reset(seeded)
+    assert urlopen(url).read() == db.read_file("/data/index.html") == b"seed"
+
+    with pytest.raises(mesita.DefinitionError, match='did you mean "web"'):
+        mesita_project.link("wbe", "db")
+    with pytest.raises(mesita.DefinitionError, match="-1 is not a time"):
+        mesita_project.wait_healthy(-1)
+    with pytest.raises(TimeoutError, match="web has started"):
+        web.wait_for_log("never", timeout=0.01)
+    address = db.address(80)
+    mesita_project.down()
+    with pytest.raises(mesita.Error, match="has been removed"):
+        web.logs()
+    with pytest.raises(OSError):
+        socket.create_connection(address).recv(1)
+
+
+def test_a_missing_program_or_file_is_named(mesita_cluster, monkeypatch):
+    with pytest.raises(mesita.DefinitionError, match="absent.yaml"):
+        mesita_cluster.up("absent.yaml")
+    with pytest.raises(mesita.Error, match="exit code 2"):
+        mesita.Cluster(agents=0)
+    monkeypatch.setenv("MESITA_BIN", "/absent")
+    with pytest.raises(mesita.Error, match="/absent cannot be run"):
+        mesita.Cluster()
