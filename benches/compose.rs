@@ -4,7 +4,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use tempfile::TempDir;
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
-use support::{median, now, row};
+use support::{median, notes, now, row};
 
 /// How often each program runs the project.
 const ROUNDS: usize = 5;
@@ -55,7 +54,7 @@ impl Project {
         command
             .args((program == Program::Mesita).then_some("compose"))
             .args(arguments)
-            .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/compose-stacks/notes"))
+            .current_dir(notes::FOLDER)
             .env("COMPOSE_PROJECT_NAME", &self.name)
             .env("REVISION", revision)
             .env_remove("MESITA_ADDR")
@@ -83,26 +82,6 @@ impl Drop for Project {
     }
 }
 
-/// What the benchmark lacks on this machine.
-fn obstacle() -> Option<String> {
-    let version = Command::new("docker-compose").arg("version").output();
-    let version = version.map(|said| String::from_utf8_lossy(&said.stdout).into_owned()).unwrap_or_default();
-    // The build of conda-forge does not know its version, and the name may be a link to mesita.
-    if !["version v5.", "version 5.", "version dev"].iter().any(|text| version.contains(text))
-        || version.contains("mesita")
-    {
-        return Some("Docker Compose v5 is not on PATH as docker-compose".to_owned());
-    }
-    let has = |image: &&str| {
-        Command::new("docker")
-            .args(["image", "inspect", image])
-            .output()
-            .is_ok_and(|found| found.status.success())
-    };
-    let missing = ["postgres:15", "redis:7", "python:3.11"].into_iter().find(|image| !has(image));
-    missing.map(|image| format!("the engine does not have {image}"))
-}
-
 fn main() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
@@ -110,7 +89,7 @@ fn main() {
     }
     row("work", "Docker Compose", "mesita", "mesita / Docker Compose", "target");
     row("---", "---", "---", "---", "---");
-    if let Some(obstacle) = obstacle() {
+    if let Some(obstacle) = notes::obstacle() {
         return row("skipped", &obstacle, "", "", "");
     }
     let project =

@@ -3,6 +3,7 @@
 #[cfg(feature = "tls")]
 pub(crate) mod etcd;
 pub(crate) mod framework;
+pub(crate) mod notes;
 pub(crate) mod process;
 
 use std::time::{Duration, Instant};

@@ -1,0 +1,25 @@
+//! The stack `notes`, which benchmarks run beside Docker Compose v5.
+
+use std::process::Command;
+
+pub(crate) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/compose-stacks/notes");
+
+/// What a benchmark with this stack lacks on this machine.
+pub(crate) fn obstacle() -> Option<String> {
+    let version = Command::new("docker-compose").arg("version").output();
+    let version = version.map(|said| String::from_utf8_lossy(&said.stdout).into_owned()).unwrap_or_default();
+    // The build of conda-forge does not know its version, and the name may be a link to mesita.
+    if !["version v5.", "version 5.", "version dev"].iter().any(|text| version.contains(text))
+        || version.contains("mesita")
+    {
+        return Some("Docker Compose v5 is not on PATH as docker-compose".to_owned());
+    }
+    let has = |image: &&str| {
+        Command::new("docker")
+            .args(["image", "inspect", image])
+            .output()
+            .is_ok_and(|found| found.status.success())
+    };
+    let missing = ["postgres:15", "redis:7", "python:3.11"].into_iter().find(|image| !has(image));
+    missing.map(|image| format!("the engine does not have {image}"))
+}
