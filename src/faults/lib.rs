@@ -18,8 +18,8 @@
 //! 5. The run loop repeats steps 2 and 3 whenever the engine reports a change of its containers.
 //!
 //! A fault applies to the addresses of the containers in their common networks. It does not apply to multicast, or to a
-//! connection through a published port of the host. A new container whose address is not fixed is reached by a fault
-//! only a moment after its start.
+//! connection through a published port of the host. A container that starts under a fault gets its relay a moment later.
+//! Until then its peers hold their answers, if they know its address (`core::address_pool`), but its datagrams arrive.
 
 mod core;
 mod relay;

@@ -1,6 +1,7 @@
-//! The decisions, without clock or I/O: which containers need which routes (`plan`), and what happens to each packet
-//! (`switch`, `lane`). `packet` and `netlink` have the formats of the kernel.
+//! The decisions, without clock or I/O: which containers need which routes (`plan`, `address_pool`), and what happens
+//! to each packet (`switch`, `lane`). `packet` and `netlink` have the formats of the kernel.
 
+pub(crate) mod address_pool;
 mod lane;
 pub(crate) mod netlink;
 pub(crate) mod packet;

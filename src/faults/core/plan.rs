@@ -14,6 +14,8 @@ pub(crate) struct Container {
     /// `None` if it belongs to no compose project.
     pub(crate) service: Option<ProjectService>,
     pub(crate) is_running: bool,
+    /// Whether it was created, and waits for its first start.
+    pub(crate) is_new: bool,
     /// As in `docker run --network`.
     pub(crate) network_mode: String,
     /// Its addresses, by the names of its networks. If it does not run, those that it will have, where known.
@@ -85,10 +87,12 @@ pub(super) fn ends_of(fault: &LinkFault) -> [ProjectService; 2] {
 
 /// The container that has each address, or will have it at its next start.
 pub(crate) fn address_owners(containers: &[Container]) -> BTreeMap<IpAddr, &Container> {
-    let (running, stopped): (Vec<_>, Vec<_>) = containers.iter().partition(|container| container.is_running);
+    let mut all: Vec<_> = containers.iter().collect();
     // The later entry wins.
-    let all = stopped.into_iter().chain(running);
-    all.flat_map(|container| container.addresses().map(move |address| (address, container))).collect()
+    all.sort_by_key(|container| (container.is_running, container.is_new));
+    all.into_iter()
+        .flat_map(|container| container.addresses().map(move |address| (address, container)))
+        .collect()
 }
 
 /// The routes that the faults need in a container. Even a fault in one direction needs them on both sides, because

@@ -1,12 +1,14 @@
 //! Asks the engine for its containers, and follows their changes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::future::ready;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State, EndpointSettings, EventMessage};
+use bollard::models::{
+    ContainerSummary, ContainerSummaryStateEnum as State, EndpointSettings, EventMessage, IpamConfig,
+};
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -14,6 +16,7 @@ use mesita_api::faults::LinkFault;
 use mesita_docker::containerizer::service_of_container;
 use mesita_docker::engine::{EngineError, is_absent};
 
+use crate::core::address_pool::AddressPool;
 use crate::core::plan::Container;
 use crate::relay::{RELAY_LABEL, RelayError};
 
@@ -29,25 +32,49 @@ pub(super) async fn list(client: &Docker, faults: &[LinkFault]) -> Result<Vec<Co
     let options = ListContainersOptionsBuilder::new().all(true).build();
     let listed = client.list_containers(Some(options)).await.map_err(EngineError::from)?;
     let mut containers: Vec<_> = listed.into_iter().filter_map(read).collect();
+    let mut taken = BTreeSet::new();
     for container in containers.iter_mut().filter(|one| !one.is_running && one.has_fault(faults)) {
-        add_early_addresses(client, container).await?;
+        add_coming_addresses(client, container, &mut taken).await?;
     }
     Ok(containers)
 }
 
-/// The list has the addresses of a container only after its start, when its program may have connected already. Its
-/// networks know them a little earlier.
-async fn add_early_addresses(client: &Docker, container: &mut Container) -> Result<(), EngineError> {
+/// The list has the addresses of a container only after its start. Its networks know them a little earlier, and those of
+/// a new container can be predicted. `taken` collects the addresses that are not free.
+async fn add_coming_addresses(
+    client: &Docker,
+    container: &mut Container,
+    taken: &mut BTreeSet<IpAddr>,
+) -> Result<(), EngineError> {
     for (name, addresses) in &mut container.networks {
-        let members = match client.inspect_network(name, None).await {
-            Err(error) if is_absent(&error) => None,
-            other => other?.containers,
+        let network = match client.inspect_network(name, None).await {
+            Err(error) if is_absent(&error) => continue,
+            other => other?,
         };
-        if let Some(endpoint) = members.and_then(|mut members| members.remove(&container.id)) {
-            *addresses = parse([endpoint.ipv4_address, endpoint.ipv6_address]);
+        for (id, member) in network.containers.into_iter().flatten() {
+            let assigned = parse([member.ipv4_address, member.ipv6_address]);
+            taken.extend(&assigned);
+            if id == container.id {
+                *addresses = assigned;
+            }
+        }
+        let pools = network.ipam.and_then(|ipam| ipam.config).into_iter().flatten().filter_map(pool);
+        for pool in pools.filter(|_| container.is_new) {
+            if !addresses.iter().any(|address| pool.subnet.contains(address)) {
+                addresses.extend(pool.next_address(taken));
+            }
+            taken.extend(addresses.iter());
         }
     }
     Ok(())
+}
+
+fn pool(config: IpamConfig) -> Option<AddressPool> {
+    Some(AddressPool {
+        subnet: config.subnet?.parse().ok()?,
+        range: config.ip_range.and_then(|range| range.parse().ok()),
+        gateway: parse([config.gateway]).pop(),
+    })
 }
 
 /// Has an item whenever [`list`] may have changed. It ends with the connection to the engine.
@@ -75,6 +102,7 @@ fn read(listed: ContainerSummary) -> Option<Container> {
         names: names.filter(|name| !name.contains('/')).collect(),
         service: listed.labels.as_ref().and_then(service_of_container),
         is_running,
+        is_new: listed.state == Some(State::CREATED),
         network_mode: listed.host_config.and_then(|host| host.network_mode).unwrap_or_default(),
         endpoints: networks.values().filter_map(|endpoint| endpoint.endpoint_id.clone()).collect(),
         networks: networks
@@ -93,6 +121,6 @@ fn addresses(endpoint: EndpointSettings, is_running: bool) -> Vec<IpAddr> {
 }
 
 /// The engine writes a missing address as an empty text, and some addresses with the length of their prefix.
-fn parse(texts: [Option<String>; 2]) -> Vec<IpAddr> {
+fn parse(texts: impl IntoIterator<Item = Option<String>>) -> Vec<IpAddr> {
     texts.into_iter().filter_map(|text| text?.split('/').next()?.parse().ok()).collect()
 }
