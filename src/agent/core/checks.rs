@@ -22,6 +22,9 @@ const MAX_DURATION: Duration = Duration::from_secs(365 * 24 * 3_600);
 /// Shortest time between two reports of different failures of a task that stays unhealthy. Some failures differ each
 /// time, because the check prints how long it took.
 const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+/// How many times longer than a check the pause after it is at least, while a task starts. Each check of a container starts a
+/// process, and on a busy machine frequent ones would take the processors from the start that they wait for.
+const START_PAUSE_FACTOR: u32 = 3;
 
 fn seconds(value: Option<f64>, default: f64) -> Duration {
     seconds_capped(value.unwrap_or(default), MAX_DURATION)
@@ -50,11 +53,26 @@ struct Health {
     has_succeeded: bool,
     grace: Duration,
     started: Mono,
+    /// When the last check began.
+    probed: Mono,
     failures: u32,
     /// The last reported health.
     healthy: Option<bool>,
     /// The failure with which the task was last reported as unhealthy. Only for tasks that are never killed.
     reported_failure: Option<ReportedFailure>,
+}
+
+impl Health {
+    /// The time until the next check, after one has ended.
+    fn pause(&self, now: Mono) -> Duration {
+        if self.has_succeeded {
+            return self.schedule.interval;
+        }
+        // After the grace period, a longer pause would delay the verdict.
+        let is_starting = now < self.started.after(self.grace);
+        let took = if is_starting { now.since(self.probed) } else { Duration::ZERO };
+        took.saturating_mul(START_PAUSE_FACTOR).min(self.schedule.interval).max(self.start_interval)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -132,7 +150,12 @@ impl Agent {
         if self.containers.get(container_id).and_then(Container::started).is_none() {
             return;
         }
-        let health = task.checks.health.as_mut().map(|health| (true, &mut health.schedule));
+        let health = task.checks.health.as_mut().map(|health| {
+            if health.schedule.next.is_some() {
+                health.probed = now.mono;
+            }
+            (true, &mut health.schedule)
+        });
         let check = task.checks.check.as_mut().map(|check| (false, check));
         for (is_health, schedule) in health.into_iter().chain(check) {
             if schedule.next.is_some_and(|at| at <= now.mono) {
@@ -162,9 +185,7 @@ impl Agent {
         if is_health {
             let Some(health) = &mut task.checks.health else { return };
             let outcome = evaluate(health, result, now.mono);
-            let interval =
-                if health.has_succeeded { health.schedule.interval } else { health.start_interval };
-            health.schedule.next = Some(now.mono.after(interval));
+            health.schedule.next = Some(now.mono.after(health.pause(now.mono)));
             self.report_health(&key, outcome, result, now, effects);
             return;
         }
@@ -311,6 +332,7 @@ fn health(check: &v1::HealthCheck, info: &v1::TaskInfo) -> Option<Health> {
         has_succeeded: false,
         grace: seconds(check.grace_period_seconds, 10.0),
         started: Mono::default(),
+        probed: Mono::default(),
         failures: 0,
         healthy: None,
         reported_failure: None,

@@ -162,6 +162,28 @@ fn the_health_label_sets_the_command_and_keeps_an_unhealthy_task_running() {
 }
 
 #[test]
+fn slow_checks_of_a_starting_task_run_less_often() {
+    let mut env = TestEnv::registered();
+    let mut info = with_health();
+    let label =
+        v1::Label { key: "mesita/health".to_owned(), value: Some(r#"{"startInterval":0.2}"#.to_owned()) };
+    info.labels = Some(v1::Labels { labels: vec![label] });
+    let spec = env.running(info, &[]);
+    env.wait(seconds(5));
+    for (took_ms, pause_ms) in [(10, 200), (100, 300), (900, 2_000)] {
+        assert!(matches!(env.effects.pop_front(), Some(Effect::Probe { .. })));
+        env.wait(Duration::from_millis(took_ms));
+        let result = ProbeResult::Tcp(false);
+        env.handle(Input::Probed { container_id: spec.container_id.clone(), health: true, result });
+        env.wait(Duration::from_millis(pause_ms - 1));
+        env.no_effects();
+        env.wait(Duration::from_millis(1));
+    }
+    probed(&mut env, &spec, true, ProbeResult::Tcp(true));
+    expect_health(&mut env, true);
+}
+
+#[test]
 fn failures_that_always_differ_are_reported_once_a_minute() {
     let mut env = TestEnv::registered();
     let mut info = with_health();
