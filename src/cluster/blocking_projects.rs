@@ -1,5 +1,6 @@
 //! Compose projects for tests that are not `async`.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::path::Path;
@@ -22,7 +23,6 @@ macro_rules! blocking_twin {
         $(fn $method:ident($($argument:ident: $type:ty),*) -> $output:ty $(=> $wrapper:ident)?;)*
     }) => {
         #[doc = concat!("A [`", stringify!($inner), "`] whose methods block. They panic if they are called within a runtime.")]
-        #[derive(Debug)]
         $(#[$more])*
         pub struct $twin {
             inner: $inner,
@@ -41,6 +41,12 @@ macro_rules! blocking_twin {
                         $(.map(|inner| $wrapper::new(inner, &self.runtime)))?
                 }
             )*
+        }
+
+        impl fmt::Debug for $twin {
+            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::Debug::fmt(&self.inner, formatter)
+            }
         }
 
         impl Deref for $twin {

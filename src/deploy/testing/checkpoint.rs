@@ -102,13 +102,24 @@ pub async fn restore(
     remote.within(timeout, "the reset", restoring).await
 }
 
-/// Refuses a cluster with volumes that this engine does not have: a part of the data would be missing.
+/// Refuses a project with data that a checkpoint would miss, or that a reset would lose.
 async fn connect(target: &Target, project: &str) -> Result<RemoteProject, ProjectError> {
     if several_machines::archives_of(target).await?.is_some() {
         let problem = "checkpoints need a cluster on this machine, and this one has other machines";
         return Err(ProjectError::Invalid(problem.to_owned()));
     }
-    RemoteProject::connect(target, project).await
+    let remote = RemoteProject::connect(target, project).await?;
+    for container in remote.engine.list().await?.iter().filter(|container| !container.is_one_off) {
+        // The engine's own names for volumes are random, so a new container would not find such a volume again.
+        let is_random = |name: &String| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if container.summary.mounts.iter().flatten().any(|mount| mount.name.as_ref().is_some_and(is_random)) {
+            return Err(ProjectError::Invalid(format!(
+                "{} has an anonymous volume that Docker Compose created; give it a name in the compose file, or start anew after `mesita compose down`",
+                container.name
+            )));
+        }
+    }
+    Ok(remote)
 }
 
 pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<(), ProjectError> {

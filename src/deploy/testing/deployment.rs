@@ -12,11 +12,13 @@ use serde_json::json;
 use super::addresses::Forwarder;
 use super::error::ProjectError;
 use super::health::{self, HealthStep};
-use super::remote::RemoteProject;
+use super::remote::{RemoteProject, selection};
 use crate::project::release::service_name;
 
 /// Interval between two questions for the state of a project. The cluster answers from memory.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of these questions after which a service that has crashed gets another try.
+const POLLS_PER_RETRY: u64 = 50;
 
 /// A project that a test has deployed.
 #[derive(Debug)]
@@ -80,9 +82,14 @@ impl Deployment {
         let checked =
             self.apply.services.iter().filter(has_check).map(|one| service_name(one).to_owned()).collect();
         let client = self.remote.client()?;
-        let mut revived = BTreeSet::new();
+        let apps = Vec::from_iter(self.apply.services.iter().map(|service| service.app.clone()));
+        let (mut revived, mut polls) = (BTreeSet::new(), 0_u64);
         loop {
-            let status = client.status().await?.ok_or(ProjectError::Removed)?;
+            let mut status = client.status().await?.ok_or(ProjectError::Removed)?;
+            // The cluster lists the earlier tasks of a service until a moment after the request to start it.
+            for service in status.services.values_mut() {
+                service.tasks.retain(|task| !revived.contains(&task.task_id));
+            }
             let step = health::next_step(&status, &checked, &self.signalled());
             match step {
                 HealthStep::Done => {
@@ -92,14 +99,21 @@ impl Deployment {
                         return Ok(());
                     }
                 }
-                HealthStep::Wait(services) => *waiting = services,
-                HealthStep::Revive(tasks) => {
-                    let new: Vec<String> =
-                        tasks.into_iter().filter(|task| revived.insert(task.clone())).collect();
-                    self.revive(&new).await?;
+                HealthStep::Wait(services) => {
+                    *waiting = services;
+                    // A service that has crashed during a fault would wait longer and longer for its next start.
+                    if polls % POLLS_PER_RETRY == 0 {
+                        client.services().end_launch_delays(&apps).await?;
+                    }
+                }
+                HealthStep::Revive(services) => {
+                    let tasks = services.iter().flat_map(|name| &status.services[name].tasks);
+                    revived.extend(tasks.map(|task| task.task_id.clone()));
+                    client.change(&ProjectChange::Start(selection(services, Goal::Started))).await?;
                 }
                 HealthStep::Fail(problem) => return Err(self.remote.failure(problem).await),
             }
+            polls += 1;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -113,15 +127,5 @@ impl Deployment {
             !service.is_one_off && !running.filter_map(|task| task.container.as_ref()).all(runs)
         });
         Ok(stale.map(|(name, _)| name.clone()).collect())
-    }
-
-    /// Has the cluster forget ended tasks, so that it starts their containers again. Other replicas keep running.
-    async fn revive(&self, tasks: &[String]) -> Result<(), ProjectError> {
-        if tasks.is_empty() {
-            return Ok(());
-        }
-        let (client, body) = (self.remote.target.client()?, json!({ "ids": tasks }));
-        let reply = client.post("/v2/tasks/delete", &body).await.map_err(ProjectError::of_request)?;
-        Ok(self.remote.client()?.services().check(reply).map(drop)?)
     }
 }

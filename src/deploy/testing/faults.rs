@@ -1,5 +1,6 @@
 //! Faults between the services of a project, and lost agents.
 
+use std::fmt;
 use std::time::Duration;
 
 use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault};
@@ -10,7 +11,7 @@ use crate::cluster::target::Target;
 use crate::services::faults::{FaultClient, affecting};
 
 /// The network between two services. Its faults apply to open connections and to new ones, and to all replicas.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[must_use = "a link does nothing until a fault is chosen"]
 pub struct Link {
     target: Target,
@@ -18,7 +19,7 @@ pub struct Link {
 }
 
 /// A fault that is in effect. It lasts until it is healed or its project ends, even if this value is dropped.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Outage {
     target: Target,
     active: ActiveFault,
@@ -118,6 +119,18 @@ impl Outage {
             Err(error) if error.exit != Exit::NotFound => Err(error.into()),
             _ => Ok(()),
         }
+    }
+}
+
+impl fmt::Debug for Link {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Link({}, {})", self.fault.from, self.fault.to)
+    }
+}
+
+impl fmt::Debug for Outage {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Outage({})", self.active.description)
     }
 }
 

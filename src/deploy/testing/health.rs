@@ -11,7 +11,7 @@ pub(super) enum HealthStep {
     Done,
     /// These services are not there yet.
     Wait(Vec<String>),
-    /// The test has ended these tasks, and no restart policy starts them again.
+    /// The test has ended tasks of these services, and no restart policy starts them again.
     Revive(BTreeSet<String>),
     /// A service has failed by itself and does not start again.
     Fail(String),
@@ -27,7 +27,7 @@ pub(super) fn next_step(
     for (name, service) in status.services.iter().filter(|(_, one)| !one.is_one_off && !one.is_stopped) {
         for task in &service.tasks {
             match task.exit_code {
-                Some(_) if signalled.contains(&task.task_id) => drop(ended.insert(task.task_id.clone())),
+                Some(_) if signalled.contains(&task.task_id) => drop(ended.insert(name.clone())),
                 Some(code) if code != 0 && !service.will_start => {
                     return HealthStep::Fail(format!("{name} has exited with {code}, and does not restart"));
                 }
@@ -81,7 +81,7 @@ mod tests {
             )
         };
         let (waits, revives) =
-            (HealthStep::Wait(vec!["db".to_owned()]), HealthStep::Revive(["t".to_owned()].into()));
+            (HealthStep::Wait(vec!["db".to_owned()]), HealthStep::Revive(["db".to_owned()].into()));
         assert_eq!(step("TASK_RUNNING", Some(true), None, &["t"]), HealthStep::Done);
         assert_eq!(step("TASK_FINISHED", None, Some(0), &[]), HealthStep::Done);
         assert_eq!(step("TASK_RUNNING", None, None, &[]), waits);

@@ -13,7 +13,7 @@ use mesita_compose::reader::model::{
 const ENGINE_NETWORKS: [&str; 3] = ["host", "bridge", "none"];
 /// Time between the health checks of a container until the first one succeeds, in milliseconds. Each check starts a process
 /// through the engine, so shorter times slow down the start that they wait for.
-const START_INTERVAL_MS: u64 = 100;
+const START_INTERVAL_MS: u64 = 200;
 
 /// What [`isolate`] needs to know.
 pub(super) struct Isolation<'a> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::faults::FaultSelection;
+use mesita_api::faults::{Fault, FaultSelection};
 use mesita_api::projects::{Leftovers, ProjectChange, Removal};
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -12,7 +12,7 @@ use super::error::ProjectError;
 use super::record::Record;
 use super::remote::RemoteProject;
 use crate::project::generated_files::GeneratedFiles;
-use crate::services::faults::FaultClient;
+use crate::services::faults::{FaultClient, affecting};
 use crate::{ClientError, Reporter};
 
 /// How long the cluster may take to delete a project. It may have no leader, or wait for a lost agent.
@@ -68,6 +68,11 @@ impl Ownership {
         let removal = Removal { services: None, leftovers, stop_timeout_seconds: Some(0) };
         let release = client.change(&ProjectChange::Delete(removal)).await?.release;
         remote.kill_all(|_| true).await?;
+        // The cluster would wait until it gives up a lost agent, although the containers of that agent have ended.
+        let faults = affecting(&remote.target, None).await;
+        if faults.iter().any(|active| matches!(active.fault, Fault::LostAgent(_))) {
+            return Ok(());
+        }
         remote.conclude(client.verdict(release).await?).await
     }
 

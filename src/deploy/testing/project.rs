@@ -92,8 +92,9 @@ impl Project {
 
     /// Waits until each service runs and is healthy, or has completed.
     ///
-    /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy. It leaves out
-    /// the services that [`Service::stop`] has stopped. A health check notices a broken link only after its `retries`.
+    /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy; in that case
+    /// the other replicas of the service restart, too. It leaves out the services that [`Service::stop`] has stopped. A health
+    /// check notices a broken link only after its `retries`.
     ///
     /// # Errors
     /// The time is over, or a service has failed by itself and has no restart policy.
@@ -114,8 +115,10 @@ impl Project {
         self.deployment.0.remote.report().await
     }
 
-    /// Saves all volumes. For that, it heals the faults and stops the services, so that they write what they have in memory.
-    /// It returns when they are healthy again.
+    /// Saves all volumes. For that, it heals the faults, stops the services that can write to a volume, so that they save what
+    /// they have in memory, and kills the others. It returns when all are healthy again.
+    ///
+    /// A database without a health check counts as healthy while it still creates its files. Wait for it first.
     ///
     /// # Errors
     /// The disk is full, or a service does not become healthy again.

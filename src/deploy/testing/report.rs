@@ -35,7 +35,12 @@ async fn state(target: &Target, project: &str) -> Result<Vec<String>, ClientErro
     let mut lines = Vec::new();
     for (name, service) in &status.services {
         lines.push(format!("  {name}: {}", service_state(service)));
-        lines.extend(service.reasons.iter().map(|reason| format!("    {reason}")));
+        // The reasons of a healthy service are about its past, such as the kill before a reset.
+        if service.will_start
+            || service.tasks.iter().any(|task| task.is_healthy != Some(true) || task.exit_code.is_some())
+        {
+            lines.extend(service.reasons.iter().map(|reason| format!("    {reason}")));
+        }
     }
     let faults = affecting(target, Some(project)).await;
     lines.extend(faults.iter().map(|active| format!("  active fault: {}", active.description)));

@@ -1,0 +1,207 @@
+//! Compose projects inside tests, through `Cluster::up`.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
+use std::time::Duration;
+
+use mesita::cluster::{Builder, Cluster, Command, Executor, Project, ProjectError, ProjectOptions};
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::engine;
+use crate::support::{own_run_id, request};
+
+/// Longer than any step takes on a busy machine.
+const SOON: Duration = Duration::from_secs(60);
+/// Serves the files in `/data`.
+const SERVER: &str = "echo run $(busybox hostname) | busybox tee -a /runs; exec httpd -f -p 80 -h /data";
+
+fn builder() -> Builder {
+    Cluster::builder().executor(Executor::Docker).testing().run_id(own_run_id())
+}
+
+/// A web server with everything fixed that two copies would fight over.
+fn server(shop: &ComposeFolder) -> Value {
+    let check = json!({ "test": "echo | busybox nc 127.0.0.1 80" });
+    let fixed = json!({
+        "container_name": shop.name, "ports": ["127.0.0.1:18999:80"], "volumes": ["data:/data", "/cache"], "healthcheck": check
+    });
+    json!({ "services": { "web": shop.service(SERVER, fixed) }, "volumes": { "data": { "name": shop.name } } })
+}
+
+fn page(url: &str, path: &str) -> String {
+    String::from_utf8_lossy(&request(url, "GET", path, &[], b"").1).into_owned()
+}
+
+/// The names of the containers, networks and volumes of the copies of a project.
+fn left(shop: &ComposeFolder) -> Vec<String> {
+    let lists = ["/containers/json?all=true", "/networks", "/volumes"].map(|path| engine("GET", path, b"").1);
+    let things =
+        [&lists[0], &lists[1], &lists[2]["Volumes"]].map(Value::as_array).into_iter().flatten().flatten();
+    let own = things.filter(|thing| thing["Labels"].to_string().contains(&shop.name));
+    own.map(|thing| format!("{} {}", thing["Name"], thing["Names"])).collect()
+}
+
+#[tokio::test]
+async fn a_test_drives_the_services_of_its_project() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    folder.save(&server(&folder));
+    let (builder, path) = (builder(), folder.path());
+    // Only futures that are `Send` can be spawned.
+    let test = tokio::spawn(async move {
+        let cluster = builder.start().await.expect("a cluster");
+        let shop = cluster.up(path).await?;
+        use_commands_and_files(&shop).await?;
+        crash_and_scale(&shop).await?;
+        let web = shop.service("web")?;
+        shop.down().await?;
+        assert!(matches!(web.logs().await, Err(ProjectError::Removed)));
+        Ok::<_, ProjectError>(())
+    });
+    test.await.expect("no panic").expect("no error");
+    assert_eq!(left(&folder), [""; 0]);
+}
+
+async fn use_commands_and_files(shop: &Project) -> Result<(), ProjectError> {
+    let web = shop.service("web")?;
+    assert!(shop.service("wbe").expect_err("a typo").to_string().ends_with("did you mean \"web\"?"));
+    assert!(matches!(web.url(18999), Err(ProjectError::NotPublished { .. })));
+    web.write_file("/data/a", "written").await?;
+    assert_eq!(web.read_file("/data/a").await?, b"written");
+    assert!(matches!(web.write_file("/data", "").await, Err(ProjectError::Invalid(_))));
+    let command =
+        Command::shell("cat - /data/a; echo $A $(id -u) >&2; exit 3").stdin("in ").env("A", "b").user("7");
+    for output in [web.exec(command.clone()).await?, web.run(command).await?] {
+        assert_eq!((output.code, &*output.stdout, &*output.stderr), (3, "in written", "b 7\n"));
+    }
+    Ok(())
+}
+
+async fn crash_and_scale(shop: &Project) -> Result<(), ProjectError> {
+    let web = shop.service("web")?;
+    let (url, first) = (web.url(80)?, web.wait_for_log("run ", SOON).await? + "\n");
+    let mark = web.log_mark().await?;
+    assert_eq!(web.logs_after(mark).await?, "");
+    web.kill().await?;
+    assert_eq!(web.wait_exit(SOON).await?, 137);
+    shop.wait_healthy(SOON).await?;
+    web.wait_for_log_after(mark, "run ", SOON).await?;
+    web.scale(2).await?;
+    shop.wait_healthy(SOON).await?;
+    web.exec(["busybox", "cp", "/runs", "/data/runs"]).await?.check()?;
+    assert_eq!(page(&url, "/runs"), first.repeat(2), "the first container has started exactly twice");
+    assert_eq!(page(&web.replica(2).url(80)?, "/a"), "written");
+    web.pause().await?;
+    let problem = shop.wait_healthy(Duration::from_millis(100)).await.expect_err("it is paused").to_string();
+    assert!(problem.contains("web-2 (paused)") && problem.contains(&first), "{problem}");
+    Ok(())
+}
+
+#[test]
+fn copies_share_their_images_and_return_to_their_own_checkpoints() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let mut file = server(&folder);
+    let recipe = format!("FROM {}\nARG A\nENV A=$$A", folder.name);
+    file["services"]["web"]["build"] = json!({ "dockerfile_inline": recipe, "args": { "A": "${A}" } });
+    file["services"]["web"]["image"] = json!(format!("{}-built", folder.name));
+    file["services"]["seed"] = folder.service("echo seeded >> /data/a", json!({ "volumes": ["data:/data"] }));
+    file["services"]["web"]["depends_on"] =
+        json!({ "seed": { "condition": "service_completed_successfully" } });
+    folder.save(&file);
+    let _images = BuiltImages(format!("{}-built", folder.name));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let up = |value: &str| cluster.up(ProjectOptions::new(folder.path()).var("A", value));
+    let (shop, other) = std::thread::scope(|scope| {
+        let other = scope.spawn(|| up("2"));
+        (up("1"), other.join().expect("no panic"))
+    });
+    let (shop, other) = (shop?, other?);
+    let shell = |service: &mesita::cluster::BlockingService, line| {
+        Ok::<_, ProjectError>(service.exec(Command::shell(line))?.check()?.stdout)
+    };
+    let (web, others) = (shop.service("web")?, other.service("web")?);
+    assert_eq!([shell(&web, "echo $A")?, shell(&others, "echo $A")?], ["1\n", "2\n"]);
+
+    let describe = "cd /data; busybox stat -c '%N %u:%g %a %h' . * /cache/*; cat a /cache/*";
+    shell(
+        &web,
+        "cd /data; echo 1 > /cache/c; busybox ln a hard; busybox ln -s a soft; busybox chown 5:6 a .; busybox chmod 2751 a .",
+    )?;
+    let (saved, url) = (shell(&web, describe)?, web.url(80)?);
+    let checkpoint = shop.checkpoint()?;
+    shell(
+        &web,
+        "cd /data; echo more >> a; busybox rm soft; echo > new; echo > /cache/new; busybox chmod 700 .",
+    )?;
+    web.stop()?;
+    shop.reset(&checkpoint)?;
+    assert_eq!((shell(&web, describe)?, page(&url, "/soft")), (saved, "seeded\n".to_owned()));
+    assert_eq!(shell(&others, "ls /data")?, "a\n");
+    assert!(matches!(other.reset(&checkpoint), Err(ProjectError::Invalid(_))));
+
+    drop((shop, cluster, other));
+    assert_eq!(left(&folder), [""; 0]);
+    Ok(())
+}
+
+/// Removes the tags of a repository.
+struct BuiltImages(String);
+
+impl Drop for BuiltImages {
+    fn drop(&mut self) {
+        let images = engine("GET", "/images/json", b"").1;
+        let tags = images
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(|image| image["RepoTags"].as_array())
+            .flatten();
+        for tag in tags.filter_map(Value::as_str).filter(|tag| tag.contains(&self.0)) {
+            engine("DELETE", &format!("/images/{tag}?force=true"), b"");
+        }
+    }
+}
+
+#[test]
+#[ignore = "it is the test that the next one kills"]
+fn the_test_that_panics_and_is_killed() {
+    let Some(path) = std::env::var_os("MESITA_TEST_PROJECT") else { return };
+    let cluster = builder().start_blocking().expect("a cluster");
+    let _kept = cluster.up(&path).expect("healthy");
+    let failing = cluster.up(&path).expect("healthy");
+    let failed = std::thread::spawn(move || panic!("with {}", { failing }.name())).join();
+    eprintln!("waiting to be killed: {}", failed.is_err());
+    std::thread::park();
+}
+
+#[test]
+fn a_failure_is_explained_and_nothing_stays_even_after_a_kill() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    folder.save(&server(&folder));
+    let fake = Cluster::builder().start_blocking().expect("a cluster");
+    assert!(fake.up(folder.path()).expect_err("no containers").to_string().contains("Executor::Docker"));
+
+    let mut child = std::process::Command::new(std::env::current_exe().expect("this program"))
+        .args(["--exact", "test_projects::the_test_that_panics_and_is_killed", "--ignored", "--nocapture"])
+        .env("MESITA_TEST_PROJECT", folder.path())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .expect("this program starts");
+    let lines = BufReader::new(child.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    let printed =
+        Vec::from_iter(lines.take_while(|line| !line.starts_with("waiting to be killed"))).join("\n");
+    let before = left(&folder);
+    child.kill().expect("killed");
+    child.wait().expect("ours");
+    assert!(printed.contains("web: healthy") && printed.contains("| run "), "{printed}");
+    assert_eq!(before.len(), 4, "only the project without a panic is there: {before:?}");
+
+    let cluster = builder().start_blocking().expect("a cluster");
+    let broken = "services: {web: {command: [sh, -c, 'echo no database; exit 4']}}";
+    let error = cluster.up(ProjectOptions::new(folder.path()).override_yaml(broken)).expect_err("it exits");
+    let ProjectError::Failed { report, .. } = &error else { panic!("{error}") };
+    assert!(report.contains("web: exited with 4") && report.contains("| no database"), "{report}");
+    // Another test may have begun the removal first.
+    crate::support::wait_for("the removal", || left(&folder).is_empty().then_some(()));
+}
