@@ -23,7 +23,8 @@ use relays::Relays;
 
 /// Interval between looks at the containers without an event. They replace relays that have ended or did not start.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
-/// Attempts to bring the faults into effect before a failure is reported. One fails if a container ends while it gets its relay.
+/// Attempts to bring the faults into effect before a failure is reported. One fails if a container ends while it gets
+/// its relay.
 const MAX_ATTEMPTS: u32 = 3;
 
 pub(crate) type Reply = oneshot::Sender<Result<(), ApiError>>;
