@@ -5,7 +5,6 @@
 
 use std::fmt;
 
-use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use crate::ApiError;
@@ -17,22 +16,6 @@ pub const PATH: &str = "/mesita/v1/faults";
 pub const MAX_DELAY_MS: u64 = 60_000;
 /// The lowest bandwidth, in bytes per second. A full packet then takes 1.5 s.
 pub const MIN_BYTES_PER_SECOND: u64 = 1_000;
-
-/// Injects faults, and ends them.
-#[async_trait]
-pub trait FaultApi: Send + Sync {
-    /// `POST /`: returns when the fault is in effect. It replaces a fault of the same kind on the same link.
-    async fn inject(&self, fault: Fault) -> Result<ActiveFault, ApiError>;
-
-    /// `GET /`: the faults that are in effect, the oldest first.
-    async fn list(&self) -> Result<Vec<ActiveFault>, ApiError>;
-
-    /// `DELETE /ID`, `DELETE /?project=NAME` and `DELETE /`: ends faults, and returns them.
-    async fn heal(&self, selection: FaultSelection) -> Result<Vec<ActiveFault>, ApiError>;
-
-    /// `GET /agents`: the agents, in the order of their numbers.
-    async fn agents(&self) -> Result<Vec<NumberedAgent>, ApiError>;
-}
 
 /// An agent with the number that [`Fault::LostAgent`] needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -112,7 +95,7 @@ pub struct ActiveFault {
     pub description: String,
 }
 
-/// The faults that [`FaultApi::heal`] ends.
+/// The faults that [`crate::interfaces::FaultApi::heal`] ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultSelection {
     /// The one with this id. It is an error if there is none.

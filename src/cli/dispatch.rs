@@ -113,9 +113,7 @@ async fn dispatch(
         }
         Command::Ps(arguments) => {
             let global = arguments.options(global);
-            ps::ps(&arguments, &global, &target().await?)
-                .await
-                .and_then(|report| show(global.printer(), &report))
+            show(global.printer(), &ps::ps(&arguments, &global, &target().await?).await?)
         }
         Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
         Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target().await?, printer)).await,

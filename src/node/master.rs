@@ -7,10 +7,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use mesita_api::config::{Advertise, Executor, Listen, NodeConfig};
-use mesita_api::faults::FaultApi;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{
-    Diagnostics, DirectorySource, MasterConnector, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
+    Diagnostics, DirectorySource, FaultApi, MasterConnector, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
 };
 use mesita_base::clock::SystemClock;
 use mesita_base::rng::Rng;

@@ -9,7 +9,8 @@ use axum::http::Response;
 use axum::middleware::from_fn;
 use axum::routing::{delete, get};
 use mesita_api::ApiError;
-use mesita_api::faults::{FaultApi, FaultSelection, PATH};
+use mesita_api::faults::{FaultSelection, PATH};
+use mesita_api::interfaces::FaultApi;
 use serde_json::json;
 
 use super::access::authorize;

@@ -10,6 +10,7 @@ mod calls;
 pub mod cluster;
 mod diagnostics;
 mod directory;
+mod faults;
 mod history;
 mod services;
 mod traits;
@@ -20,6 +21,7 @@ pub use diagnostics::Diagnostics;
 pub use directory::{
     DirectoryApi, DirectorySource, LeaderReports, NamesApi, ReadinessReporter, TaskReporter,
 };
+pub use faults::FaultApi;
 pub use history::HistoryApi;
 pub use mesita_base::future::BoxFuture;
 pub use services::{

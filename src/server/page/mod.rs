@@ -24,9 +24,8 @@ use axum::routing::get;
 use futures_util::StreamExt as _;
 use mesita_api::ApiError;
 use mesita_api::documents::Document;
-use mesita_api::faults::FaultApi;
 use mesita_api::interfaces::cluster::ClusterApi;
-use mesita_api::interfaces::{MarathonApi, OperatorApi};
+use mesita_api::interfaces::{FaultApi, MarathonApi, OperatorApi};
 use mesita_api::page::{AgentSelection, PageDocument};
 use mesita_base::id::FrameworkId;
 
