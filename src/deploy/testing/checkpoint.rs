@@ -165,6 +165,9 @@ pub(super) async fn restore_volumes(
     directory: &Path,
 ) -> Result<BTreeMap<String, u32>, ProjectError> {
     let (path, archive) = (directory.join(MANIFEST_FILE), directory.join(ARCHIVE_FILE));
+    if !path.exists() {
+        return Err(ProjectError::Invalid(format!("there is no checkpoint in {}", directory.display())));
+    }
     let read = fs::read(&path).and_then(|text| Ok(serde_json::from_slice::<Manifest>(&text)?));
     let manifest = read.map_err(ProjectError::of_file(&path))?;
     if manifest.project != remote.name() {
