@@ -33,6 +33,7 @@ struct Times {
     compose_round_trip: Vec<Duration>,
     start: Vec<Duration>,
     reset: Vec<Duration>,
+    reset_volumes: Vec<Duration>,
     round_trip: Vec<Duration>,
     delayed_round_trip: Vec<Duration>,
     healed_round_trip: Vec<Duration>,
@@ -81,6 +82,9 @@ fn run_with_mesita(times: &mut Times) {
     let start = now();
     project.reset(&checkpoint).unwrap();
     times.reset.push(start.elapsed());
+    let start = now();
+    project.reset_volumes(&checkpoint).unwrap();
+    times.reset_volumes.push(start.elapsed());
 }
 
 fn main() {
@@ -113,7 +117,8 @@ fn main() {
     let (start, plain, ours) =
         (median(times.start), median(times.compose_round_trip), median(times.round_trip));
     compare("start, beside `docker compose up --wait`", median(times.compose_start), start, "≤ 0.9×");
-    compare("reset, beside a start", start, median(times.reset), "≤ 0.5×");
+    compare("`reset`, beside a start", start, median(times.reset), "≤ 0.5×");
+    compare("`reset_volumes`, beside a start", start, median(times.reset_volumes), "≤ 0.5×");
     compare("round trip without a fault, beside Compose", plain, ours, "1×");
     compare("round trip after a heal, beside Compose", plain, median(times.healed_round_trip), "1×");
     let added = median(times.delayed_round_trip) - ours;

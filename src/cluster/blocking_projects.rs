@@ -65,6 +65,7 @@ blocking_twin!(#[must_use = "dropping a project removes it"] BlockingProject(Pro
     fn status() -> ProjectStatus;
     fn checkpoint() -> Checkpoint;
     fn reset(checkpoint: &Checkpoint) -> ();
+    fn reset_volumes(checkpoint: &Checkpoint) -> ();
 });
 
 blocking_twin!(#[derive(Clone)] BlockingService(Service) {

@@ -45,8 +45,12 @@ def test_a_project_is_used_broken_and_reset(mesita_project, tmp_path):
     mesita_project.wait_healthy()
     assert db.wait_for_log("started", after=mark) + "\n" == db.logs(after=mark)
 
+    web.write_file("/kept", "")
+    mesita_project.reset_volumes(seeded)
+    assert (urlopen(url).read(), web.exec("ls /kept").code) == (b"seed", 0)
+    db.write_file("/data/index.html", "changed")
     mesita_project.reset(seeded)
-    assert urlopen(url).read() == db.read_file("/data/index.html") == b"seed"
+    assert (db.read_file("/data/index.html"), web.exec("ls /kept").code) == (b"seed", 1)
 
     with pytest.raises(mesita.DefinitionError, match='did you mean "web"'):
         mesita_project.link("wbe", "db")

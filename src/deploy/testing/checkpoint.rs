@@ -27,6 +27,8 @@ use crate::project::several_machines;
 const MANIFEST_FILE: &str = "checkpoint.json";
 /// The file with the content of the volumes.
 const ARCHIVE_FILE: &str = "volumes.tar";
+/// That file while it is written, so that a failure keeps an earlier checkpoint.
+const UNFINISHED_FILE: &str = "volumes.tar.new";
 
 /// What a checkpoint knows besides the content of the volumes.
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +39,14 @@ struct Manifest {
     scales: BTreeMap<String, u32>,
     /// The services that had completed.
     completed: BTreeSet<String>,
+}
+
+/// The services that get new containers when the volumes are restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Replaced {
+    All,
+    /// Those that mount a volume, are paused, or did not run at the checkpoint.
+    OnlyNeeded,
 }
 
 /// The directory for the named checkpoints of a project. It lies in the data directory of the cluster, and so ends with that.
@@ -98,7 +108,7 @@ pub async fn restore(
     timeout: Duration,
 ) -> Result<(), ProjectError> {
     let remote = connect(target, project).await?;
-    let restoring = async { start(&remote, restore_volumes(&remote, directory).await?).await };
+    let restoring = async { start(&remote, restore_volumes(&remote, directory, Replaced::All).await?).await };
     remote.within(timeout, "the reset", restoring).await
 }
 
@@ -125,9 +135,7 @@ async fn connect(target: &Target, project: &str) -> Result<RemoteProject, Projec
 pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<(), ProjectError> {
     let unwritable = ProjectError::of_file(directory);
     let (status, containers, image) = survey(remote).await?;
-    private_directory(directory)
-        .and_then(|()| remove(&directory.join(MANIFEST_FILE)))
-        .map_err(&unwritable)?;
+    private_directory(directory).map_err(&unwritable)?;
     let mut manifest = Manifest {
         project: remote.name().to_owned(),
         volumes: volume_archive::data_volumes(&remote.engine).await?,
@@ -151,8 +159,10 @@ pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<
     let saving = async {
         kill(remote, others).await?;
         remote.release(ProjectChange::Stop(selection(writers, Goal::Started))).await?;
-        let archive = directory.join(ARCHIVE_FILE);
+        let archive = directory.join(UNFINISHED_FILE);
         volume_archive::save(&remote.engine, &manifest.volumes, &image, &archive).await?;
+        remove(&directory.join(MANIFEST_FILE)).map_err(&unwritable)?;
+        fs::rename(archive, directory.join(ARCHIVE_FILE)).map_err(&unwritable)?;
         let text = serde_json::to_vec(&manifest).map_err(std::io::Error::other);
         text.and_then(|text| write_private(directory, MANIFEST_FILE, &text)).map_err(&unwritable)
     };
@@ -163,6 +173,7 @@ pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<
 pub(super) async fn restore_volumes(
     remote: &RemoteProject,
     directory: &Path,
+    replaced: Replaced,
 ) -> Result<BTreeMap<String, u32>, ProjectError> {
     let (path, archive) = (directory.join(MANIFEST_FILE), directory.join(ARCHIVE_FILE));
     if !path.exists() {
@@ -174,20 +185,35 @@ pub(super) async fn restore_volumes(
         return Err(ProjectError::Invalid(format!("the checkpoint is one of {}", manifest.project)));
     }
     let archive = tokio::fs::File::open(&archive).await.map_err(ProjectError::of_file(&archive))?;
-    let (status, _, image) = survey(remote).await?;
+    let (status, containers, image) = survey(remote).await?;
+    let kept = match replaced {
+        Replaced::All => BTreeSet::new(),
+        Replaced::OnlyNeeded => unaffected_services(&manifest, &containers),
+    };
     // A completed service stays so, because others depend on that, and because a second run would change the data.
-    let services = status.services.into_iter();
+    let services = status.services.into_iter().filter(|(name, _)| !kept.contains(name));
     let ending =
         services.filter(|(name, service)| !(manifest.completed.contains(name) && has_completed(service)));
     let ending: BTreeSet<String> = ending.map(|(name, _)| name).collect();
     let mut scales = manifest.scales;
     scales.extend(manifest.completed.into_iter().filter(|name| ending.contains(name)).map(|name| (name, 1)));
     kill(remote, ending).await?;
-    let (engine, containers) = (&remote.engine, remote.engine.list().await?);
+    let (engine, mut containers) = (&remote.engine, remote.engine.list().await?);
+    containers.retain(|container| container.is_one_off || !kept.contains(&container.service));
     let removal = ContainerChange::Remove { with_volumes: true };
     try_join_all(containers.iter().map(|container| engine.change(&container.id, removal))).await?;
     volume_archive::restore(engine, &manifest.volumes, &image, archive).await?;
     Ok(scales)
+}
+
+/// The services that can go on running while the volumes are replaced.
+fn unaffected_services(manifest: &Manifest, containers: &[ServiceContainer]) -> BTreeSet<String> {
+    let is_affected = |container: &ServiceContainer| {
+        container.state() == "paused"
+            || container.summary.mounts.iter().flatten().any(|mount| mount.name.is_some())
+    };
+    let has_affected = |name: &String| containers.iter().any(|one| one.service == *name && is_affected(one));
+    manifest.scales.keys().filter(|name| !has_affected(name)).cloned().collect()
 }
 
 /// Heals the faults. Returns the state of the project, its containers, and an image for the helper container.

@@ -70,6 +70,10 @@ class Project:
         """Heals the faults, gives the volumes their saved content, and returns when new containers are healthy."""
         self._call("reset", checkpoint=checkpoint._number)
 
+    def reset_volumes(self, checkpoint: Checkpoint) -> None:
+        """A quicker `reset` that replaces only the containers with volumes. The others must cope with lost connections."""
+        self._call("resetVolumes", checkpoint=checkpoint._number)
+
     def down(self) -> None:
         """Removes the project with its containers, networks and volumes."""
         if not self.is_removed:

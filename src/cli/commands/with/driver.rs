@@ -136,9 +136,9 @@ impl Driver {
             ProjectCall::Status => json!(project.status().await?),
             ProjectCall::Report => project.report().await.into(),
             ProjectCall::Checkpoint => push(&self.checkpoints, project.checkpoint().await?),
-            ProjectCall::Reset { checkpoint } => {
-                let checkpoint = self.checkpoints.borrow().get(checkpoint).cloned();
-                project.reset(&checkpoint.ok_or_else(|| unknown("checkpoint"))?).await?.into()
+            ProjectCall::Reset { checkpoint } => project.reset(&self.checkpoint(checkpoint)?).await?.into(),
+            ProjectCall::ResetVolumes { checkpoint } => {
+                project.reset_volumes(&self.checkpoint(checkpoint)?).await?.into()
             }
         })
     }
@@ -179,6 +179,10 @@ impl Driver {
 
     fn project(&self, name: &str) -> Result<Rc<Project>, ProjectError> {
         self.projects.borrow().get(name).cloned().ok_or(ProjectError::Removed)
+    }
+
+    fn checkpoint(&self, position: usize) -> Result<Checkpoint, ProjectError> {
+        self.checkpoints.borrow().get(position).cloned().ok_or_else(|| unknown("checkpoint"))
     }
 
     fn mark(&self, position: Option<usize>) -> Result<LogMark, ProjectError> {

@@ -36,6 +36,7 @@ pub(super) enum ProjectCall {
     Report,
     Checkpoint,
     Reset { checkpoint: usize },
+    ResetVolumes { checkpoint: usize },
 }
 
 /// A call of a service.
