@@ -19,7 +19,7 @@ def test_a_project_is_used_broken_and_reset(mesita_project, tmp_path):
     assert [service.name for service in mesita_project.services] == ["db", "web"]
     assert web.wait_for_log("started") == "web has started"
     assert web.exec("echo $COLOUR $SIZE; cat", env={"SIZE": "L"}, stdin=b"\xff").stdout_bytes == b"red L\n\xff"
-    assert web.run(["pwd"], workdir="/dev").check().stdout == "/dev\n"
+    assert web.run("pwd", workdir="/dev").check().stdout == "/dev\n"
     with pytest.raises(mesita.CommandError, match="exited with 3\noh"):
         web.exec("echo oh >&2; exit 3").check()
 

@@ -68,7 +68,11 @@ async fn last_lines(engine: &ProjectContainers) -> Result<Vec<String>, ClientErr
         let written = read_log(engine, vec![container.clone()], range).await?;
         let (title, state) =
             (if written.is_empty() { "no output" } else { "the last lines" }, container.state());
-        lines.push(format!("{title} of {}-{} ({state})", container.service, container.number));
+        let name = match container.is_one_off {
+            true => container.name.clone(),
+            false => format!("{}-{}", container.service, container.number),
+        };
+        lines.push(format!("{title} of {name} ({state})"));
         lines.extend(written.iter().map(|line| format!("  | {}", String::from_utf8_lossy(&line.text))));
     }
     Ok(lines)

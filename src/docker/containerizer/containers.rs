@@ -418,7 +418,15 @@ impl Containerizer for DockerContainerizer {
                 return ProbeResult::Failed("the container does not run".to_owned());
             };
             let name = self.shared.engine_name(&container_id);
+            let has_engine_check = running.spec.kept().is_some()
+                && running.spec.service.as_ref().is_some_and(|service| service.health_check.is_some())
+                && matches!(what, Probe::Command(_));
             match self.shared.engine.client().await {
+                Ok(client)
+                    if has_engine_check && Box::pin(probe::is_healthy_for_engine(client, &name)).await =>
+                {
+                    ProbeResult::Command { code: 0, output: String::new() }
+                }
                 Ok(client) => probe::run(client, &name, &running.probe_target, &what, timeout).await,
                 Err(problem) => ProbeResult::Failed(problem.to_string()),
             }

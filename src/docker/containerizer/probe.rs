@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bollard::exec::{CreateExecOptions, StartExecResults};
+use bollard::models::HealthStatusEnum;
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::StreamExt;
 use mesita_agent::containerizer::probe::{Network, connect, with_timeout};
@@ -203,6 +204,20 @@ impl TaskNetwork for ContainerPorts {
         };
         Some(connected.map(|stream| TaskConnection { stream, is_own_machine: true }))
     }
+}
+
+/// Whether the engine's own health check of a running container has passed, the last time that it ran. The agent then need not
+/// start the same command again, which on a laptop takes a notable share of the processors.
+pub(super) async fn is_healthy_for_engine(client: &bollard::Docker, name: &str) -> bool {
+    // If the engine does not answer, the agent's own check says so.
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, client.inspect_container(name, None)).await;
+    let state = found.ok().and_then(|found| found.ok()?.state);
+    let health = state
+        .filter(|state| state.running == Some(true) && state.paused != Some(true))
+        .and_then(|state| state.health);
+    health.is_some_and(|health| {
+        health.status == Some(HealthStatusEnum::HEALTHY) && health.failing_streak == Some(0)
+    })
 }
 
 /// Runs a probe against the container `name`, at most `timeout` long (zero: unlimited).
