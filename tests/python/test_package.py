@@ -6,9 +6,8 @@ import socket
 from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
-import pytest
-
 import mesita
+import pytest
 
 pytestmark = pytest.mark.mesita("compose.yaml", variables={"IMAGE": os.environ["TEST_IMAGE"]})
 
