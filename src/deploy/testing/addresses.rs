@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use bollard::Docker;
 use mesita_docker::engine::{explain, is_absent};
@@ -21,6 +22,8 @@ const FIRST_PORT: u16 = 10_000;
 const RANGE_SIZE: u16 = 100;
 /// The number of ranges.
 const RANGE_COUNT: u16 = 100;
+/// Pause after a failed `accept`. The process may have no file descriptor left, and no event says when one is free.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Host ports that only one project uses.
 #[derive(Debug)]
@@ -116,8 +119,7 @@ async fn accept(listener: tokio::net::TcpListener, client: Docker, (container, p
             Ok((near, _)) => near,
             Err(error) => {
                 tracing::debug!(%error, "a connection to {container} was not accepted");
-                // The process may have no file descriptor left.
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };

@@ -43,7 +43,7 @@ struct Manifest {
 
 /// The services that get new containers when the volumes are restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Replaced {
+pub(super) enum RestoreScope {
     All,
     /// Those that mount a volume, are paused, or did not run at the checkpoint.
     OnlyNeeded,
@@ -108,7 +108,8 @@ pub async fn restore(
     timeout: Duration,
 ) -> Result<(), ProjectError> {
     let remote = connect(target, project).await?;
-    let restoring = async { start(&remote, restore_volumes(&remote, directory, Replaced::All).await?).await };
+    let restoring =
+        async { start(&remote, restore_volumes(&remote, directory, RestoreScope::All).await?).await };
     remote.within(timeout, "the reset", restoring).await
 }
 
@@ -173,7 +174,7 @@ pub(super) async fn save_in(remote: &RemoteProject, directory: &Path) -> Result<
 pub(super) async fn restore_volumes(
     remote: &RemoteProject,
     directory: &Path,
-    replaced: Replaced,
+    scope: RestoreScope,
 ) -> Result<BTreeMap<String, u32>, ProjectError> {
     let (path, archive) = (directory.join(MANIFEST_FILE), directory.join(ARCHIVE_FILE));
     if !path.exists() {
@@ -186,9 +187,9 @@ pub(super) async fn restore_volumes(
     }
     let archive = tokio::fs::File::open(&archive).await.map_err(ProjectError::of_file(&archive))?;
     let (status, containers, image) = survey(remote).await?;
-    let kept = match replaced {
-        Replaced::All => BTreeSet::new(),
-        Replaced::OnlyNeeded => unaffected_services(&manifest, &containers),
+    let kept = match scope {
+        RestoreScope::All => BTreeSet::new(),
+        RestoreScope::OnlyNeeded => unaffected_services(&manifest, &containers),
     };
     // A completed service stays so, because others depend on that, and because a second run would change the data.
     let services = status.services.into_iter().filter(|(name, _)| !kept.contains(name));

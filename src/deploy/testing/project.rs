@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mesita_api::projects::{Goal, ProjectStatus};
 
-use super::checkpoint::{self, Replaced};
+use super::checkpoint::{self, RestoreScope};
 use super::deployment::Deployment;
 use super::error::ProjectError;
 use super::faults::{self, Link};
@@ -137,7 +137,7 @@ impl Project {
     /// # Errors
     /// The checkpoint is of another project, or a service does not become healthy.
     pub async fn reset(&self, checkpoint: &Checkpoint) -> Result<(), ProjectError> {
-        self.restore(checkpoint, Replaced::All, Goal::Healthy).await
+        self.restore(checkpoint, RestoreScope::All, Goal::Healthy).await
     }
 
     /// A quicker [`Project::reset`] that replaces only the containers with volumes. The other services keep running, with what
@@ -147,14 +147,14 @@ impl Project {
     /// As [`Project::reset`].
     pub async fn reset_volumes(&self, checkpoint: &Checkpoint) -> Result<(), ProjectError> {
         // A service that crashes meanwhile may come back through its restart policy, so it must not fail the release.
-        self.restore(checkpoint, Replaced::OnlyNeeded, Goal::Started).await?;
+        self.restore(checkpoint, RestoreScope::OnlyNeeded, Goal::Started).await?;
         self.wait_healthy(self.deployment.0.timeout).await
     }
 
     async fn restore(
         &self,
         checkpoint: &Checkpoint,
-        replaced: Replaced,
+        scope: RestoreScope,
         goal: Goal,
     ) -> Result<(), ProjectError> {
         let (deployment, remote) = (&self.deployment.0, &self.deployment.0.remote);
@@ -162,7 +162,7 @@ impl Project {
             return Err(ProjectError::Invalid(format!("the checkpoint is not one of {}", self.name())));
         }
         let resetting = async {
-            let scales = checkpoint::restore_volumes(remote, &checkpoint.directory, replaced).await?;
+            let scales = checkpoint::restore_volumes(remote, &checkpoint.directory, scope).await?;
             remote.release(deployment.scaled(&scales, goal)).await
         };
         remote.within(deployment.timeout, "the reset", resetting).await
