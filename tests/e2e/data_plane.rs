@@ -1,0 +1,1 @@
+//! Traffic while nodes and instances come and go.

@@ -1,0 +1,1 @@
+//! Placement of compose services, and planned moves of their instances.

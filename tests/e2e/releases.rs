@@ -1,0 +1,1 @@
+//! Releases of projects, and rollbacks.
