@@ -146,6 +146,9 @@ pub struct HealthSettings {
     /// Seconds between two checks until the first success. Missing: the interval of the check.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub start_interval: Option<f64>,
+    /// Whether the check gives way to other work: the agent pauses longer after a slow check, and the engine does not run it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub adaptive: bool,
 }
 
 /// A network that an agent creates. Its JSON leaves default values out, so that new fields do not change it.
@@ -285,8 +288,11 @@ impl TaskLabels {
     }
 }
 
-/// Reads the health check of a compose service back from its task.
+/// Reads the health check of a compose service back from its task. None if the engine should not run it.
 fn for_engine(check: &v1::HealthCheck, settings: &HealthSettings) -> Option<EngineHealthCheck> {
+    if settings.adaptive {
+        return None;
+    }
     let time = |seconds: f64| Duration::try_from_secs_f64((seconds * 1_000.0).round() / 1_000.0).ok();
     let test = match settings.argv.as_slice() {
         [] => vec!["CMD-SHELL".to_owned(), check.command.as_ref()?.value.clone()?],
@@ -427,6 +433,14 @@ mod tests {
         let one_off = TaskLabels::of(&v1::TaskInfo { labels: labels(&pairs), ..Default::default() });
         assert!(!one_off.expect("valid").service.expect("a service").is_instance_of(&service.own));
         assert_eq!(TaskLabels::of(&v1::TaskInfo::default()), Ok(TaskLabels::default()));
+    }
+
+    #[test]
+    fn the_engine_does_not_run_an_adaptive_check() {
+        let check = v1::HealthCheck::default();
+        let settings = HealthSettings { argv: vec!["true".to_owned()], ..HealthSettings::default() };
+        assert!(for_engine(&check, &settings).is_some());
+        assert_eq!(for_engine(&check, &HealthSettings { adaptive: true, ..settings }), None);
     }
 
     #[test]

@@ -25,6 +25,12 @@ const FAILURE_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// How many times longer than a check the pause after it is at least, while a task starts. Each check of a container starts a
 /// process, and on a busy machine frequent ones would take the processors from the start that they wait for.
 const START_PAUSE_FACTOR: u32 = 3;
+/// How many times longer than an adaptive check the pause after it is at least, if it has passed.
+const PASSED_PAUSE_FACTOR: u32 = 10;
+/// The longest pause that an adaptive check gets for being slow. It bounds how late a test learns of a change of health.
+const MAX_ADAPTIVE_PAUSE: Duration = Duration::from_secs(10);
+/// The same after a failure. Such a check may be slow because it waits for a peer, and a test waits for its next result.
+const MAX_ADAPTIVE_RETRY_PAUSE: Duration = Duration::from_secs(3);
 
 fn seconds(value: Option<f64>, default: f64) -> Duration {
     seconds_capped(value.unwrap_or(default), MAX_DURATION)
@@ -50,6 +56,8 @@ struct Health {
     unhealthy_after: u32,
     /// Interval of the checks until the first success.
     start_interval: Duration,
+    /// Whether slow checks lengthen the pauses beyond the interval.
+    is_adaptive: bool,
     has_succeeded: bool,
     grace: Duration,
     started: Mono,
@@ -65,6 +73,9 @@ struct Health {
 impl Health {
     /// The time until the next check, after one has ended.
     fn pause(&self, now: Mono) -> Duration {
+        if self.is_adaptive {
+            return self.adaptive_pause(now.since(self.probed));
+        }
         if self.has_succeeded {
             return self.schedule.interval;
         }
@@ -72,6 +83,15 @@ impl Health {
         let is_starting = now < self.started.after(self.grace);
         let took = if is_starting { now.since(self.probed) } else { Duration::ZERO };
         took.saturating_mul(START_PAUSE_FACTOR).min(self.schedule.interval).max(self.start_interval)
+    }
+
+    fn adaptive_pause(&self, took: Duration) -> Duration {
+        let (factor, limit) = match self.has_succeeded && self.failures == 0 {
+            true => (PASSED_PAUSE_FACTOR, MAX_ADAPTIVE_PAUSE),
+            false => (START_PAUSE_FACTOR, MAX_ADAPTIVE_RETRY_PAUSE),
+        };
+        let usual = if self.has_succeeded { self.schedule.interval } else { self.start_interval };
+        took.saturating_mul(factor).min(limit).max(usual)
     }
 }
 
@@ -329,6 +349,7 @@ fn health(check: &v1::HealthCheck, info: &v1::TaskInfo) -> Option<Health> {
         kill_after: if settings.is_some() && limit == 0 { None } else { Some(limit.max(1)) },
         unhealthy_after: if limit == 0 { retries } else { retries.min(limit) },
         start_interval: start_interval.map_or(interval, |length| seconds(Some(length), 0.0)),
+        is_adaptive: settings.as_ref().is_some_and(|settings| settings.adaptive),
         has_succeeded: false,
         grace: seconds(check.grace_period_seconds, 10.0),
         started: Mono::default(),

@@ -77,6 +77,7 @@ pub(super) fn check(draft: &mut Draft<'_>) -> Option<Value> {
         argv,
         retries: Some(check.retries),
         start_interval: check.start_interval_ms.map(seconds),
+        adaptive: false,
     };
     draft.labels.insert(HEALTH.to_owned(), json!(settings).to_string());
     let saved = saved_ms(check.interval_ms, check.start_interval_ms, check.retries);

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::projects::{Apply, Goal, ProjectChange};
+use mesita_api::task_labels::{HEALTH, HealthSettings};
 use mesita_compose::reader::Loaded;
 use mesita_docker::engine::is_podman;
+use serde_json::{Value, json};
 
 use super::addresses::{Forwarder, PortRange};
 use super::deployment::Deployment;
@@ -64,8 +66,9 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
     let started = async {
         builds.provide(&remote.engine.client, reporter).await?;
         let mut apply = request(&loaded, reporter).await?;
-        if let Some(ports) = &ownership.ports {
-            apply.services.iter_mut().for_each(|service| ports.give_to(&mut service.app));
+        for service in &mut apply.services {
+            adapt_health_check(&mut service.app)?;
+            ownership.ports.iter().for_each(|ports| ports.give_to(&mut service.app));
         }
         remote.within(timeout, "the project to be healthy", deploy(&ownership, &remote, &apply)).await?;
         Ok(apply)
@@ -111,6 +114,16 @@ async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, Proj
         ProjectError::Request(problem) => ProjectError::Image(problem),
         other => other,
     })
+}
+
+/// Lets the health check of an app give way to other work. Each check starts a process through the engine, and those of
+/// eight small stacks can take two processors.
+fn adapt_health_check(app: &mut Value) -> Result<(), ProjectError> {
+    let label = app.get_mut("labels").and_then(|labels| labels.get_mut(HEALTH));
+    let Some(Value::String(label)) = label else { return Ok(()) };
+    let settings: HealthSettings = serde_json::from_str(label).map_err(ProjectError::of_request)?;
+    *label = json!(HealthSettings { adaptive: true, ..settings }).to_string();
+    Ok(())
 }
 
 /// Applies the request. While other tests hold all addresses of the engine, it waits for them.

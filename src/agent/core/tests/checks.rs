@@ -184,6 +184,38 @@ fn slow_checks_of_a_starting_task_run_less_often() {
 }
 
 #[test]
+fn an_adaptive_check_gives_way_also_after_the_start() {
+    let mut env = TestEnv::registered();
+    let mut info = with_health();
+    let settings = r#"{"startInterval":0.2,"retries":3,"adaptive":true}"#;
+    let label = v1::Label { key: "mesita/health".to_owned(), value: Some(settings.to_owned()) };
+    info.labels = Some(v1::Labels { labels: vec![label] });
+    let spec = env.running(info, &[]);
+    env.wait(seconds(5));
+    let steps = [
+        (false, 10, 200),
+        (false, 900, 2_700),
+        (true, 10, 2_000),
+        (true, 500, 5_000),
+        (true, 5_000, 10_000),
+        (false, 5_000, 3_000),
+    ];
+    for (number, (passes, took_ms, pause_ms)) in steps.into_iter().enumerate() {
+        assert!(matches!(env.effects.pop_front(), Some(Effect::Probe { .. })), "step {number}");
+        env.wait(Duration::from_millis(took_ms));
+        let result = ProbeResult::Tcp(passes);
+        env.handle(Input::Probed { container_id: spec.container_id.clone(), health: true, result });
+        if number == 2 {
+            expect_health(&mut env, true);
+        }
+        env.wait(Duration::from_millis(pause_ms - 1));
+        env.no_effects();
+        env.wait(Duration::from_millis(1));
+    }
+    probed(&mut env, &spec, true, ProbeResult::Tcp(true));
+}
+
+#[test]
 fn failures_that_always_differ_are_reported_once_a_minute() {
     let mut env = TestEnv::registered();
     let mut info = with_health();
