@@ -118,6 +118,22 @@ pub struct KeptContainer {
     pub takes_over_before: Option<i64>,
     /// Set for a single task of a service.
     pub one_off: Option<OneOff>,
+    /// A rollback has restored this definition.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rollback: bool,
+    /// Set if a rollback returns to an image whose name may mean another one by now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_image: Option<RestoredImage>,
+}
+
+/// The image of an earlier release, by the ids that the engine of the deploying client had.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoredImage {
+    /// New containers get this image if their engine has it.
+    pub id: String,
+    /// The image that the rollback takes back. An engine that has only this one under the name cannot start the service.
+    pub replaced_id: Option<String>,
 }
 
 impl KeptContainer {
