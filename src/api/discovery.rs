@@ -10,6 +10,7 @@ use mesita_base::id::{AgentId, FrameworkId, NodeId, TaskId};
 pub use mesita_base::port::{Port, Protocol};
 use serde::Serialize;
 
+use super::ingress::{IngressState, TaskIngress};
 use super::service_names::NetworkNames;
 
 /// Identifies a task. Tasks of two frameworks can have the same id.
@@ -42,6 +43,10 @@ pub struct Endpoint {
     pub network_names: NetworkNames,
     /// Whether clients may be sent to the task: its health and readiness checks have succeeded, and none fails.
     pub is_ready: bool,
+    /// Whether the task has got its signal to end. It is not ready then, but may finish its open connections.
+    pub is_stopping: bool,
+    /// The routes of the ingress that the task serves, and its ports that expect the PROXY protocol.
+    pub ingress: TaskIngress,
 }
 
 impl Endpoint {
@@ -129,6 +134,18 @@ pub struct NodeAddress {
     pub address: String,
 }
 
+/// What the heartbeats of another node show.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Liveness {
+    /// This node has not asked yet, or the other one has a version without heartbeats.
+    #[default]
+    Unknown,
+    /// Its heartbeats arrive.
+    Answers,
+    /// Its heartbeats have stopped, or it accepts no connection.
+    Silent,
+}
+
 /// A port of a task, as another node asks for it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskPort {
@@ -203,6 +220,11 @@ pub enum DirectoryChange {
     AgentEnded(AgentId),
     /// All masters, by their node ids.
     Masters(Arc<[MasterAddress]>),
+    /// The agents that the master has marked as unreachable, and that may return. Their tasks may still run. A complete
+    /// list without this change has none.
+    Unreachable(Arc<[AgentId]>),
+    /// The routes and certificates of the ingress. They stay across complete lists.
+    Ingress(Arc<IngressState>),
     /// The list that began is complete.
     Complete,
 }

@@ -40,6 +40,12 @@ impl Credentials {
         Arc::clone(&self.identity.borrow())
     }
 
+    /// The identity now, and after each replacement.
+    #[must_use]
+    pub fn watch(&self) -> watch::Receiver<Arc<Identity>> {
+        self.identity.subscribe()
+    }
+
     /// The name of the node.
     #[must_use]
     pub fn name(&self) -> PeerName {

@@ -19,6 +19,7 @@ use super::credentials::{CALLS, Credentials, client_config};
 use super::error::CallError;
 use super::limits::{CONNECT_TIMEOUT, KEEP_ALIVE_INTERVAL, MAX_STREAMS, STREAM_WINDOW};
 use super::proto::wire_client::WireClient;
+use super::read_ahead::ReadAhead;
 use super::verify::MasterVerifier;
 
 /// An HTTP/2 connection for calls. It closes after its last clone and its last call have ended.
@@ -134,12 +135,12 @@ pub(super) async fn shake_hands(
     address: &str,
     config: Arc<rustls::ClientConfig>,
     tcp: TcpStream,
-) -> Result<TlsStream<TcpStream>, CallError> {
+) -> Result<TlsStream<ReadAhead>, CallError> {
     let address = || address.to_owned();
     // The TLS library requires a name. It is neither sent nor checked.
     let name = ServerName::try_from("peer.mesita")
         .map_err(|error| CallError::Broken { address: address(), reason: error.to_string() })?;
-    TlsConnector::from(config).connect(name, tcp).await.map_err(|error| {
+    TlsConnector::from(config).connect(name, ReadAhead::new(tcp)).await.map_err(|error| {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             Some(rustls::Error::General(reason)) => {
                 CallError::Untrusted { address: address(), reason: reason.clone() }

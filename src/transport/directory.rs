@@ -4,13 +4,30 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use mesita_api::discovery::{
     AgentAddress, DirectoryChange, Endpoint, EndpointPort, MasterAddress, ProjectService,
 };
+use mesita_api::ingress::TaskIngress;
 use mesita_base::id::NodeId;
+use prost::Message as _;
 
 use super::proto::directory_change::Change;
 use super::proto::{self};
+
+/// Encodes changes for another process of this node, which may have another version.
+#[must_use]
+pub fn encode_changes(changes: Vec<DirectoryChange>) -> Vec<u8> {
+    changes_to_proto(changes).encode_to_vec()
+}
+
+/// Decodes what [`encode_changes`] has made.
+///
+/// # Errors
+/// The bytes are something else.
+pub fn decode_changes(bytes: &[u8]) -> std::io::Result<Vec<DirectoryChange>> {
+    Ok(changes_from_proto(proto::DirectoryChanges::decode(bytes)?))
+}
 
 pub(super) fn changes_to_proto(changes: Vec<DirectoryChange>) -> proto::DirectoryChanges {
     let change = |change| proto::DirectoryChange { change: Some(change_to_proto(change)) };
@@ -19,7 +36,7 @@ pub(super) fn changes_to_proto(changes: Vec<DirectoryChange>) -> proto::Director
 
 /// Leaves out changes that only later versions know.
 pub(super) fn changes_from_proto(changes: proto::DirectoryChanges) -> Vec<DirectoryChange> {
-    changes.changes.into_iter().filter_map(|change| change.change.map(change_from_proto)).collect()
+    changes.changes.into_iter().filter_map(|change| change_from_proto(change.change?)).collect()
 }
 
 fn change_to_proto(change: DirectoryChange) -> Change {
@@ -48,12 +65,16 @@ fn change_to_proto(change: DirectoryChange) -> Change {
             };
             Change::Masters(proto::MasterAddresses { masters: masters.iter().map(master).collect() })
         }
+        DirectoryChange::Unreachable(agents) => Change::Unreachable(proto::UnreachableAgents {
+            agent_ids: agents.iter().map(ToString::to_string).collect(),
+        }),
+        DirectoryChange::Ingress(state) => Change::Ingress(json(serde_json::to_vec(&*state))),
         DirectoryChange::Complete => Change::Complete(true),
     }
 }
 
-fn change_from_proto(change: Change) -> DirectoryChange {
-    match change {
+fn change_from_proto(change: Change) -> Option<DirectoryChange> {
+    Some(match change {
         Change::Begin(_) => DirectoryChange::Begin,
         Change::Task(endpoint) => DirectoryChange::Task(Arc::new(endpoint_from_proto(endpoint))),
         Change::EndedTask(ended) => {
@@ -77,8 +98,26 @@ fn change_from_proto(change: Change) -> DirectoryChange {
             };
             DirectoryChange::Masters(masters.masters.into_iter().map(master).collect())
         }
+        Change::Unreachable(agents) => {
+            DirectoryChange::Unreachable(agents.agent_ids.into_iter().map(Into::into).collect())
+        }
+        Change::Ingress(state) => {
+            DirectoryChange::Ingress(Arc::new(readable(serde_json::from_slice(&state))?))
+        }
         Change::Complete(_) => DirectoryChange::Complete,
-    }
+    })
+}
+
+fn json(encoded: serde_json::Result<Vec<u8>>) -> Bytes {
+    readable(encoded).unwrap_or_default().into()
+}
+
+fn readable<T>(converted: serde_json::Result<T>) -> Option<T> {
+    // The text of the error could repeat a part of a private key.
+    let warn = |error: &serde_json::Error| {
+        tracing::warn!(kind = ?error.classify(), "the directory leaves out routes of the ingress that it cannot convert");
+    };
+    converted.inspect_err(warn).ok()
 }
 
 /// An address that cannot be read counts as unknown.
@@ -113,6 +152,12 @@ fn endpoint_to_proto(endpoint: &Endpoint) -> proto::Endpoint {
         service: endpoint.service.as_ref().map(|service| service.service.clone()),
         is_ready: endpoint.is_ready,
         is_in_bridge: endpoint.is_in_bridge,
+        is_stopping: endpoint.is_stopping,
+        ingress: if endpoint.ingress == TaskIngress::default() {
+            Bytes::new()
+        } else {
+            json(serde_json::to_vec(&endpoint.ingress))
+        },
         network_names: endpoint.network_names.iter().map(names).collect(),
     }
 }
@@ -145,6 +190,11 @@ fn endpoint_from_proto(endpoint: proto::Endpoint) -> Endpoint {
         network_names: names.collect(),
         is_ready: endpoint.is_ready,
         is_in_bridge: endpoint.is_in_bridge,
+        is_stopping: endpoint.is_stopping,
+        ingress: match &endpoint.ingress[..] {
+            [] => TaskIngress::default(),
+            text => readable(serde_json::from_slice(text)).unwrap_or_default(),
+        },
     }
 }
 
@@ -175,9 +225,17 @@ mod tests {
             service: Some(ProjectService { project: "shop".to_owned(), service: "web".to_owned() }),
             network_names: [("shop_default".to_owned(), ["web".to_owned()].into())].into(),
             is_in_bridge: true,
+            is_stopping: false,
+            ingress: Default::default(),
             is_ready: true,
         };
-        let plain = Endpoint { service: None, ports: Vec::new(), is_ready: false, ..endpoint.clone() };
+        let plain = Endpoint {
+            service: None,
+            ports: Vec::new(),
+            is_ready: false,
+            is_stopping: true,
+            ..endpoint.clone()
+        };
         let agent = AgentAddress {
             agent_id: "S0".into(),
             hostname: "node-1".to_owned(),
@@ -193,6 +251,8 @@ mod tests {
             DirectoryChange::Agent(Arc::new(agent)),
             DirectoryChange::Task(Arc::new(endpoint)),
             DirectoryChange::Task(Arc::new(plain)),
+            DirectoryChange::Unreachable(["S1".into()].into()),
+            DirectoryChange::Ingress(Arc::default()),
             DirectoryChange::Complete,
             DirectoryChange::TaskEnded("f".into(), "t".into()),
             DirectoryChange::AgentEnded("S0".into()),

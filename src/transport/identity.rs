@@ -65,6 +65,20 @@ impl Identity {
         Self::parse(&format!("{}\n{}\n{authority}\n", key.trim(), certificate.trim()), Some(now))
     }
 
+    /// Reads what [`Identity::to_pem`] has written, even if it has expired.
+    ///
+    /// # Errors
+    /// The text is damaged.
+    pub fn from_pem(pem: &str) -> Result<Self, CertificateError> {
+        Self::parse(pem, None)
+    }
+
+    /// The private key and all certificates, for another process of the same node.
+    #[must_use]
+    pub fn to_pem(&self) -> String {
+        self.pem.clone()
+    }
+
     /// Whether a directory contains an identity, even if it cannot be read.
     #[must_use]
     pub fn is_in(directory: &Path) -> bool {

@@ -13,6 +13,7 @@
 //!
 //! Every node also connects others to its tasks. [`TaskLinks`] opens such a connection, in a protocol of its own, and
 //! `task_server` answers it; both pass data on with the functions in `pieces`, and datagrams with those in `datagrams`.
+//! Through `heartbeats`, a node learns whether another one answers, and at which port its data plane listens.
 //!
 //! This crate makes no decisions about membership, tokens or leadership, and does not decode consensus messages.
 
@@ -25,6 +26,7 @@ mod directory;
 mod error;
 mod faults;
 mod handler;
+mod heartbeats;
 mod hello;
 mod identity;
 mod inbound;
@@ -35,6 +37,7 @@ mod network;
 mod outbound;
 mod pieces;
 mod proto;
+mod read_ahead;
 mod refusal;
 mod service;
 mod snapshot;
@@ -48,6 +51,7 @@ mod verify;
 pub use ca::{Authority, CERTIFICATE_LIFE, CLOCK_SKEW, KeyRequest, key_request_digest};
 pub use credentials::Credentials;
 pub use dialler::{AgentCall, Dialler, JoinRequest, Joining, join};
+pub use directory::{decode_changes, encode_changes};
 pub use error::{CallError, CertificateError};
 pub use faults::{Delivery, Faults};
 pub use handler::{

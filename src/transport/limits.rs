@@ -59,9 +59,25 @@ pub(super) const MAX_STREAMS: u32 = 1_024;
 /// connection has room for as many responses as requests are allowed.
 pub(super) const STREAM_WINDOW: u32 = 64 * 1024;
 
-/// Maximum size of the pieces in which the data of a connection to a task travels. Each direction needs a buffer of
-/// this size at both nodes.
+/// Maximum size of the pieces in which the data of a connection to a task travels. Earlier versions refuse
+/// larger ones.
 pub(super) const PIECE_BYTES: usize = 32 << 10;
+/// Size of the buffers of a connection to a task at its start. A buffer doubles whenever a read fills it, so that only
+/// connections with much data need much memory.
+pub(super) const FIRST_BUFFER_BYTES: usize = 8 << 10;
+/// Maximum size of such a buffer. Larger ones save few system calls, and no longer fit the processor's cache.
+pub(super) const MAX_BUFFER_BYTES: usize = 256 << 10;
+/// Interval between the heartbeats of a node's proxy.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// Time without a heartbeat after which a node counts as silent, and its instances get no new connections while others
+/// are ready.
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The first and the longest pause between attempts to get heartbeats from a node.
+pub(super) const HEARTBEAT_RETRY_DELAYS: (Duration, Duration) =
+    (Duration::from_millis(50), Duration::from_secs(1));
+/// The first and the longest pause between attempts to reach a data port, and to get heartbeats from a node of an
+/// earlier version.
+pub(super) const PROBE_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 /// Maximum size of a message with a datagram. The datagram itself has at most 65,507 bytes.
 pub(super) const DATAGRAM_BYTES: usize = 66 << 10;
 /// Time without an acknowledgement after which a connection that carries datagrams ends, because clients over UDP do

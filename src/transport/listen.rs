@@ -35,6 +35,7 @@ use super::limits::{
 use super::name::PeerName;
 use super::network::WireNetwork;
 use super::proto::wire_server::WireServer;
+use super::read_ahead::ReadAhead;
 use super::service::{Caller, Service};
 use super::task_server::TaskServer;
 
@@ -105,6 +106,19 @@ impl PeerServer {
 
     /// Serves connections until `shutdown` completes, then closes all of them at once.
     pub async fn serve(self, listener: TcpListener, shutdown: impl Future<Output = ()> + Send) {
+        self.accept(listener, shutdown).await.shutdown().await;
+    }
+
+    /// Serves connections until another process has taken over the listener (`retired`). Returns when the connections to
+    /// tasks that were open then have ended.
+    pub async fn serve_until_retired(self, listener: TcpListener, retired: impl Future<Output = ()> + Send) {
+        let mut connections = self.accept(listener, retired).await;
+        self.tasks.iter().for_each(|tasks| tasks.retire());
+        while connections.join_next().await.is_some() {}
+    }
+
+    /// Accepts connections until `shutdown` completes. Returns those that are open.
+    async fn accept(&self, listener: TcpListener, shutdown: impl Future<Output = ()> + Send) -> JoinSet<()> {
         let mut connections = JoinSet::new();
         tokio::pin!(shutdown);
         loop {
@@ -126,7 +140,7 @@ impl PeerServer {
                 }
             }
         }
-        connections.shutdown().await;
+        connections
     }
 
     async fn connection(self, stream: TcpStream, place: Arc<Place>) {
@@ -157,7 +171,7 @@ impl PeerServer {
     }
 
     /// Serves a node of the cluster in the protocol that it has chosen.
-    async fn member(&self, tls: TlsStream<TcpStream>, caller: Caller) {
+    async fn member(&self, tls: TlsStream<ReadAhead>, caller: Caller) {
         let is_for_tasks = tls.get_ref().1.alpn_protocol() == Some(TASKS);
         if let Some(tasks) = self.tasks.as_ref().filter(|_| is_for_tasks)
             && let Some(name) = &caller.name
@@ -168,7 +182,7 @@ impl PeerServer {
     }
 
     /// Performs the TLS handshake. Returns the connection, and the name and certificates of the caller.
-    async fn handshake(&self, stream: TcpStream) -> Option<(TlsStream<TcpStream>, Caller)> {
+    async fn handshake(&self, stream: TcpStream) -> Option<(TlsStream<ReadAhead>, Caller)> {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "a peer has disconnected before the handshake");
             return None;
@@ -180,7 +194,7 @@ impl PeerServer {
                 return None;
             }
         };
-        let accepting = TlsAcceptor::from(config).accept(stream);
+        let accepting = TlsAcceptor::from(config).accept(ReadAhead::new(stream));
         let tls = match tokio::time::timeout(CONNECT_TIMEOUT, accepting).await {
             Ok(Ok(tls)) => tls,
             Ok(Err(error)) => {
@@ -202,7 +216,7 @@ impl PeerServer {
         }
     }
 
-    async fn http(&self, tls: TlsStream<TcpStream>, caller: Caller) {
+    async fn http(&self, tls: TlsStream<ReadAhead>, caller: Caller) {
         let Some(service) = &self.service else { return };
         let has_called = AtomicBool::new(false);
         let respond = service_fn(|mut request: Request<Incoming>| {

@@ -1,14 +1,16 @@
 //! Carries data in pieces with their lengths, so that one connection between nodes can carry several connections to
 //! tasks one after another. An empty piece is the end of one direction.
 
-use std::io;
+use std::io::{self, IoSlice};
 
+use futures_util::FutureExt as _;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-use super::limits::{PIECE_BYTES, TASK_END_TIMEOUT};
+use super::limits::{FIRST_BUFFER_BYTES, MAX_BUFFER_BYTES, PIECE_BYTES, TASK_END_TIMEOUT};
+use super::read_ahead::grow;
 
 /// Bytes of a length.
 const LENGTH_BYTES: usize = 4;
@@ -100,31 +102,103 @@ pub(super) async fn carry_in_process(
     tokio::try_join!(sending, receiving).map(drop)
 }
 
+/// Writes data as pieces, with one call for all of them. Empty data is the end of the direction.
+pub(super) async fn write_pieces(to: &mut (impl AsyncWrite + Unpin), data: &[u8]) -> io::Result<()> {
+    const MAX_PIECES: usize = MAX_BUFFER_BYTES / PIECE_BYTES;
+    let mut lengths = [[0; LENGTH_BYTES]; MAX_PIECES];
+    if data.is_empty() {
+        to.write_all(&lengths[0]).await?;
+    }
+    for block in data.chunks(MAX_BUFFER_BYTES) {
+        let (mut parts, mut count) = ([IoSlice::new(&[]); 2 * MAX_PIECES], 0);
+        for (length, piece) in lengths.iter_mut().zip(block.chunks(PIECE_BYTES)) {
+            *length = u32::try_from(piece.len()).map_err(io::Error::other)?.to_be_bytes();
+            (parts[count], parts[count + 1]) = (IoSlice::new(length), IoSlice::new(piece));
+            count += 2;
+        }
+        write_all_vectored(to, &mut parts[..count]).await?;
+    }
+    to.flush().await
+}
+
+async fn write_all_vectored(
+    to: &mut (impl AsyncWrite + Unpin),
+    mut parts: &mut [IoSlice<'_>],
+) -> io::Result<()> {
+    while !parts.is_empty() {
+        match to.write_vectored(parts).await? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            written => IoSlice::advance_slices(&mut parts, written),
+        }
+    }
+    Ok(())
+}
+
 async fn send_all(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-    let mut piece = vec![0; LENGTH_BYTES + PIECE_BYTES];
+    let mut buffer = vec![0; FIRST_BUFFER_BYTES];
     loop {
-        let count = from.read(&mut piece[LENGTH_BYTES..]).await?;
-        let length = u32::try_from(count).map_err(io::Error::other)?;
-        piece[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
-        to.write_all(&piece[..LENGTH_BYTES + count]).await?;
-        to.flush().await?;
+        let count = from.read(&mut buffer).await?;
+        write_pieces(to, &buffer[..count]).await?;
         if count == 0 {
             return Ok(());
+        }
+        if count == buffer.len() {
+            grow(&mut buffer);
         }
     }
 }
 
+/// Passes on the content of pieces. What has arrived together leaves with one write.
 async fn receive_all(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),
 ) -> io::Result<()> {
-    let mut buffer = vec![0; PIECE_BYTES];
+    let (mut buffer, mut reader) = (vec![0; FIRST_BUFFER_BYTES], PieceReader::default());
     loop {
-        let piece = read_piece(from, &mut buffer).await?;
-        if piece.is_empty() {
+        let (mut count, mut read) = (0, Some(reader.read(from, &mut buffer).await));
+        while let Some(Ok(more @ 1..)) = read {
+            count += more;
+            let room = &mut buffer[count..];
+            read = if room.is_empty() { None } else { reader.read(from, room).now_or_never() };
+        }
+        to.write_all(&buffer[..count]).await?;
+        if read.transpose()?.is_some() {
             return to.shutdown().await;
         }
-        to.write_all(piece).await?;
+        if count == buffer.len() {
+            grow(&mut buffer);
+        }
+    }
+}
+
+/// Reads the content of pieces as one stream. It never reads beyond the empty piece.
+#[derive(Default)]
+struct PieceReader {
+    /// The length of the next piece, and how many of its bytes have arrived.
+    length: ([u8; LENGTH_BYTES], usize),
+    /// Bytes of the current piece that are still to come.
+    remaining: usize,
+}
+
+impl PieceReader {
+    /// Returns the number of bytes, or 0 for the empty piece. Cancelling it loses nothing.
+    async fn read(&mut self, from: &mut (impl AsyncRead + Unpin), room: &mut [u8]) -> io::Result<usize> {
+        let some = |count: usize| if count > 0 { Ok(count) } else { Err(io::ErrorKind::UnexpectedEof) };
+        if self.remaining == 0 {
+            let (length, known) = &mut self.length;
+            while *known < LENGTH_BYTES {
+                *known += some(from.read(&mut length[*known..]).await?)?;
+            }
+            *known = 0;
+            self.remaining = usize::try_from(u32::from_be_bytes(*length)).map_err(io::Error::other)?;
+            if self.remaining == 0 {
+                return Ok(0);
+            }
+        }
+        let most = room.len().min(self.remaining);
+        let count = some(from.read(&mut room[..most]).await?)?;
+        self.remaining -= count;
+        Ok(count)
     }
 }
 
@@ -147,12 +221,14 @@ mod tests {
         let (mut one, mut other) = tokio::io::duplex(1_000);
         for _ in 0..2 {
             let ((mut client, mut near), (mut far, mut server)) = (connection().await, connection().await);
-            let question = vec![7; 3 * PIECE_BYTES];
+            let question = (0..=250).cycle().take(3 * MAX_BUFFER_BYTES).collect::<Vec<u8>>();
             let talk = async {
-                client.write_all(&question).await.expect("written");
-                client.shutdown().await.expect("ended");
+                let asking = async {
+                    client.write_all(&question).await?;
+                    client.shutdown().await
+                };
                 let mut heard = Vec::new();
-                server.read_to_end(&mut heard).await.expect("the question");
+                tokio::try_join!(asking, server.read_to_end(&mut heard)).expect("the question");
                 assert!(heard == question);
                 // The other direction is still open.
                 server.write_all(b"answer").await.expect("written");
@@ -207,6 +283,17 @@ mod tests {
         drop(near);
         let error = client.read(&mut [0]).await.expect_err("not the usual end");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+    }
+
+    #[tokio::test]
+    async fn much_data_travels_in_pieces_that_earlier_versions_accept() {
+        let mut written = Vec::new();
+        write_pieces(&mut written, &vec![7; MAX_BUFFER_BYTES + 1]).await.expect("written");
+        let (mut written, mut buffer, mut total) = (written.as_slice(), vec![0; PIECE_BYTES], 0);
+        while !written.is_empty() {
+            total += read_piece(&mut written, &mut buffer).await.expect("small enough").len();
+        }
+        assert_eq!(total, MAX_BUFFER_BYTES + 1);
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
-use mesita_api::discovery::{ListeningPorts, NodeAddress, TaskPort};
+use mesita_api::discovery::{ListeningPorts, Liveness, NodeAddress, TaskPort};
 use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, Tunnel};
 use mesita_base::future::BoxFuture;
 use mesita_base::id::NodeId;
@@ -26,11 +26,12 @@ use super::datagrams::carry_datagrams;
 use super::dial::{shake_hands, shown};
 use super::limits::{
     CONNECT_TIMEOUT, DATAGRAM_ACKNOWLEDGEMENT_TIMEOUT, IDLE_LINK_TIMEOUT, LISTENING_PORTS_BYTES,
-    LISTENING_PORTS_TIMEOUT, MAX_IDLE_LINKS, PIECE_BYTES, SHORT_BYTES, TASK_REPLY_TIMEOUT,
+    LISTENING_PORTS_TIMEOUT, MAX_BUFFER_BYTES, MAX_IDLE_LINKS, PIECE_BYTES, SHORT_BYTES, TASK_REPLY_TIMEOUT,
 };
-use super::pieces::{carry, carry_in_process, read_message, write_message};
+use super::pieces::{carry, carry_in_process, read_message, write_message, write_pieces};
 use super::proto::task_request::Request;
 use super::proto::{self};
+use super::read_ahead::ReadAhead;
 use super::task_server::from_proto;
 use super::verify::MasterVerifier;
 
@@ -43,12 +44,16 @@ pub struct TaskLinks {
     credentials: Credentials,
     /// Connections that wait for their next use, with the time since when. The newest is the last.
     idle: Arc<Mutex<IdleLinks>>,
+    /// The data ports that have answered. This node reaches other nodes at their peer listeners.
+    data_ports: Arc<Mutex<BTreeMap<NodeId, u16>>>,
 }
 
 /// A connection to another node.
 #[derive(Debug)]
-struct Link {
-    connection: TlsStream<TcpStream>,
+pub(super) struct Link {
+    pub(super) connection: TlsStream<ReadAhead>,
+    /// `None` if it leads to the peer listener.
+    data_port: Option<u16>,
     /// The certificates of the other node, its own first.
     chain: Vec<CertificateDer<'static>>,
 }
@@ -57,7 +62,37 @@ impl TaskLinks {
     /// Shows these credentials to the other nodes.
     #[must_use]
     pub fn new(credentials: Credentials) -> Self {
-        Self { credentials, idle: Arc::default() }
+        Self { credentials, idle: Arc::default(), data_ports: Arc::default() }
+    }
+
+    /// The credentials that the other nodes see.
+    #[must_use]
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    /// The data ports that have answered.
+    #[must_use]
+    pub fn data_ports(&self) -> BTreeMap<NodeId, u16> {
+        self.data_ports.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sends new connections to this data port of a node. `None`: to its peer listener.
+    pub fn set_data_port(&self, node: NodeId, port: Option<u16>) {
+        let mut ports = self.data_ports.lock().unwrap_or_else(PoisonError::into_inner);
+        match port {
+            Some(port) => ports.insert(node, port),
+            None => ports.remove(&node),
+        };
+    }
+
+    pub(super) fn data_port(&self, node: NodeId) -> Option<u16> {
+        self.data_ports.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+    }
+
+    /// Closes the free links to a node that may be unable to close them.
+    pub(super) fn close_idle(&self, node: NodeId) {
+        self.idle().remove(&node);
     }
 
     fn idle(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<(Instant, Link)>>> {
@@ -65,9 +100,10 @@ impl TaskLinks {
     }
 
     fn take_idle(&self, node: NodeId) -> Option<Link> {
+        let data_port = self.data_port(node);
         let mut idle = self.idle();
         let links = idle.get_mut(&node)?;
-        links.retain(|(since, _)| since.elapsed() < IDLE_LINK_TIMEOUT);
+        links.retain(|(since, link)| since.elapsed() < IDLE_LINK_TIMEOUT && link.data_port == data_port);
         let link = links.pop();
         if links.is_empty() {
             idle.remove(&node);
@@ -88,19 +124,38 @@ impl TaskLinks {
         }
     }
 
+    /// Connects to the data plane of a node if that is possible, and otherwise to the node.
     async fn open(&self, node: &NodeAddress) -> io::Result<Link> {
+        if let Some(port) = self.data_port(node.id) {
+            match self.open_at(node, Some(port)).await {
+                Ok(link) => return Ok(link),
+                Err(error) => {
+                    tracing::debug!(%error, node = %node.id, "the data port of a node does not answer")
+                }
+            }
+        }
+        self.open_at(node, None).await
+    }
+
+    /// Connects to a data port of a node. `None`: to its peer listener.
+    pub(super) async fn open_at(&self, node: &NodeAddress, data_port: Option<u16>) -> io::Result<Link> {
+        let address = match (data_port, node.address.rsplit_once(':')) {
+            (Some(port), Some((host, _))) => format!("{host}:{port}"),
+            _ => node.address.clone(),
+        };
         let own = self.credentials.identity();
         let verifier = MasterVerifier::node(&own, node.id).map_err(io::Error::other)?;
         let config = client_config(Some(&self.credentials), verifier, TASKS).map_err(io::Error::other)?;
         let connecting = async {
-            let tcp = TcpStream::connect(&node.address).await?;
+            let tcp = TcpStream::connect(&address).await?;
             tcp.set_nodelay(true)?;
             keep_alive(&tcp)?;
-            shake_hands(&node.address, Arc::new(config), tcp).await.map_err(io::Error::other)
+            shake_hands(&address, Arc::new(config), tcp).await.map_err(io::Error::other)
         };
-        let connection = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await??;
+        let mut connection = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await??;
+        connection.get_mut().1.set_buffer_limit(Some(2 * MAX_BUFFER_BYTES));
         let chain = shown(connection.get_ref().1);
-        Ok(Link { connection, chain })
+        Ok(Link { connection, data_port, chain })
     }
 
     /// Sends a request for a task, and returns the connection with the answer.
@@ -142,6 +197,10 @@ impl OtherNodes for TaskLinks {
         self.credentials.name().cluster_id
     }
 
+    async fn follow_heartbeats(&self, node: &NodeAddress, report: &(dyn Fn(Liveness) + Send + Sync)) {
+        super::heartbeats::follow(self, node, report).await;
+    }
+
     async fn connect(&self, node: &NodeAddress, port: &TaskPort) -> io::Result<Box<dyn Tunnel>> {
         let request = Request::Connect(to_proto(port));
         let (link, reply) = self.ask(node, &proto::TaskRequest { request: Some(request) }).await?;
@@ -161,7 +220,7 @@ impl OtherNodes for TaskLinks {
         clients: &mut DatagramQueues,
     ) -> io::Result<()> {
         let mut link = self.open(node).await?;
-        set_acknowledgement_timeout(link.connection.get_ref().0, DATAGRAM_ACKNOWLEDGEMENT_TIMEOUT)?;
+        set_acknowledgement_timeout(link.connection.get_ref().0.socket(), DATAGRAM_ACKNOWLEDGEMENT_TIMEOUT)?;
         let request = proto::TaskRequest { request: Some(Request::Datagrams(to_proto(port))) };
         write_message(&mut link.connection, &request).await?;
         tokio::select! {
@@ -212,6 +271,10 @@ struct OpenTunnel {
 }
 
 impl Tunnel for OpenTunnel {
+    fn send_header<'a>(&'a mut self, header: &'a [u8]) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(write_pieces(&mut self.link.connection, header))
+    }
+
     fn carry<'a>(self: Box<Self>, client: &'a mut TcpStream) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let Self { links, node, mut link } = *self;

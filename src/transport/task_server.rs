@@ -13,19 +13,20 @@ use mesita_api::interfaces::tunnels::{DatagramQueues, MAX_QUEUED_DATAGRAMS, OwnT
 use mesita_os::host;
 use mesita_os::keep_alive::keep_alive;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_rustls::server::TlsStream;
 
 use super::credentials::Credentials;
 use super::datagrams::carry_datagrams;
 use super::limits::{
-    DESCRIPTORS_PER_TASK_CONNECTION, LISTENING_PORTS_INTERVAL, SHORT_BYTES, TASK_REQUEST_TIMEOUT,
+    DESCRIPTORS_PER_TASK_CONNECTION, HEARTBEAT_INTERVAL, LISTENING_PORTS_INTERVAL, MAX_BUFFER_BYTES,
+    SHORT_BYTES, TASK_REQUEST_TIMEOUT,
 };
 use super::name::PeerName;
 use super::pieces::{carry, read_message, write_message};
 use super::proto::task_request::Request;
 use super::proto::{self};
+use super::read_ahead::ReadAhead;
 
 /// Connects other nodes to the tasks of this one.
 pub(super) struct TaskServer {
@@ -33,16 +34,38 @@ pub(super) struct TaskServer {
     tasks: Arc<dyn OwnTasks>,
     /// Limits the number of connections.
     places: Semaphore,
+    /// Whether another process takes the new requests.
+    is_retired: watch::Sender<bool>,
 }
 
 impl TaskServer {
     pub(super) fn new(credentials: Credentials, tasks: Arc<dyn OwnTasks>) -> Self {
         let places = (host::open_files() / DESCRIPTORS_PER_TASK_CONNECTION).max(1);
-        Self { credentials, tasks, places: Semaphore::new(places.min(Semaphore::MAX_PERMITS)) }
+        Self {
+            credentials,
+            tasks,
+            places: Semaphore::new(places.min(Semaphore::MAX_PERMITS)),
+            is_retired: watch::Sender::new(false),
+        }
+    }
+
+    /// Closes each connection as soon as it carries no connection to a task. The other node then opens a new one.
+    pub(super) fn retire(&self) {
+        self.is_retired.send_replace(true);
+    }
+
+    /// Runs `work`, but at most until the server retires.
+    async fn until_retired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let mut is_retired = self.is_retired.subscribe();
+        tokio::select! {
+            biased;
+            _ = is_retired.wait_for(|is_retired| *is_retired) => None,
+            done = work => Some(done),
+        }
     }
 
     /// Serves the connection of another node until its end.
-    pub(super) async fn serve(&self, mut connection: TlsStream<TcpStream>, peer: &PeerName) {
+    pub(super) async fn serve(&self, mut connection: TlsStream<ReadAhead>, peer: &PeerName) {
         if peer.cluster_id != self.credentials.name().cluster_id {
             tracing::warn!(%peer, "refused a connection to tasks: the node belongs to another cluster");
             return;
@@ -52,8 +75,9 @@ impl TaskServer {
             tracing::warn!(%peer, "closed a connection to tasks, because there are too many");
             return;
         };
+        connection.get_mut().1.set_buffer_limit(Some(2 * MAX_BUFFER_BYTES));
         let served = async {
-            keep_alive(connection.get_ref().0)?;
+            keep_alive(connection.get_ref().0.socket())?;
             self.answer(&mut connection, peer).await
         };
         if let Err(error) = served.await {
@@ -67,20 +91,42 @@ impl TaskServer {
         peer: &PeerName,
     ) -> io::Result<()> {
         let mut buffer = vec![0; SHORT_BYTES];
+        let mut is_first = true;
         loop {
             let reading = read_message::<proto::TaskRequest>(connection, &mut buffer);
-            let Ok(request) = tokio::time::timeout(TASK_REQUEST_TIMEOUT, reading).await else {
-                return Ok(());
+            let reading = tokio::time::timeout(TASK_REQUEST_TIMEOUT, reading);
+            // The other node repeats a request only if it has used the connection before.
+            let read = if std::mem::take(&mut is_first) {
+                Some(reading.await)
+            } else {
+                self.until_retired(reading).await
             };
-            match request?.request {
-                Some(Request::Connect(port)) => self.connect(connection, peer, port).await?,
+            let Some(Ok(request)) = read else { return Ok(()) };
+            let streamed = match request?.request {
+                Some(Request::Connect(port)) => {
+                    self.connect(connection, peer, port).await?;
+                    continue;
+                }
                 Some(Request::ListeningPorts(_)) => {
                     let ports = self.tasks.listening_ports(peer.node_id)?;
-                    return report_ports(connection, ports).await;
+                    self.until_retired(report_ports(connection, ports)).await
                 }
-                Some(Request::Datagrams(port)) => return self.carry_datagrams(connection, peer, port).await,
+                Some(Request::Datagrams(port)) => {
+                    self.until_retired(self.carry_datagrams(connection, peer, port)).await
+                }
+                Some(Request::Heartbeats(_)) => self.until_retired(self.send_heartbeats(connection)).await,
                 None => return Err(io::Error::new(io::ErrorKind::InvalidData, "an unknown request")),
-            }
+            };
+            return streamed.unwrap_or(Ok(()));
+        }
+    }
+
+    /// Sends heartbeats until the other node disconnects.
+    async fn send_heartbeats(&self, connection: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        loop {
+            write_message(connection, &proto::Heartbeat { data_port: self.tasks.data_port().map(u32::from) })
+                .await?;
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         }
     }
 
@@ -94,7 +140,12 @@ impl TaskServer {
         match connecting.await {
             Ok(mut task) => {
                 write_message(connection, &proto::TaskReply { refusal: None }).await?;
-                carry(connection, &mut task).await
+                tokio::select! {
+                    carried = carry(connection, &mut task) => return carried,
+                    () = self.tasks.lost(peer.node_id) => {}
+                }
+                task.set_zero_linger()?;
+                Err(io::Error::other("the cluster has lost the other node"))
             }
             Err(error) => {
                 write_message(connection, &proto::TaskReply { refusal: Some(error.to_string()) }).await

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::ingress::IngressConfig;
 use super::log_receiver::LogReceiver;
 use super::program_log::LogHandle;
 use crate::resources::Resources;
@@ -21,6 +22,9 @@ pub const AGENT_PORT: u16 = 5051;
 pub const MARATHON_PORT: u16 = 8080;
 /// Default port for connections from other nodes.
 pub const PEER_PORT: u16 = 5052;
+/// Default port at which the data plane of a node accepts other nodes. It lies below the other ports, because further
+/// nodes on a machine count upwards from those.
+pub const DATA_PORT: u16 = 5049;
 /// Default port of the DNS server of `mesita dev`, which every user may use.
 pub const DEV_DNS_PORT: u16 = 8053;
 /// Default domain of the names of tasks.
@@ -119,6 +123,8 @@ pub struct NodeConfig {
     pub marathon: Listen,
     /// The DNS server. `None`: the node has none. Builds without the feature `dns` ignore this.
     pub dns: Option<DnsConfig>,
+    /// The name of the node in commands, events and placement constraints. Without one, the node has its host name.
+    pub name: Option<String>,
     /// Additional full host names that clients may use for the APIs, for example behind a proxy. IP addresses,
     /// `localhost` and names without a dot are always allowed.
     pub hostnames: Vec<String>,
@@ -127,6 +133,8 @@ pub struct NodeConfig {
     pub advertise: Option<Advertise>,
     /// Connections to other nodes. `None` means that this process is a whole cluster.
     pub peers: Option<PeerConfig>,
+    /// The ingress. Builds without the feature `tls` ignore this.
+    pub ingress: IngressConfig,
     /// Where the node keeps its state.
     pub data_dir: DataDir,
     /// Number of masters in this process.
@@ -205,6 +213,9 @@ pub struct PeerConfig {
     /// Listen address for other nodes. If it is not required, a node without masters replaces the address, but not the
     /// port, by the one at which the masters reach it.
     pub listen: Listen,
+    /// Port at which the data plane accepts other nodes, at the address of `listen`. `None`: [`DATA_PORT`] beside
+    /// [`PEER_PORT`], and any free port beside others.
+    pub data_port: Option<u16>,
     /// How this host introduces itself to other nodes. The default is the listen address.
     pub advertise: Option<Advertise>,
     /// How the node becomes a member of a cluster.
@@ -254,9 +265,11 @@ impl NodeConfig {
                 domain: DEFAULT_DNS_DOMAIN.to_owned(),
                 forward: None,
             }),
+            name: None,
             hostnames: Vec::new(),
             advertise: None,
             peers: None,
+            ingress: IngressConfig::default(),
             data_dir: DataDir::Ephemeral,
             masters: 1,
             agents: 1,
@@ -292,6 +305,7 @@ impl NodeConfig {
         for listen in [&mut self.master, &mut self.agent, &mut self.marathon].into_iter().chain(dns) {
             *listen = Listen { address: SocketAddr::new(listen.address.ip(), 0), required: true };
         }
+        self.ingress.use_free_ports();
         self
     }
 }

@@ -50,6 +50,10 @@ pub trait ServiceNetwork: fmt::Debug + Send + Sync {
     /// guard must exist until the task has ended.
     async fn reserve_ports(&self, ports: Vec<(u16, u16)>) -> ServiceGuard;
 
+    /// Whether the node itself listens on the published TCP ports of a service that starts here, in place of the engine.
+    /// Such a port leads to all instances, and stays open while the one of this machine starts or ends.
+    async fn owns_published_ports(&self) -> bool;
+
     /// Finds out on which ports a container listens, as long as a node of the cluster wants to know it. `pid` is a
     /// process of the container.
     fn watch_ports(&self, task: TaskKey, pid: u32) -> ServiceGuard;

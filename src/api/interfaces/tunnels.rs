@@ -1,7 +1,7 @@
 //! The interfaces through which nodes reach the tasks of each other.
 //!
-//! [`OwnTasks`] lets other nodes in, and [`OtherNodes`] connects to them. `mesita_transport` carries the connections and datagrams
-//! over the listeners that the nodes have anyway, so no other port must be open between machines.
+//! [`OwnTasks`] lets other nodes in, and [`OtherNodes`] connects to them. `mesita_transport` carries the connections and datagrams:
+//! to the data port of the other node if it has one that answers, and otherwise to its peer listener.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,10 +16,16 @@ use tokio::io::DuplexStream;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
 
-use crate::discovery::{ListeningPorts, NodeAddress, TaskPort};
+use crate::discovery::{ListeningPorts, Liveness, NodeAddress, TaskPort};
 
 /// An open connection to a task on another node.
 pub trait Tunnel: Send {
+    /// Sends a short header to the task, before the data of a client.
+    ///
+    /// # Errors
+    /// The connection broke.
+    fn send_header<'a>(&'a mut self, header: &'a [u8]) -> BoxFuture<'a, io::Result<()>>;
+
     /// Carries a client's connection until both the client and the task have ended their sides.
     ///
     /// # Errors
@@ -62,6 +68,10 @@ pub trait OtherNodes: Send + Sync {
 
     /// The id of the cluster.
     fn cluster_id(&self) -> String;
+
+    /// Follows the heartbeats of a node until the future is dropped, and finds its data port. `report` learns whether
+    /// the node answers.
+    async fn follow_heartbeats(&self, node: &NodeAddress, report: &(dyn Fn(Liveness) + Send + Sync));
 
     /// Connects to a task.
     ///
@@ -113,4 +123,14 @@ pub trait OwnTasks: Send + Sync {
     /// # Errors
     /// `peer` does not belong to the cluster.
     fn listening_ports(&self, peer: NodeId) -> io::Result<watch::Receiver<Arc<ListeningPorts>>>;
+
+    /// The port at which the data plane of this node accepts other nodes, if it is a process of its own.
+    fn data_port(&self) -> Option<u16> {
+        None
+    }
+
+    /// Completes when the cluster has lost the machine of another node, which cannot end its connections any more.
+    async fn lost(&self, _peer: NodeId) {
+        std::future::pending().await
+    }
 }

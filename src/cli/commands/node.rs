@@ -1,8 +1,8 @@
 //! `mesita node`: runs one node of a cluster of several machines in the foreground.
 //!
 //! On Ctrl-C, SIGTERM and SIGHUP, the node hands over the leadership and stops. Its tasks keep running, and the node
-//! finds them at its next start. SIGUSR1 drains the node's agents first: their tasks end, and the agents leave the
-//! cluster.
+//! finds them at its next start. SIGUSR1 drains the node's agents first: services move to other nodes, the remaining
+//! tasks end, and the agents leave the cluster.
 
 use std::io;
 use std::net::SocketAddr;
@@ -96,7 +96,7 @@ async fn until_the_end(
         () = drain.wait() => {}
     }
     printer.note(
-        "SIGUSR1: the tasks of this node end, and its agents leave the cluster; Ctrl-C ends the node at once",
+        "SIGUSR1: services move to other nodes, then the remaining tasks end and the agents leave the cluster; Ctrl-C ends the node at once",
     );
     let draining = node.drain();
     let remarks = tokio::select! {
@@ -179,7 +179,8 @@ fn resolve(arguments: &NodeArgs, settings: &Settings) -> Result<NodeConfig, Clie
     // A node without masters listens where the masters reach it, unless something says where.
     let required = config.masters > 0 || settings.set(&settings::PEER_ADDR).is_some();
     let listen = Listen { address, required };
-    config.peers = Some(PeerConfig { listen, advertise: config.advertise.clone(), begin });
+    let data_port = settings.count(&settings::PEER_DATA_PORT).and_then(|port| u16::try_from(port).ok());
+    config.peers = Some(PeerConfig { listen, data_port, advertise: config.advertise.clone(), begin });
     Ok(config)
 }
 

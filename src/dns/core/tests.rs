@@ -37,6 +37,8 @@ fn web(number: u8) -> Endpoint {
         service: None,
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: false,
+        is_stopping: false,
+        ingress: Default::default(),
         is_ready: true,
     }
 }

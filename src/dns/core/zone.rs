@@ -108,6 +108,7 @@ impl Zone {
                 self.agents.remove(&id);
             }
             DirectoryChange::Masters(masters) => self.masters = masters,
+            DirectoryChange::Unreachable(_) | DirectoryChange::Ingress(_) => {}
             DirectoryChange::Complete => {
                 let Unconfirmed { tasks, agents } = std::mem::take(&mut self.unconfirmed);
                 tasks.iter().for_each(|key| self.remove_task(key));

@@ -57,6 +57,8 @@ impl DirectoryApi for VirtualAddress {
             service: None,
             network_names: std::collections::BTreeMap::new(),
             is_in_bridge: false,
+            is_stopping: false,
+            ingress: Default::default(),
             is_ready: true,
         };
         sender.try_send(vec![DirectoryChange::Task(Arc::new(task))]).expect("there is room");

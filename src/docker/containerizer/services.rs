@@ -5,15 +5,16 @@
 //! ([`Shared::find_services`]). `later_services` adds those that appear after its start.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use bollard::Docker;
-use bollard::models::{ContainerInspectResponse, HostConfig, NetworkInspect};
+use bollard::models::{ContainerInspectResponse, HostConfig, NetworkInspect, PortBinding};
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::discovery::{EngineNetwork, ProjectService};
 use mesita_api::interfaces::ServiceGuard;
 use mesita_base::address::Subnet;
 use mesita_os::users;
+use nix::net::if_::if_nametoindex;
 
 use super::container_plan::ContainerPlan;
 use super::containers::Shared;
@@ -80,6 +81,26 @@ impl Shared {
         guards
     }
 
+    /// Takes the published TCP ports of a service out of its plan if the node listens there itself. The engine would send
+    /// all clients of this machine to the one container, also before it is ready and after it has left the rotation.
+    pub(super) async fn leave_ports_to_node(
+        &self,
+        client: &Docker,
+        spec: &LaunchSpec,
+        plan: &mut ContainerPlan,
+    ) {
+        let Some(node) = self.config.services.as_ref().filter(|_| is_instance(spec)) else { return };
+        let ports = forwardable_ports(spec, &plan.host, self.config.publish_projects);
+        let Some(endpoint) = plan.endpoints.first().filter(|_| !ports.is_empty()) else { return };
+        // The node does not reach the containers of an engine that is rootless, or in a virtual machine.
+        let network = engine_network(client, &endpoint.name).await;
+        let is_reachable =
+            network.is_some_and(|(_, network)| if_nametoindex(network.bridge.as_str()).is_ok());
+        if is_reachable && node.owns_published_ports().await {
+            unbind(&mut plan.host, &ports);
+        }
+    }
+
     /// Frees the host ports of a container. The node may listen there for an instance on another machine.
     pub(super) async fn reserve_ports(
         &self,
@@ -88,7 +109,11 @@ impl Shared {
     ) -> Option<ServiceGuard> {
         let node = self.config.services.as_ref()?;
         let mut ports = bound_ports(host);
-        ports.extend(spec.host_ports());
+        let mode = host.and_then(|host| host.network_mode.as_deref());
+        // An instance with a network of its own uses only the ports that the engine binds.
+        if !is_instance(spec) || mode.is_some_and(|mode| mode == "host" || mode.starts_with("container:")) {
+            ports.extend(spec.host_ports());
+        }
         if ports.is_empty() { None } else { Some(node.reserve_ports(ports).await) }
     }
 
@@ -102,11 +127,51 @@ impl Shared {
     }
 }
 
+/// Whether a task is an instance of a service, and not a container of a group or of a single run.
+fn is_instance(spec: &LaunchSpec) -> bool {
+    spec.parent.is_none() && spec.service.as_ref().is_some_and(|service| !service.is_one_off)
+}
+
+/// The host ports of a container that the proxies of all nodes know as published, at the address to which the engine
+/// would bind them.
+fn forwardable_ports(spec: &LaunchSpec, host: &HostConfig, default: IpAddr) -> BTreeSet<u16> {
+    let is_resource =
+        |port: u16| spec.ports.iter().any(|(begin, end)| (*begin..=*end).contains(&port.into()));
+    let published = spec.published_ports.iter().filter(|port| !is_resource(**port));
+    let address = |port: u16| spec.host_addresses.get(&port.into()).copied().unwrap_or(default);
+    bound_once_for_tcp(host, published.map(|port| (*port, address(*port))))
+}
+
+/// Those of these ports that the engine binds exactly once: for TCP, and at the given address.
+fn bound_once_for_tcp(host: &HostConfig, ports: impl Iterator<Item = (u16, IpAddr)>) -> BTreeSet<u16> {
+    let is_bound_once = |(port, address): &(u16, IpAddr)| {
+        let all = host.port_bindings.iter().flatten();
+        let all = all.flat_map(|(inside, bindings)| bindings.iter().flatten().map(move |one| (inside, one)));
+        let found: Vec<_> = all.filter(|(_, one)| host_port(one) == Some(*port)).collect();
+        matches!(found[..], [(inside, one)] if inside.ends_with("/tcp") && one.host_ip == Some(address.to_string()))
+    };
+    ports.filter(is_bound_once).map(|(port, _)| port).collect()
+}
+
+/// Keeps the engine from binding these ports of the machine.
+fn unbind(host: &mut HostConfig, ports: &BTreeSet<u16>) {
+    let Some(all) = &mut host.port_bindings else { return };
+    all.retain(|_, bindings| {
+        let Some(bindings) = bindings else { return true };
+        bindings.retain(|binding| host_port(binding).is_none_or(|port| !ports.contains(&port)));
+        !bindings.is_empty()
+    });
+}
+
+fn host_port(binding: &PortBinding) -> Option<u16> {
+    binding.host_port.as_ref()?.parse().ok()
+}
+
 /// The ports of the machine that the engine binds for a container, as inclusive ranges.
 fn bound_ports(host: Option<&HostConfig>) -> Vec<(u16, u16)> {
     let bindings = host.and_then(|host| host.port_bindings.as_ref());
     let bindings = bindings.into_iter().flat_map(HashMap::values).flatten().flatten();
-    let ports = bindings.filter_map(|binding| binding.host_port.as_ref()?.parse::<u16>().ok());
+    let ports = bindings.filter_map(host_port);
     ports.filter(|port| *port > 0).map(|port| (port, port)).collect()
 }
 
@@ -159,7 +224,7 @@ pub(super) fn describe(found: &NetworkInspect) -> Option<EngineNetwork> {
 
 #[cfg(test)]
 mod tests {
-    use bollard::models::{EndpointResource, Ipam, IpamConfig, PortBinding};
+    use bollard::models::{EndpointResource, Ipam, IpamConfig};
 
     use super::*;
 
@@ -184,6 +249,26 @@ mod tests {
         let host = HostConfig { port_bindings: Some(bindings), ..Default::default() };
         assert_eq!(bound_ports(Some(&host)), [(18_000, 18_000)]);
         assert!(bound_ports(None).is_empty());
+    }
+
+    #[test]
+    fn only_plain_tcp_ports_are_left_to_the_node() {
+        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        let bound = |inside: &str, address: &str, port: u16| {
+            let binding =
+                PortBinding { host_ip: Some(address.to_owned()), host_port: Some(port.to_string()) };
+            (inside.to_owned(), Some(vec![binding]))
+        };
+        let bindings = HashMap::from([
+            bound("80/tcp", "0.0.0.0", 1),
+            bound("53/tcp", "0.0.0.0", 2),
+            bound("53/udp", "0.0.0.0", 2),
+            bound("81/tcp", "127.0.0.1", 3),
+        ]);
+        let mut host = HostConfig { port_bindings: Some(bindings), ..Default::default() };
+        let ports = bound_once_for_tcp(&host, (1..=4).map(|port| (port, any)));
+        unbind(&mut host, &ports);
+        assert_eq!(BTreeSet::from_iter(bound_ports(Some(&host))), [(2, 2), (3, 3)].into());
     }
 
     #[test]

@@ -71,6 +71,7 @@ impl Shared {
         let (uses, chosen) =
             self.join_networks(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?;
         let mut services = Box::pin(self.find_services(client, &spec, &defined, &mut plan)).await;
+        Box::pin(self.leave_ports_to_node(client, &spec, &mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
         services.extend(Box::pin(self.add_name_servers(client, &spec, &mut plan)).await);
         Box::pin(self.find_other_containers(client, &spec, &mut plan))

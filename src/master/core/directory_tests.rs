@@ -110,6 +110,8 @@ fn running_tasks_are_reported_with_their_names_and_ports() {
         service: None,
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: false,
+        is_stopping: false,
+        ingress: Default::default(),
         is_ready: true,
     };
     assert_eq!(changes(&mut script), [Change::Task(Arc::new(endpoint))]);
@@ -119,6 +121,9 @@ fn running_tasks_are_reported_with_their_names_and_ports() {
     let renamed = changes(&mut script);
     let is_renamed = matches!(&renamed[..], [Change::Task(task)] if task.framework == "other");
     assert!(is_renamed, "{renamed:?}");
+    script.update(1, &framework_id, "t", State::TaskKilling);
+    let killed = changes(&mut script);
+    assert!(matches!(&killed[..], [Change::Task(task)] if task.is_stopping && !task.is_ready), "{killed:?}");
     script.update(1, &framework_id, "t", State::TaskFinished);
     assert_eq!(changes(&mut script), [Change::TaskEnded(framework_id, "t".into())]);
 }
@@ -142,6 +147,23 @@ fn the_list_of_a_new_leader_is_complete_when_its_agents_are_back() {
     };
     assert_eq!(agent.address, Some(IpAddr::from([10, 0, 0, 7])), "from its host name");
     assert!(ready.is_ready && !checked.is_ready, "the check has not succeeded yet");
+}
+
+#[test]
+fn an_unreachable_agent_is_listed_until_it_is_gone() {
+    let mut script = Script::new();
+    let id = AgentId::new(script.agent(1, "10.0.0.7"));
+    script.master.begin_directory();
+    changes(&mut script);
+    script.unlink(1);
+    script.pass(12);
+    assert_eq!(
+        changes(&mut script),
+        [Change::Unreachable([id.clone()].into()), Change::AgentEnded(id.clone())]
+    );
+    script.feed(super::script_tests::mark_gone(1, &id));
+    script.commit();
+    assert!(changes(&mut script).contains(&Change::Unreachable(Arc::default())));
 }
 
 fn label(key: &str, value: &str) -> v1::Label {

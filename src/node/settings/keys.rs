@@ -6,124 +6,8 @@ use std::time::Duration;
 use mesita_api::docker::CAPABILITIES;
 use mesita_base::nearest::nearest;
 
-use super::kind::{InvalidValue, Kind, Raw, Value};
-use super::layers::Layer;
-
-/// A configuration key.
-#[derive(Debug)]
-pub struct Key {
-    /// Name in a configuration file, with its table: `master.addr`.
-    pub name: &'static str,
-    /// The values that the key accepts.
-    pub kind: Kind,
-    /// The value that applies if nothing sets the key.
-    pub default: KeyDefault,
-    /// One sentence for the user, without a full stop. `--help`, `config explain` and the sample file show it.
-    pub meaning: &'static str,
-    /// The environment variable that sets the key.
-    pub variable: &'static str,
-    /// The command-line flag that sets the key, without its dashes.
-    pub flag: Option<&'static str>,
-    /// The commands that read the key.
-    pub commands: Commands,
-}
-
-/// The value of a key that nothing sets.
-#[derive(Clone, Copy, Debug)]
-pub enum KeyDefault {
-    /// This value, as a user would type it.
-    Fixed(&'static str),
-    /// The first text is the value for `node`, as a user would type it. The second text describes what `dev` does.
-    PerCommand(&'static str, &'static str),
-    /// There is no fixed value. The first text describes what applies; the second is an example of a value.
-    Described(&'static str, &'static str),
-}
-
-/// The commands that read a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Commands {
-    /// Every command.
-    All,
-    /// `node` only.
-    Node,
-    /// `dev` only.
-    Dev,
-    /// `node` and `dev`.
-    Both,
-    /// `node` and `dev`. `dev` ignores the key in system files, because those describe the node of this machine.
-    BothDevIgnoresSystem,
-}
-
-/// The commands that start nodes. Settings are resolved for one of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NodeCommand {
-    /// `mesita node`.
-    Node,
-    /// `mesita dev`.
-    Dev,
-}
-
-impl Key {
-    /// Parses and checks a value of this key.
-    ///
-    /// # Errors
-    /// The key does not accept the value.
-    pub fn read(&self, raw: &Raw<'_>) -> Result<Value, InvalidValue> {
-        self.kind.read(raw)
-    }
-
-    /// The default value for a command, if the default is a fixed value.
-    #[must_use]
-    pub fn default_value(&self, command: NodeCommand) -> Option<Value> {
-        let typed = match (self.default, command) {
-            (KeyDefault::Fixed(typed), _) | (KeyDefault::PerCommand(typed, _), NodeCommand::Node) => typed,
-            (KeyDefault::PerCommand(..), NodeCommand::Dev) | (KeyDefault::Described(..), _) => return None,
-        };
-        self.read(&Raw::Typed(typed)).ok()
-    }
-
-    /// The default for a command, in words.
-    #[must_use]
-    pub fn default_text(&self, command: NodeCommand) -> &'static str {
-        match (self.default, command) {
-            (KeyDefault::Fixed(text), _)
-            | (KeyDefault::PerCommand(text, _), NodeCommand::Node)
-            | (KeyDefault::PerCommand(_, text), NodeCommand::Dev)
-            | (KeyDefault::Described(text, _), _) => text,
-        }
-    }
-
-    /// A valid value of the key: its default, or an example.
-    #[must_use]
-    pub fn example(&self) -> Option<Value> {
-        let (KeyDefault::Fixed(typed) | KeyDefault::PerCommand(typed, _) | KeyDefault::Described(_, typed)) =
-            self.default;
-        self.read(&Raw::Typed(typed)).ok()
-    }
-
-    /// Whether a command reads the key from this layer.
-    #[must_use]
-    pub fn is_taken(&self, command: NodeCommand, layer: Layer) -> bool {
-        match self.commands {
-            Commands::All | Commands::Both => true,
-            Commands::Node => command == NodeCommand::Node,
-            Commands::Dev => command == NodeCommand::Dev,
-            Commands::BothDevIgnoresSystem => command == NodeCommand::Node || layer != Layer::System,
-        }
-    }
-
-    /// Whether a command reads the key at all.
-    #[must_use]
-    pub fn is_for(&self, command: NodeCommand) -> bool {
-        self.is_taken(command, Layer::Flag)
-    }
-
-    /// The TOML table of the key, and its name in that table.
-    #[must_use]
-    pub fn split(&self) -> (Option<&'static str>, &'static str) {
-        self.name.split_once('.').map_or((None, self.name), |(table, name)| (Some(table), name))
-    }
-}
+pub use super::key::{Commands, Key, KeyDefault, NodeCommand};
+use super::kind::Kind;
 
 /// Finds a key by its full name.
 #[must_use]
@@ -194,6 +78,16 @@ keys! {
         variable: "MESITA_COLOR",
         flag: Some("color"),
         commands: Commands::All,
+    };
+    /// Name of the node.
+    NAME = Key {
+        name: "name",
+        kind: Kind::Text("a host name"),
+        default: KeyDefault::Described("the host name", "db-1"),
+        meaning: "Name of the node in commands, events and the placement constraint node.hostname",
+        variable: "MESITA_NODE_NAME",
+        flag: Some("name"),
+        commands: Commands::Node,
     };
     /// Roles of a node.
     ROLES = Key {
@@ -455,6 +349,96 @@ keys! {
         flag: None,
         commands: Commands::BothDevIgnoresSystem,
     };
+    /// Listen address of the ingress for HTTP.
+    INGRESS_HTTP_ADDR = Key {
+        name: "ingress.http_addr",
+        kind: Kind::OptionalListen,
+        default: KeyDefault::Described("0.0.0.0:80; for `dev` 127.0.0.1:80, or the first free port from 8880", "0.0.0.0:80"),
+        meaning: "Listen address of the ingress for HTTP. The node listens there only while some service has a route",
+        variable: "MESITA_INGRESS_HTTP_ADDR",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// Listen address of the ingress for HTTPS.
+    INGRESS_HTTPS_ADDR = Key {
+        name: "ingress.https_addr",
+        kind: Kind::OptionalListen,
+        default: KeyDefault::Described("0.0.0.0:443; for `dev` 127.0.0.1:443, or the first free port from 8443", "0.0.0.0:443"),
+        meaning: "Listen address of the ingress for HTTPS. The node listens there only while some route has a certificate, or waits for one",
+        variable: "MESITA_INGRESS_HTTPS_ADDR",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// Load balancers in front of the ingress.
+    INGRESS_TRUSTED_PROXIES = Key {
+        name: "ingress.trusted_proxies",
+        kind: Kind::Addresses,
+        default: KeyDefault::Fixed(""),
+        meaning: "Addresses of load balancers in front of the ingress. It keeps their X-Forwarded-For, X-Forwarded-Proto and Forwarded headers, and replaces those of all other clients",
+        variable: "MESITA_INGRESS_TRUSTED_PROXIES",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// The access log of the ingress.
+    INGRESS_ACCESS_LOG = Key {
+        name: "ingress.access_log",
+        kind: Kind::Path("a file"),
+        default: KeyDefault::Described("none", "/var/log/mesita-access.log"),
+        meaning: "File to which the ingress appends a line of JSON for each request",
+        variable: "MESITA_INGRESS_ACCESS_LOG",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// Time that an instance has for its response.
+    INGRESS_RESPONSE_TIMEOUT = Key {
+        name: "ingress.response_timeout",
+        kind: Kind::Time(SECOND, DAY),
+        default: KeyDefault::Fixed("1m"),
+        meaning: "Time that an instance has to begin its response to a request of the ingress",
+        variable: "MESITA_INGRESS_RESPONSE_TIMEOUT",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// Maximum size of the body of a request.
+    INGRESS_MAX_BODY_MIB = Key {
+        name: "ingress.max_body_mib",
+        kind: Kind::Count(0, 1_048_576),
+        default: KeyDefault::Fixed("0"),
+        meaning: "Maximum size of the body of a request to the ingress, in MiB; 0 sets no limit",
+        variable: "MESITA_INGRESS_MAX_BODY_MIB",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// The ACME server.
+    INGRESS_ACME_DIRECTORY = Key {
+        name: "ingress.acme_directory",
+        kind: Kind::Text("a URL that begins with https://"),
+        default: KeyDefault::Described("none, so the cluster orders no certificates", "https://acme.example.com/directory"),
+        meaning: "Directory of the ACME server at which the cluster orders certificates for its routes. Set it on every master; with it, you agree to the terms of that server",
+        variable: "MESITA_INGRESS_ACME_DIRECTORY",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// The contact of the ACME account.
+    INGRESS_ACME_EMAIL = Key {
+        name: "ingress.acme_email",
+        kind: Kind::Text("an email address"),
+        default: KeyDefault::Described("none", "admin@example.com"),
+        meaning: "Email address that the cluster gives to the ACME server when it creates its account",
+        variable: "MESITA_INGRESS_ACME_EMAIL",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
+    /// The authority of a private ACME server.
+    INGRESS_ACME_AUTHORITY = Key {
+        name: "ingress.acme_authority",
+        kind: Kind::Path("a PEM file"),
+        default: KeyDefault::Described("the authorities that this machine trusts", "/etc/mesita/acme-ca.pem"),
+        meaning: "File with the authority that has signed the certificate of a private ACME server",
+        variable: "MESITA_INGRESS_ACME_AUTHORITY",
+        flag: None,
+        commands: Commands::BothDevIgnoresSystem,
+    };
     /// Listen address for other nodes.
     PEER_ADDR = Key {
         name: "peer.addr",
@@ -463,6 +447,16 @@ keys! {
         meaning: "Listen address for other nodes, which always use mutual TLS; port 0 takes any free port. If nothing sets it, a restarted master listens on its previous address, and a node without masters at the address at which the masters reach it",
         variable: "MESITA_PEER_ADDR",
         flag: Some("peer-addr"),
+        commands: Commands::Node,
+    };
+    /// Port at which the data plane accepts other nodes.
+    PEER_DATA_PORT = Key {
+        name: "peer.data_port",
+        kind: Kind::Count(0, 65_535),
+        default: KeyDefault::Described("5049 if the port of peer.addr is 5052, otherwise any free port", "5049"),
+        meaning: "TCP port at which other nodes reach the tasks of this one over mutual TLS, also while the node restarts; 0 takes any free port. If a firewall closes it, they use peer.addr",
+        variable: "MESITA_PEER_DATA_PORT",
+        flag: None,
         commands: Commands::Node,
     };
     /// Interval between the snapshots that a master writes.

@@ -8,6 +8,8 @@
 
 #[cfg(feature = "toml")]
 mod file;
+mod ingress;
+mod key;
 mod keys;
 mod kind;
 mod layers;
@@ -23,8 +25,8 @@ pub use keys::{
     DEV_MASTERS, DNS_ADDR, DNS_DOMAIN, DNS_FORWARD, DOCKER_CAPABILITIES, DOCKER_HOST_PATHS,
     DOCKER_PRIVILEGED, HOSTNAMES, INSECURE, JOIN_ADDR, JOIN_TOKEN_FILE, KEYS, Key, KeyDefault, LOG_FORMAT,
     LOG_LEVEL, MARATHON_ADDR, MASTER_ADDR, MASTER_AGENT_REREGISTER_TIMEOUT, MASTER_AGENT_UNREACHABLE_AFTER,
-    MASTER_ELECTION_TIMEOUT, NodeCommand, OUTPUT, PEER_ADDR, ROLES, SNAPSHOTS_EVERY, SNAPSHOTS_KEEP,
-    STOP_GRACE, TOKEN_FILE, find, nearest_key,
+    MASTER_ELECTION_TIMEOUT, NodeCommand, OUTPUT, PEER_ADDR, PEER_DATA_PORT, ROLES, SNAPSHOTS_EVERY,
+    SNAPSHOTS_KEEP, STOP_GRACE, TOKEN_FILE, find, nearest_key,
 };
 pub use kind::{InvalidValue, Kind, Raw, Value};
 pub use layers::{Layer, Layers, Place, Setting, Settings, Source};

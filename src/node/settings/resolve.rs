@@ -31,6 +31,8 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, Problem> {
     config.agent = listen(settings, &keys::AGENT_ADDR, config.agent)?;
     config.marathon = listen(settings, &keys::MARATHON_ADDR, config.marathon)?;
     config.dns = dns(settings)?;
+    config.ingress = super::ingress::config(settings)?;
+    config.name = parsed(settings, &keys::NAME, node_name)?;
     config.hostnames = settings.list(&keys::HOSTNAMES);
     let data_dir = settings.text(&keys::DATA_DIR);
     config.data_dir = data_dir.map_or(DataDir::Ephemeral, |path| DataDir::At(PathBuf::from(path)));
@@ -75,6 +77,11 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, Problem> {
     config.snapshots = snapshots(settings);
     config.stop_deadline = config.stop_deadline.max(config.stop_grace + STOP_MARGIN);
     Ok(config)
+}
+
+fn node_name(text: &str) -> Result<String, String> {
+    let is_valid = mesita_api::config::host::is_host(text);
+    if is_valid { Ok(text.to_owned()) } else { Err("use letters, digits, hyphens and dots".to_owned()) }
 }
 
 /// The snapshots that a master writes. Only `node` writes them.

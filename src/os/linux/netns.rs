@@ -58,6 +58,11 @@ impl Namespace {
         })
     }
 
+    /// The namespace of a file that another process has passed on.
+    pub(super) fn from_file(file: File) -> Self {
+        Self(Arc::new(file))
+    }
+
     /// The open file of the namespace, by which other calls of the system know it.
     pub(super) fn file(&self) -> &File {
         &self.0

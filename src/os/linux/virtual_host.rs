@@ -6,6 +6,7 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
+use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -95,11 +96,27 @@ impl VirtualHost {
     /// Creates a host with a cable to this machine.
     fn connect(bridge: Option<&str>, hardware_address: [u8; 6]) -> io::Result<Self> {
         let namespace = Namespace::create()?;
-        // The number of a namespace is unique on the machine. Names of devices have at most 15 characters.
-        let device = format!("ms{}", namespace.file().metadata()?.ino());
+        let device = device_of(&namespace)?;
         netlink::add_cable(&device, bridge, &namespace, hardware_address)?;
         namespace.run(|| netlink::set_up(DEVICE))?;
         Ok(Self { namespace, device })
+    }
+
+    /// A descriptor from which another process gets the same host ([`VirtualHost::from_descriptor`]).
+    ///
+    /// # Errors
+    /// There are no more descriptors.
+    pub fn descriptor(&self) -> io::Result<OwnedFd> {
+        Ok(self.namespace.file().try_clone()?.into())
+    }
+
+    /// The host of another process, with its addresses and routes.
+    ///
+    /// # Errors
+    /// The descriptor is not open.
+    pub fn from_descriptor(descriptor: OwnedFd) -> io::Result<Self> {
+        let namespace = Namespace::from_file(descriptor.into());
+        Ok(Self { device: device_of(&namespace)?, namespace })
     }
 
     /// Gives the host another address. Blocks briefly.
@@ -137,6 +154,12 @@ impl VirtualHost {
     pub fn bind_udp(&self, address: SocketAddrV4) -> io::Result<UdpSocket> {
         self.namespace.run(move || UdpSocket::bind(address))
     }
+}
+
+/// The name of the end of a host's cable on this machine.
+fn device_of(namespace: &Namespace) -> io::Result<String> {
+    // The number of a namespace is unique on the machine. Names of devices have at most 15 characters.
+    Ok(format!("ms{}", namespace.file().metadata()?.ino()))
 }
 
 /// Reserves an address among the mesita processes of this machine, until the value is dropped or its process ends.

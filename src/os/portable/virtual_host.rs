@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener, UdpSocket};
+use std::os::fd::OwnedFd;
 
 use mesita_base::address::Subnet;
 
@@ -43,6 +44,22 @@ impl VirtualHost {
     /// Only on Linux.
     pub fn remove_route(&self, _address: Ipv4Addr) -> io::Result<()> {
         match self.0 {}
+    }
+
+    /// A descriptor from which another process gets the same host.
+    ///
+    /// # Errors
+    /// Only on Linux.
+    pub fn descriptor(&self) -> io::Result<OwnedFd> {
+        match self.0 {}
+    }
+
+    /// The host of another process.
+    ///
+    /// # Errors
+    /// Always.
+    pub fn from_descriptor(_descriptor: OwnedFd) -> io::Result<Self> {
+        Err(no_container_network())
     }
 
     /// Gives the host another address.

@@ -285,7 +285,7 @@ pub struct DirectoryChanges {
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DirectoryChange {
     /// Receivers ignore changes that they do not know.
-    #[prost(oneof = "directory_change::Change", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "directory_change::Change", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub change: ::core::option::Option<directory_change::Change>,
 }
 /// Nested message and enum types in `DirectoryChange`.
@@ -311,7 +311,18 @@ pub mod directory_change {
         /// The list that began is complete.
         #[prost(bool, tag = "7")]
         Complete(bool),
+        #[prost(message, tag = "8")]
+        Unreachable(super::UnreachableAgents),
+        /// The routes and certificates of the ingress, in JSON.
+        #[prost(bytes, tag = "9")]
+        Ingress(::prost::bytes::Bytes),
     }
+}
+/// The agents that are unreachable, and may return.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnreachableAgents {
+    #[prost(string, repeated, tag = "1")]
+    pub agent_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndedTask {
@@ -351,6 +362,12 @@ pub struct Endpoint {
     /// Whether the addresses belong to a bridge of the task's machine.
     #[prost(bool, tag = "13")]
     pub is_in_bridge: bool,
+    /// Whether the task has got its signal to end.
+    #[prost(bool, tag = "14")]
+    pub is_stopping: bool,
+    /// Its routes of the ingress, in JSON. Empty if it has none.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub ingress: ::prost::bytes::Bytes,
 }
 /// The names of a service in a network of the Docker engine.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -414,7 +431,7 @@ pub struct MasterAddress {
 /// their own, one request after another, each with its length before it.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskRequest {
-    #[prost(oneof = "task_request::Request", tags = "1, 2, 3")]
+    #[prost(oneof = "task_request::Request", tags = "1, 2, 3, 4")]
     pub request: ::core::option::Option<task_request::Request>,
 }
 /// Nested message and enum types in `TaskRequest`.
@@ -431,7 +448,17 @@ pub mod task_request {
         /// in both directions, until the end of the connection.
         #[prost(message, tag = "3")]
         Datagrams(super::TaskPort),
+        /// Asks for messages of the type Heartbeat, until the end of the connection. Earlier versions close it.
+        #[prost(bool, tag = "4")]
+        Heartbeats(bool),
     }
+}
+/// Shows that a node forwards connections.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Heartbeat {
+    /// The port at which its data plane accepts the same requests, also while the node does not run.
+    #[prost(uint32, optional, tag = "1")]
+    pub data_port: ::core::option::Option<u32>,
 }
 /// A datagram of a client of a task, or one for the client.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

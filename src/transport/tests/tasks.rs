@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use mesita_api::discovery::{ListeningPorts, NodeAddress, Port, TaskPort};
+use mesita_api::discovery::{ListeningPorts, Liveness, NodeAddress, Port, TaskPort};
 use mesita_api::interfaces::tunnels::{Datagram, DatagramQueues, OtherNodes as _, OwnTasks};
 use mesita_base::id::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -52,6 +52,33 @@ impl OwnTasks for Echo {
 
     fn listening_ports(&self, _peer: NodeId) -> io::Result<watch::Receiver<Arc<ListeningPorts>>> {
         Ok(self.ports.subscribe())
+    }
+}
+
+/// A node that announces a data port.
+struct Announcing(Echo, u16);
+
+#[async_trait]
+impl OwnTasks for Announcing {
+    async fn connect(&self, peer: NodeId, port: &TaskPort) -> io::Result<TcpStream> {
+        self.0.connect(peer, port).await
+    }
+
+    async fn carry_datagrams(
+        &self,
+        peer: NodeId,
+        port: &TaskPort,
+        clients: &mut DatagramQueues,
+    ) -> io::Result<()> {
+        self.0.carry_datagrams(peer, port, clients).await
+    }
+
+    fn listening_ports(&self, peer: NodeId) -> io::Result<watch::Receiver<Arc<ListeningPorts>>> {
+        self.0.listening_ports(peer)
+    }
+
+    fn data_port(&self) -> Option<u16> {
+        Some(self.1)
     }
 }
 
@@ -157,4 +184,56 @@ async fn another_node_learns_of_each_listening_port() {
         BTreeMap::from([(("f".into(), "t".into()), BTreeSet::from([Port::tcp(443), Port::udp(443)]))]);
     ports.send_replace(Arc::new(list.clone()));
     assert_eq!(soon("the next list", lists.next()).await, Some(list));
+}
+
+/// Follows the heartbeats of a node in the background.
+fn follow(links: &TaskLinks, node: &NodeAddress) -> watch::Receiver<Liveness> {
+    let ((sender, liveness), links, node) = (watch::channel(Liveness::Unknown), links.clone(), node.clone());
+    tokio::spawn(
+        async move { links.follow_heartbeats(&node, &|now| sender.send_modify(|old| *old = now)).await },
+    );
+    liveness
+}
+
+async fn is_echoed(stream: &mut tokio::io::DuplexStream) -> bool {
+    stream.write_u8(7).await.is_ok() && soon("an answer", stream.read_u8()).await.is_ok_and(|byte| byte == 7)
+}
+
+#[tokio::test]
+async fn connections_use_the_data_port_and_outlive_the_node() {
+    let (authority, echo) = (authority(), start_echo().await);
+    let tasks = || Echo { port: echo, ports: watch::Sender::default() };
+    let (data_plane, stop_data_plane) = start_node(&authority, Arc::new(tasks())).await;
+    let data_port = data_plane.address.parse::<std::net::SocketAddr>().expect("an address").port();
+    let (node, stop_node) = start_node(&authority, Arc::new(Announcing(tasks(), data_port))).await;
+    let links = TaskLinks::new(credentials(&authority, Role::Master, 1));
+    let mut liveness = follow(&links, &node);
+    let found = async {
+        while links.data_ports().is_empty() {
+            tokio::task::yield_now().await;
+        }
+    };
+    soon("the data port", found).await;
+    let mut before = links.connect(&node, &port(echo)).await.expect("connected").into_stream();
+    drop(stop_node);
+    let mut after = links.connect(&node, &port(echo)).await.expect("connected").into_stream();
+    assert!(is_echoed(&mut after).await && is_echoed(&mut before).await);
+    drop(stop_data_plane);
+    soon("silence", liveness.wait_for(|now| *now == Liveness::Silent)).await.expect("it is followed");
+}
+
+#[tokio::test]
+async fn connections_go_through_the_node_if_its_data_port_is_closed() {
+    let (authority, echo) = (authority(), start_echo().await);
+    // Like a port behind a firewall, it never answers.
+    let closed = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let data_port = closed.local_addr().expect("an address").port();
+    let tasks = Announcing(Echo { port: echo, ports: watch::Sender::default() }, data_port);
+    let (node, _stop) = start_node(&authority, Arc::new(tasks)).await;
+    let links = TaskLinks::new(credentials(&authority, Role::Master, 1));
+    let mut liveness = follow(&links, &node);
+    let _probe = soon("a probe", closed.accept()).await.expect("accepted");
+    soon("heartbeats", liveness.wait_for(|now| *now == Liveness::Answers)).await.expect("it is followed");
+    let mut stream = links.connect(&node, &port(echo)).await.expect("connected").into_stream();
+    assert!(is_echoed(&mut stream).await && links.data_ports().is_empty());
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mesita_api::discovery::{
     AgentAddress, DirectoryChange, Endpoint, MasterAddress, ReadinessReport, TaskKey,
 };
+use mesita_api::ingress::IngressState;
 use mesita_base::id::{AgentId, FrameworkId, TaskId};
 
 use super::changes::Changes;
@@ -26,6 +27,8 @@ pub struct Directory {
     tasks: BTreeMap<TaskKey, Arc<Endpoint>>,
     agents: BTreeMap<AgentId, Arc<AgentAddress>>,
     masters: Arc<[MasterAddress]>,
+    unreachable: Arc<[AgentId]>,
+    ingress: Option<Arc<IngressState>>,
     readiness: Option<Readiness>,
     unconfirmed: Unconfirmed,
     /// Whether a leader has ever completed its list.
@@ -61,6 +64,7 @@ impl Directory {
             DirectoryChange::Begin => {
                 let (tasks, agents) = (self.tasks.keys().cloned(), self.agents.keys().cloned());
                 self.unconfirmed = Unconfirmed { tasks: tasks.collect(), agents: agents.collect() };
+                self.apply(DirectoryChange::Unreachable(Arc::default()));
             }
             DirectoryChange::Task(endpoint) => self.put_task(endpoint),
             DirectoryChange::TaskEnded(framework_id, task_id) => self.end_task((framework_id, task_id)),
@@ -78,10 +82,22 @@ impl Directory {
                     self.changes.push(DirectoryChange::Masters(masters));
                 }
             }
+            DirectoryChange::Unreachable(agents) => {
+                if self.unreachable != agents {
+                    self.unreachable = Arc::clone(&agents);
+                    self.changes.push(DirectoryChange::Unreachable(agents));
+                }
+            }
+            DirectoryChange::Ingress(state) => {
+                if self.ingress.replace(Arc::clone(&state)).as_ref() != Some(&state) {
+                    self.changes.push(DirectoryChange::Ingress(state));
+                }
+            }
             DirectoryChange::Complete => {
                 let Unconfirmed { tasks, agents } = std::mem::take(&mut self.unconfirmed);
-                tasks.into_iter().for_each(|key| self.end_task(key));
+                // Agents come first, so that a proxy knows which tasks only seem to have ended.
                 agents.into_iter().for_each(|id| self.end_agent(id));
+                tasks.into_iter().for_each(|key| self.end_task(key));
                 if !std::mem::replace(&mut self.is_complete, true) {
                     self.changes.push(DirectoryChange::Complete);
                 }
@@ -104,7 +120,8 @@ impl Directory {
             } else {
                 known.tasks.remove(&task_id);
             }
-            if let Some(task) = self.tasks.get_mut(&key).filter(|task| task.is_ready != is_ready) {
+            let changes = |task: &&mut Arc<Endpoint>| task.is_ready != is_ready && !task.is_stopping;
+            if let Some(task) = self.tasks.get_mut(&key).filter(changes) {
                 Arc::make_mut(task).is_ready = is_ready;
                 self.changes.push(DirectoryChange::Task(Arc::clone(task)));
             }
@@ -131,7 +148,11 @@ impl Directory {
         let tasks = self.tasks.values().map(|task| DirectoryChange::Task(Arc::clone(task)));
         // Otherwise, it follows when the leader has completed its own list.
         let end = self.is_complete.then_some(DirectoryChange::Complete);
-        masters.into_iter().chain(agents).chain(tasks).chain(end).collect()
+        let unreachable = Some(&self.unreachable).filter(|agents| !agents.is_empty()).cloned();
+        let unreachable = unreachable.map(DirectoryChange::Unreachable);
+        // The ingress opens its listeners when it gets the routes, so it must know the tasks by then.
+        let ingress = self.ingress.clone().map(DirectoryChange::Ingress);
+        masters.into_iter().chain(unreachable).chain(agents).chain(tasks).chain(ingress).chain(end).collect()
     }
 
     fn put_task(&mut self, mut endpoint: Arc<Endpoint>) {
@@ -144,7 +165,7 @@ impl Directory {
                 // After a change of leader, what the previous one knew holds until the framework knows better.
                 None => before.is_some_and(|before| before.is_ready),
             };
-            if endpoint.is_ready != is_ready {
+            if endpoint.is_ready != is_ready && !endpoint.is_stopping {
                 Arc::make_mut(&mut endpoint).is_ready = is_ready;
             }
         }

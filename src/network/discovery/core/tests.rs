@@ -24,6 +24,8 @@ fn task(framework_id: &str, id: &str, is_ready: bool) -> DirectoryChange {
         service: None,
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: false,
+        is_stopping: false,
+        ingress: Default::default(),
         is_ready,
     }))
 }
@@ -112,7 +114,7 @@ fn what_a_new_leader_has_not_heard_of_stays_until_its_list_is_complete() {
     apply(&mut directory, [task(MARATHON, "new", true)]);
     assert_eq!(news(&directory, &mut next), [task(MARATHON, "new", false)], "changes do not wait");
     directory.apply(DirectoryChange::Complete);
-    let expected = [ended(MARATHON, "lost"), DirectoryChange::AgentEnded("S1".into())];
+    let expected = [DirectoryChange::AgentEnded("S1".into()), ended(MARATHON, "lost")];
     assert_eq!(news(&directory, &mut next), expected);
 }
 

@@ -55,6 +55,12 @@ impl Handle {
         self.update(|directory| changes.into_iter().for_each(|change| directory.apply(change)));
     }
 
+    /// A complete list.
+    #[must_use]
+    pub fn list(&self) -> Vec<DirectoryChange> {
+        self.lock().since(None)
+    }
+
     async fn read_leaders(&self, source: Arc<dyn DirectorySource>) {
         let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
         loop {

@@ -1,4 +1,4 @@
-//! Which ready tasks are behind each port of a service.
+//! Which tasks are behind each port of a service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -34,7 +34,7 @@ pub(super) struct Target {
 /// A port of a service.
 pub type ServicePort = (Destination, Port);
 
-/// The ports of services, with the ready tasks behind them.
+/// The ports of services, with the tasks behind them.
 #[derive(Debug, Default)]
 pub(super) struct Backends {
     tasks: BTreeMap<ServicePort, BTreeMap<TaskKey, Target>>,
@@ -88,10 +88,12 @@ impl Backends {
         self.tasks.contains_key(port)
     }
 
-    /// The published ports that have tasks, with their services.
-    pub(super) fn published(&self) -> impl Iterator<Item = ((IpAddr, Port), &ProjectService)> {
-        self.tasks.keys().filter_map(|(destination, port)| match destination {
-            Destination::Published(service, address) => Some(((*address, *port), service)),
+    /// The published ports that have tasks, with their services and these tasks.
+    pub(super) fn published(
+        &self,
+    ) -> impl Iterator<Item = ((IpAddr, Port), &ProjectService, &BTreeMap<TaskKey, Target>)> {
+        self.tasks.iter().filter_map(|((destination, port), tasks)| match destination {
+            Destination::Published(service, address) => Some(((*address, *port), service, tasks)),
             _ => None,
         })
     }
@@ -109,7 +111,7 @@ pub(super) fn ports_of_task(
     task: &Endpoint,
     listening: Option<&BTreeSet<Port>>,
 ) -> Vec<(ServicePort, Target)> {
-    if !task.is_ready {
+    if task.is_stopping {
         return Vec::new();
     }
     let has_own_network = !task.addresses.is_empty();
@@ -126,7 +128,9 @@ pub(super) fn ports_of_task(
         let Some(number) = own.or(of_host) else { continue };
         let target = Target { port: Port { number, protocol }, is_host_port: own.is_none() };
         let names = port.vips.iter().filter_map(|vip| virtual_port(vip, &task.framework, protocol));
-        found.extend(names.map(|name| (name, target)));
+        // As in DC/OS, a virtual address leads only to ready tasks. On one machine, the names and ports of a compose
+        // project lead to all running containers.
+        found.extend(names.filter(|_| task.is_ready).map(|name| (name, target)));
         if let (Some(service), Some(address)) = (&task.service, port.published_at)
             && let Some(number) = of_host.filter(|_| own.is_some())
         {

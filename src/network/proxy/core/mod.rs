@@ -1,8 +1,14 @@
 //! Decides which addresses a node has for services, on which ports it listens there, and to which instances it
 //! connects.
 
+mod absences;
 mod addresses;
 mod backends;
+mod choice;
+#[cfg(test)]
+mod choice_tests;
+mod effects;
+mod names;
 mod nodes;
 mod proxy;
 mod published;
@@ -11,6 +17,8 @@ mod sessions;
 mod tests;
 
 pub use backends::{Destination, ServicePort};
+pub use choice::Backend;
+pub use effects::{Effect, ServiceAddress};
 pub use nodes::{Refusal, Route};
-pub use proxy::{Backend, Effect, Proxy, ServiceAddress};
+pub use proxy::Proxy;
 pub use sessions::Sessions;

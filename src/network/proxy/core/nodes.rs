@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use mesita_api::discovery::{AgentAddress, Endpoint, MasterAddress, NodeAddress, Port, TaskKey, TaskPort};
+use mesita_api::discovery::{
+    AgentAddress, Endpoint, Liveness, MasterAddress, NodeAddress, Port, TaskKey, TaskPort,
+};
 use mesita_base::id::{AgentId, NodeId};
 
 use super::backends::Target;
+use super::published::PublishedPorts;
 
 /// How to reach an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,9 +41,38 @@ pub(super) struct Nodes {
     pub(super) own: NodeId,
     pub(super) agents: BTreeMap<AgentId, Arc<AgentAddress>>,
     pub(super) masters: Arc<[MasterAddress]>,
+    pub(super) liveness: BTreeMap<NodeId, Liveness>,
 }
 
 impl Nodes {
+    /// What the heartbeats of a node show.
+    pub(super) fn liveness_of(&self, node: NodeId) -> Liveness {
+        if node == self.own {
+            Liveness::Answers
+        } else {
+            self.liveness.get(&node).copied().unwrap_or_default()
+        }
+    }
+
+    /// Whether the machine of an agent forwards connections.
+    pub(super) fn agent_answers(&self, id: &AgentId) -> bool {
+        let node = self.agents.get(id).and_then(|agent| agent.node_id);
+        node.is_some_and(|node| self.liveness_of(node) == Liveness::Answers)
+    }
+
+    /// Whether the heartbeats of some node have stopped.
+    pub(super) fn some_are_silent(&self) -> bool {
+        self.liveness.values().any(|liveness| *liveness == Liveness::Silent)
+    }
+
+    /// The other nodes that run tasks and accept connections, once for each of their agents.
+    pub(super) fn others(&self) -> impl Iterator<Item = NodeAddress> {
+        self.agents.values().filter_map(|agent| {
+            let id = agent.node_id.filter(|id| *id != self.own)?;
+            Some(NodeAddress { id, address: agent.peer_address.clone()? })
+        })
+    }
+
     /// Whether other nodes run tasks, too.
     pub(super) fn are_several(&self) -> bool {
         self.agents.values().any(|agent| agent.node_id.is_some_and(|node| node != self.own))
@@ -87,18 +119,29 @@ impl Nodes {
     }
 
     /// How this node reaches a port of a task. `None` if it cannot.
-    pub(super) fn route(&self, key: &TaskKey, task: &Endpoint, target: Target) -> Option<Route> {
+    pub(super) fn route(
+        &self,
+        key: &TaskKey,
+        task: &Endpoint,
+        target: Target,
+        published: &PublishedPorts,
+    ) -> Option<Route> {
         let node = self.address_of_task(task)?;
         if node.id == self.own {
-            return Some(Route::Here(self.find(task, target).ok()?));
+            return Some(Route::Here(self.find(task, target, published).ok()?));
         }
         let Target { port, is_host_port } = target;
         Some(Route::Away(node, TaskPort { task: key.clone(), number: port.number, is_host_port }))
     }
 
     /// The addresses at which a port of a task of this node may answer.
-    pub(super) fn find(&self, task: &Endpoint, target: Target) -> Result<Vec<SocketAddr>, Refusal> {
-        let addresses = addresses(task, self.own_agent(task)?, target);
+    pub(super) fn find(
+        &self,
+        task: &Endpoint,
+        target: Target,
+        published: &PublishedPorts,
+    ) -> Result<Vec<SocketAddr>, Refusal> {
+        let addresses = addresses(task, self.own_agent(task)?, target, published);
         if addresses.is_empty() { Err(Refusal::NoSuchPort) } else { Ok(addresses) }
     }
 
@@ -121,7 +164,12 @@ impl Nodes {
 }
 
 /// The addresses at which a port of a task may answer on its machine. There are none if the task has no such port.
-fn addresses(task: &Endpoint, agent: &AgentAddress, target: Target) -> Vec<SocketAddr> {
+fn addresses(
+    task: &Endpoint,
+    agent: &AgentAddress,
+    target: Target,
+    own_ports: &PublishedPorts,
+) -> Vec<SocketAddr> {
     let Port { number, protocol } = target.port;
     let mut host_ports = task.ports.iter().filter(|port| port.is_host_port && port.has(protocol));
     if target.is_host_port {
@@ -134,7 +182,10 @@ fn addresses(task: &Endpoint, agent: &AgentAddress, target: Target) -> Vec<Socke
     // The engine may run in a virtual machine, which this node reaches only at published ports.
     let published = host_ports.filter(|port| port.container_port == Some(number.into()));
     let of_host = |number: u16| agent.address.map(|address| SocketAddr::new(address, number));
-    let published = published.filter_map(|port| of_host(u16::try_from(port.number).ok()?));
+    let published = published.filter_map(|port| u16::try_from(port.number).ok());
+    // A port on which the proxy itself listens would lead the connection in a circle.
+    let published = published.filter(|number| !own_ports.is_open(Port { number: *number, protocol }));
+    let published = published.filter_map(of_host);
     std::iter::once(SocketAddr::new(*address, number)).chain(published).collect()
 }
 

@@ -1,20 +1,21 @@
 //! The state of a node's proxy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use mesita_api::discovery::{
-    DirectoryChange, Endpoint, EngineNetwork, ListeningPorts, NodeAddress, Port, ProjectService, Protocol,
-    TaskKey, TaskPort,
+    DirectoryChange, Endpoint, EngineNetwork, ListeningPorts, Liveness, NodeAddress, Port, ProjectService,
+    Protocol, TaskKey, TaskPort,
 };
-use mesita_api::service_names::{NamesOfServices, NetworkNames};
+use mesita_api::service_names::NamesOfServices;
 use mesita_base::address::Subnet;
 use mesita_base::id::NodeId;
-use mesita_base::rng::Rng;
 
+use super::absences::Absences;
 use super::addresses::Networks;
 use super::backends::{Backends, Destination, ServicePort, Target, ports_of_task};
+use super::effects::{Effect, ServiceAddress, announced};
 use super::nodes::{Nodes, Refusal, Route};
 use super::published::PublishedPorts;
 use crate::discovery::core::Unconfirmed;
@@ -22,56 +23,9 @@ use crate::discovery::core::Unconfirmed;
 /// Maximum number of ports on which the proxy listens. Each needs a file descriptor. Above it, further ones stay
 /// closed.
 const MAX_LISTENERS: usize = 4_096;
-/// Number of instances that a connection tries.
-const MAX_ATTEMPTS: usize = 2;
-
-/// An address of this node that leads to a service.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ServiceAddress {
-    /// The bridge of the engine's network that has the address. `None` for a virtual address.
-    pub bridge: Option<String>,
-    /// The address.
-    pub address: Ipv4Addr,
-}
-
-/// What the run loop must do.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// The node has this address from now on.
-    AddAddress(ServiceAddress),
-    /// The node does not have this address any more.
-    RemoveAddress(ServiceAddress),
-    /// The node needs no address in the network with this bridge any more.
-    LeaveNetwork(String),
-    /// Accept connections or datagrams for a port of a service.
-    Listen(ServiceAddress, ServicePort),
-    /// Accept no more connections or datagrams. Connections that are open go on.
-    Close(ServiceAddress, Port),
-    /// Too many ports are open, so that some stay closed.
-    TooManyListeners,
-    /// Find out on which ports the containers of exactly these nodes listen. This node may be one of them; it has no
-    /// address then.
-    Follow(BTreeSet<NodeAddress>),
-    /// Tell the DNS server about a virtual address.
-    Announce(DirectoryChange),
-    /// Accept connections or datagrams for a port of a service, at the same port of this machine.
-    Publish(IpAddr, ServicePort),
-    /// Free this port of the machine. Connections that are open go on.
-    Withdraw(IpAddr, Port),
-    /// Tell running containers under which names they find services.
-    TellNames(Arc<NamesOfServices>),
-    /// A task has ended. Its connections end, too, because its machine may be unable to end them.
-    EndConnections(TaskKey),
-}
-
-/// An instance that can take a connection, or the datagrams of a client.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backend {
-    /// Its task.
-    pub task: TaskKey,
-    /// How to reach it.
-    pub route: Route,
-}
+/// Maximum number of nodes whose heartbeats the proxy follows. Each needs a connection. The proxy reaches further nodes
+/// only while they run, and keeps no routes to them.
+const MAX_HEARTBEAT_NODES: usize = 512;
 
 /// Decides what a node forwards.
 #[derive(Debug)]
@@ -79,34 +33,47 @@ pub struct Proxy {
     cluster_id: String,
     /// The addresses for [`Destination::Virtual`].
     virtual_range: Subnet,
-    nodes: Nodes,
-    tasks: BTreeMap<TaskKey, Arc<Endpoint>>,
+    pub(super) nodes: Nodes,
+    pub(super) tasks: BTreeMap<TaskKey, Arc<Endpoint>>,
     /// The tasks of each service, ready or not.
-    members: BTreeMap<ProjectService, BTreeSet<TaskKey>>,
-    unconfirmed: Unconfirmed,
+    pub(super) members: BTreeMap<ProjectService, BTreeSet<TaskKey>>,
+    pub(super) unconfirmed: Unconfirmed,
     is_complete: bool,
+    pub(super) absences: Absences,
+    /// Ready tasks that get no new connections, because their nodes are silent or absent and others are not.
+    pub(super) passed_over: BTreeSet<TaskKey>,
+    /// Whether `passed_over` may have to change.
+    pub(super) needs_rank_check: bool,
+    /// The changes for [`Proxy::take_view`].
+    pub(super) view: Vec<DirectoryChange>,
+    /// The nodes in the last [`Effect::FollowHeartbeats`].
+    heartbeat_nodes: BTreeSet<NodeAddress>,
+    /// Whether the node may listen on published ports.
+    may_publish: bool,
     /// The last report of each node that is followed.
     reports: BTreeMap<NodeId, ListeningPorts>,
     /// The ports on which the containers of `tasks` listen. A container keeps them while its node restarts.
     listening: BTreeMap<TaskKey, BTreeSet<Port>>,
-    backends: Backends,
+    pub(super) backends: Backends,
     networks: Networks,
     addresses: BTreeMap<Destination, BTreeSet<ServiceAddress>>,
     virtual_addresses: BTreeSet<Ipv4Addr>,
     listeners: BTreeSet<(ServiceAddress, Port)>,
-    published: PublishedPorts,
+    pub(super) published: PublishedPorts,
     /// The names in the last [`Effect::TellNames`].
-    names: Arc<NamesOfServices>,
+    pub(super) names: Arc<NamesOfServices>,
     followed: BTreeSet<NodeAddress>,
     /// Whether other nodes may have to be followed.
     needs_check: bool,
     /// Whether the published ports on which this node listens may have to change.
     needs_port_check: bool,
+    /// Whether the nodes whose heartbeats the proxy follows may have to change.
+    needs_heartbeat_check: bool,
     /// Services whose names may have changed.
-    renamed_services: BTreeSet<ProjectService>,
+    pub(super) renamed_services: BTreeSet<ProjectService>,
     /// Whether the names of all services may have changed.
-    needs_name_check: bool,
-    effects: Vec<Effect>,
+    pub(super) needs_name_check: bool,
+    pub(super) effects: Vec<Effect>,
 }
 
 impl Proxy {
@@ -116,11 +83,17 @@ impl Proxy {
         Self {
             cluster_id,
             virtual_range,
-            nodes: Nodes { own, agents: BTreeMap::new(), masters: Arc::default() },
+            nodes: Nodes { own, agents: BTreeMap::new(), masters: Arc::default(), liveness: BTreeMap::new() },
             tasks: BTreeMap::new(),
             members: BTreeMap::new(),
             unconfirmed: Unconfirmed::default(),
             is_complete: false,
+            absences: Absences::default(),
+            passed_over: BTreeSet::new(),
+            needs_rank_check: false,
+            view: Vec::new(),
+            heartbeat_nodes: BTreeSet::new(),
+            may_publish: true,
             reports: BTreeMap::new(),
             listening: BTreeMap::new(),
             backends: Backends::default(),
@@ -132,6 +105,7 @@ impl Proxy {
             names: Arc::default(),
             followed: BTreeSet::new(),
             needs_check: false,
+            needs_heartbeat_check: false,
             needs_port_check: false,
             renamed_services: BTreeSet::new(),
             needs_name_check: false,
@@ -145,39 +119,108 @@ impl Proxy {
             DirectoryChange::Begin => {
                 let (tasks, agents) = (self.tasks.keys().cloned(), self.nodes.agents.keys().cloned());
                 self.unconfirmed = Unconfirmed { tasks: tasks.collect(), agents: agents.collect() };
+                self.apply(DirectoryChange::Unreachable(Arc::default()));
             }
             DirectoryChange::Task(task) => self.put_task(task),
-            DirectoryChange::TaskEnded(framework_id, task_id) => self.end_task(&(framework_id, task_id)),
+            DirectoryChange::TaskEnded(framework_id, task_id) => {
+                self.keep_or_end_task(&(framework_id, task_id))
+            }
             DirectoryChange::Agent(mut agent) => {
                 self.unconfirmed.agents.remove(&agent.agent_id);
+                self.absences.agent_returned(&agent.agent_id);
                 if agent.node_id.is_none() {
                     // The cluster has only this node.
                     Arc::make_mut(&mut agent).node_id = Some(self.nodes.own);
                 }
+                self.view.push(DirectoryChange::Agent(Arc::clone(&agent)));
                 self.nodes.agents.insert(agent.agent_id.clone(), agent);
                 self.check_all();
             }
-            DirectoryChange::AgentEnded(id) => {
-                self.nodes.agents.remove(&id);
-                self.check_all();
-            }
+            DirectoryChange::AgentEnded(id) => self.keep_or_end_agent(&id),
             DirectoryChange::Masters(masters) => {
+                self.view.push(DirectoryChange::Masters(Arc::clone(&masters)));
                 self.nodes.masters = masters;
                 self.needs_port_check = true;
             }
+            DirectoryChange::Unreachable(agents) => {
+                self.absences.set_unreachable(Arc::clone(&agents));
+                self.view.push(DirectoryChange::Unreachable(agents));
+            }
+            change @ DirectoryChange::Ingress(_) => self.view.push(change),
             DirectoryChange::Complete => {
                 let Unconfirmed { tasks, agents } = std::mem::take(&mut self.unconfirmed);
-                tasks.iter().for_each(|key| self.end_task(key));
-                self.nodes.agents.retain(|id, _| !agents.contains(id));
+                agents.iter().for_each(|id| self.keep_or_end_agent(id));
+                tasks.iter().for_each(|key| self.keep_or_end_task(key));
                 self.is_complete = true;
+                self.view.push(DirectoryChange::Complete);
                 self.check_all();
             }
         }
     }
 
+    /// Takes over what the heartbeats of another node show.
+    pub fn set_liveness(&mut self, node: NodeId, liveness: Liveness) {
+        self.needs_rank_check |= self.nodes.liveness.insert(node, liveness) != Some(liveness);
+    }
+
+    /// Whether the heartbeats of a node have stopped.
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+        self.nodes.liveness_of(node) == Liveness::Silent
+    }
+
+    /// Whether the heartbeats of a node arrive.
+    #[must_use]
+    pub fn answers(&self, node: NodeId) -> bool {
+        self.nodes.liveness_of(node) == Liveness::Answers
+    }
+
+    /// The agents of this node do not reserve ports, so the engine publishes all of them.
+    pub fn leave_ports_to_engine(&mut self) {
+        self.may_publish = false;
+    }
+
+    /// Whether the node, and not the engine, should listen on the published ports of a container that starts now. Two
+    /// nodes on one machine could not agree on who does. And on the only node, the engine keeps the address of the client.
+    #[must_use]
+    pub fn owns_published_ports(&self) -> bool {
+        self.may_publish && self.nodes.are_several() && !self.nodes.share_machine()
+    }
+
+    /// Whether a task of this node runs, or the node listens for a service. If not, the proxy carries no traffic.
+    #[must_use]
+    pub fn has_routes(&self) -> bool {
+        let is_own = |task: &Arc<Endpoint>| self.nodes.of_task(task) == Some(self.nodes.own);
+        !self.addresses.is_empty()
+            || !self.published.is_empty()
+            || self.tasks.values().any(|task| is_own(task) || !task.ingress.routes.is_empty())
+    }
+
+    /// The ports on which the containers of each node listen, as [`Proxy::set_ports`] takes them.
+    #[must_use]
+    pub fn listening_ports(&self) -> BTreeMap<NodeId, ListeningPorts> {
+        let mut all: BTreeMap<NodeId, ListeningPorts> = BTreeMap::new();
+        for (key, ports) in &self.listening {
+            if let Some(node) = self.tasks.get(key).and_then(|task| self.nodes.of_task(task)) {
+                all.entry(node).or_default().insert(key.clone(), ports.clone());
+            }
+        }
+        all
+    }
+
+    /// Takes the changes of the directory as this proxy sees it: with the tasks that it keeps while their agents are
+    /// absent, and with only those tasks as ready that should get new connections.
+    pub fn take_view(&mut self) -> Vec<DirectoryChange> {
+        if std::mem::take(&mut self.needs_rank_check) {
+            self.update_passed_over();
+        }
+        std::mem::take(&mut self.view)
+    }
+
     /// The nodes of the cluster have changed.
-    fn check_all(&mut self) {
+    pub(super) fn check_all(&mut self) {
         (self.needs_check, self.needs_port_check, self.needs_name_check) = (true, true, true);
+        self.needs_rank_check = true;
+        self.needs_heartbeat_check = true;
     }
 
     /// Leaves ports of this machine to a task, given as inclusive ranges. After the effects that follow, the task can
@@ -251,26 +294,6 @@ impl Proxy {
         }
     }
 
-    /// The instances that a connection tries, in this order: those of this node come first.
-    #[must_use]
-    pub fn choose(&self, port: &ServicePort, rng: &mut Rng) -> Vec<Backend> {
-        let backends = self.backends.of(port).filter_map(|(key, target)| {
-            let route = self.nodes.route(key, self.tasks.get(key)?, *target)?;
-            Some(Backend { task: key.clone(), route })
-        });
-        let mut backends: Vec<Backend> = backends.collect();
-        rng.shuffle(&mut backends);
-        backends.sort_by_key(|backend| matches!(backend.route, Route::Away(..)));
-        backends.truncate(MAX_ATTEMPTS);
-        backends
-    }
-
-    /// Whether a port of a service still leads to a task, so that datagrams of its clients may go there.
-    #[must_use]
-    pub fn leads_to(&self, port: &ServicePort, task: &TaskKey) -> bool {
-        self.backends.leads_to(port, task)
-    }
-
     /// The addresses of a port that another node wants to reach. The first one that answers is the right one.
     ///
     /// # Errors
@@ -285,7 +308,12 @@ impl Proxy {
         let task = self.tasks.get(&port.task).ok_or(Refusal::NotHere)?;
         let own_port = Port { number: port.number, protocol };
         let target = Target { port: own_port, is_host_port: port.is_host_port };
-        match self.nodes.find(task, target) {
+        match self.nodes.find(task, target, &self.published) {
+            Err(Refusal::NoSuchPort)
+                if port.is_host_port && protocol == Protocol::Tcp && task.ingress.routes_to(port) =>
+            {
+                self.nodes.find_checked(task, port.number)
+            }
             // Health checks use no UDP.
             Err(Refusal::NoSuchPort)
                 if port.is_host_port && protocol == Protocol::Tcp && self.nodes.is_master(peer) =>
@@ -296,7 +324,7 @@ impl Proxy {
         }
     }
 
-    /// How the health checks of this node reach a port of a task. `None` if the proxy cannot lead them there.
+    /// How the health checks and the ingress of this node reach a port of a task. `None` if the proxy cannot lead them there.
     #[must_use]
     pub fn route(&self, port: &TaskPort) -> Option<Route> {
         let node = self.nodes.address_of_task(self.tasks.get(&port.task)?)?;
@@ -331,11 +359,16 @@ impl Proxy {
             }
         }
         if std::mem::take(&mut self.needs_port_check) {
-            // Two nodes on one machine could not agree on who frees a port for a task. And if this node is the only one,
-            // the engine publishes all ports.
-            let is_useful = self.nodes.are_several() && !self.nodes.share_machine();
-            let published = self.backends.published().filter(|_| is_useful);
-            self.effects.extend(self.published.update(published));
+            self.update_published();
+        }
+        if std::mem::take(&mut self.needs_heartbeat_check) {
+            let nodes: BTreeSet<NodeAddress> = self.nodes.others().take(MAX_HEARTBEAT_NODES).collect();
+            if nodes != self.heartbeat_nodes {
+                let ids: BTreeSet<NodeId> = nodes.iter().map(|node| node.id).collect();
+                self.nodes.liveness.retain(|id, _| ids.contains(id));
+                self.heartbeat_nodes.clone_from(&nodes);
+                self.effects.push(Effect::FollowHeartbeats(nodes));
+            }
         }
         if self.update_names() {
             self.effects.push(Effect::TellNames(Arc::clone(&self.names)));
@@ -343,43 +376,26 @@ impl Proxy {
         std::mem::take(&mut self.effects)
     }
 
-    /// Takes over the names of the services that may have changed. Returns whether some have. There are none if the
-    /// engine's own names lead to all containers.
-    fn update_names(&mut self) -> bool {
-        if std::mem::take(&mut self.needs_name_check) {
-            self.renamed_services.extend(self.members.keys().cloned());
-        }
-        let mut has_changed = false;
-        for service in std::mem::take(&mut self.renamed_services) {
-            let is_needed = self.nodes.are_several();
-            let names = if is_needed { self.names_of(&service) } else { NetworkNames::new() };
-            if self.names.get(&service).map_or(names.is_empty(), |known| *known == names) {
-                continue;
-            }
-            has_changed = true;
-            let all = Arc::make_mut(&mut self.names);
-            if names.is_empty() {
-                all.remove(&service);
-            } else {
-                all.insert(service, names);
-            }
-        }
-        has_changed
-    }
-
-    /// The names that the tasks of a service have in their networks.
-    fn names_of(&self, service: &ProjectService) -> NetworkNames {
-        let members = self.members.get(service).into_iter().flatten();
-        let tasks = members.filter_map(|key| self.tasks.get(key));
-        let mut names = NetworkNames::new();
-        for (network, own) in tasks.flat_map(|task| &task.network_names) {
-            names.entry(network.clone()).or_default().extend(own.iter().cloned());
-        }
-        names
+    /// Opens and closes published ports.
+    fn update_published(&mut self) {
+        let owns_all = self.owns_published_ports();
+        let is_own = |key: &TaskKey| {
+            self.tasks.get(key).is_some_and(|task| self.nodes.of_task(task) == Some(self.nodes.own))
+        };
+        let published =
+            self.backends.published().filter(|_| self.may_publish).filter_map(|(at, service, tasks)| {
+                let has_own_task = tasks.keys().any(is_own);
+                // A task of this node may have started while the node owned all ports.
+                (owns_all || has_own_task).then_some((at, service, has_own_task))
+            });
+        self.effects.extend(self.published.update(published));
     }
 
     fn put_task(&mut self, task: Arc<Endpoint>) {
         let key = task.key();
+        self.absences.task_returned(&key);
+        self.passed_over.remove(&key);
+        self.view.push(DirectoryChange::Task(Arc::clone(&task)));
         self.unconfirmed.tasks.remove(&key);
         if !self.listening.contains_key(&key) {
             // The report of its node may have been faster.
@@ -399,10 +415,13 @@ impl Proxy {
         self.update_backends(&key);
     }
 
-    fn end_task(&mut self, key: &TaskKey) {
+    pub(super) fn end_task(&mut self, key: &TaskKey) {
         self.unconfirmed.tasks.remove(key);
         let Some(task) = self.tasks.remove(key) else { return };
         self.listening.remove(key);
+        self.passed_over.remove(key);
+        self.needs_port_check |= task.ports.iter().any(|port| port.published_at.is_some());
+        self.view.push(DirectoryChange::TaskEnded(key.0.clone(), key.1.clone()));
         if let Some(service) = &task.service
             && let Some(members) = self.members.get_mut(service)
         {
@@ -421,6 +440,8 @@ impl Proxy {
     fn update_backends(&mut self, key: &TaskKey) {
         let task = self.tasks.get(key);
         let ports = task.map(|task| ports_of_task(task, self.listening.get(key))).unwrap_or_default();
+        self.needs_rank_check = true;
+        self.needs_port_check |= ports.iter().any(|((to, _), _)| matches!(to, Destination::Published(..)));
         for port in self.backends.put(key, ports) {
             if matches!(port.0, Destination::Published(..)) {
                 self.needs_port_check = true;
@@ -523,28 +544,4 @@ impl Proxy {
         let tasks = services.flatten().filter_map(|key| self.tasks.get(key));
         tasks.filter_map(|task| self.nodes.address_of_task(task)).collect()
     }
-}
-
-/// What the DNS server learns of a virtual address: it is a task that has the address.
-fn announced(destination: &Destination, address: Option<Ipv4Addr>) -> Option<Effect> {
-    let Destination::Virtual { name, framework } = destination else { return None };
-    let (framework_id, task_id) = (framework.as_str().into(), name.as_str().into());
-    let Some(address) = address else {
-        return Some(Effect::Announce(DirectoryChange::TaskEnded(framework_id, task_id)));
-    };
-    let endpoint = Endpoint {
-        task_id,
-        framework_id,
-        framework: framework.clone(),
-        name: name.clone(),
-        has_discovery_name: true,
-        agent_id: "".into(),
-        addresses: vec![address.into()],
-        ports: Vec::new(),
-        service: None,
-        network_names: BTreeMap::new(),
-        is_in_bridge: false,
-        is_ready: true,
-    };
-    Some(Effect::Announce(DirectoryChange::Task(Arc::new(endpoint))))
 }

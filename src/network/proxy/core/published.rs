@@ -6,10 +6,9 @@ use std::net::IpAddr;
 use mesita_api::discovery::{Port, ProjectService};
 
 use super::backends::Destination;
-use super::proxy::Effect;
+use super::effects::Effect;
 
-/// Maximum number of ports that the node publishes. Each needs a file descriptor. Further ones answer only on the
-/// machines of their instances.
+/// Maximum number of ports that the node publishes. Each needs a file descriptor. Further ones stay closed.
 const MAX_PUBLISHED_PORTS: usize = 1_024;
 
 /// The published ports on which this node listens, and those that it leaves to tasks of this machine.
@@ -36,32 +35,44 @@ impl PublishedPorts {
         self.reserved.remove(&reservation);
     }
 
+    /// Whether the node listens on no port.
+    pub(super) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    /// Whether the node listens on a port, at any address.
+    pub(super) fn is_open(&self, port: Port) -> bool {
+        self.open.keys().any(|(_, open)| *open == port)
+    }
+
     fn is_reserved(&self, port: u16) -> bool {
         self.reserved.values().flatten().any(|(begin, end)| (*begin..=*end).contains(&port))
     }
 
     /// Opens and closes ports, so that the node listens on all of `published` that no task of this machine uses. If two
-    /// services publish the same port, it stays with the one that has it.
+    /// services publish the same port, it goes to one with a task on this node (the last value of each item), and
+    /// otherwise stays with the one that has it.
     pub(super) fn update<'a>(
         &mut self,
-        published: impl Iterator<Item = ((IpAddr, Port), &'a ProjectService)>,
+        published: impl Iterator<Item = ((IpAddr, Port), &'a ProjectService, bool)>,
     ) -> Vec<Effect> {
-        let mut wanted: BTreeMap<(IpAddr, Port), &ProjectService> = BTreeMap::new();
-        for (at, service) in published.filter(|((_, port), _)| !self.is_reserved(port.number)) {
-            let has_port = self.open.get(&at) == Some(service);
-            if has_port || !wanted.contains_key(&at) {
-                wanted.insert(at, service);
+        let mut wanted: BTreeMap<(IpAddr, Port), (&ProjectService, _)> = BTreeMap::new();
+        for (at, service, has_own_task) in published.filter(|((_, port), ..)| !self.is_reserved(port.number))
+        {
+            let claim = (has_own_task, self.open.get(&at) == Some(service));
+            if wanted.get(&at).is_none_or(|(_, other)| claim > *other) {
+                wanted.insert(at, (service, claim));
             }
         }
         let mut effects = Vec::new();
         self.open.retain(|at, service| {
-            let is_wanted = wanted.get(at).is_some_and(|wanted| **wanted == *service);
+            let is_wanted = wanted.get(at).is_some_and(|(wanted, _)| **wanted == *service);
             if !is_wanted {
                 effects.push(Effect::Withdraw(at.0, at.1));
             }
             is_wanted
         });
-        for ((address, port), service) in wanted {
+        for ((address, port), (service, _)) in wanted {
             if !self.open.contains_key(&(address, port)) && self.open.len() < MAX_PUBLISHED_PORTS {
                 self.open.insert((address, port), service.clone());
                 let destination = Destination::Published(service.clone(), address);

@@ -16,14 +16,14 @@ use mesita_base::rng::Rng;
 use super::{Destination, Effect, Proxy, Refusal, Route, ServiceAddress, ServicePort};
 
 /// The number of the node to which the proxy belongs.
-const OWN: u64 = 1;
-const OTHER: u64 = 2;
+pub(super) const OWN: u64 = 1;
+pub(super) const OTHER: u64 = 2;
 
-fn id(node: u64) -> NodeId {
+pub(super) fn id(node: u64) -> NodeId {
     NodeId::new(node).expect("not zero")
 }
 
-fn proxy() -> Proxy {
+pub(super) fn proxy() -> Proxy {
     let range = Subnet::parse("198.19.0.0/16").expect("a range");
     let mut proxy = Proxy::new(id(OWN), "c1".to_owned(), range);
     for node in [OWN, OTHER] {
@@ -36,6 +36,7 @@ fn proxy() -> Proxy {
             peer_address: Some(format!("10.0.0.{node}:5052")),
         })));
     }
+    proxy.take_effects();
     proxy
 }
 
@@ -43,7 +44,7 @@ fn service(name: &str) -> ProjectService {
     ProjectService { project: "shop".to_owned(), service: name.to_owned() }
 }
 
-fn key(task: &str) -> TaskKey {
+pub(super) fn key(task: &str) -> TaskKey {
     ("f".into(), task.into())
 }
 
@@ -61,6 +62,8 @@ fn container(task: &str, name: &str, node: u64) -> Endpoint {
         service: Some(service(name)),
         network_names: BTreeMap::new(),
         is_in_bridge: true,
+        is_stopping: false,
+        ingress: Default::default(),
         is_ready: true,
     }
 }
@@ -79,7 +82,7 @@ fn process(task: &str, node: u64, vip: &str) -> Endpoint {
     Endpoint { addresses: Vec::new(), ports: vec![port], service: None, ..container(task, "web", node) }
 }
 
-fn put(proxy: &mut Proxy, task: Endpoint) {
+pub(super) fn put(proxy: &mut Proxy, task: Endpoint) {
     proxy.apply(DirectoryChange::Task(Arc::new(task)));
 }
 
@@ -121,7 +124,7 @@ fn a_service_on_another_node_has_an_address_with_the_ports_of_its_containers() {
     assert_eq!(chosen[0].route, Route::Away(other, port));
 
     // The service moves to this node, where its address leads to the container.
-    put(&mut proxy, Endpoint { is_ready: false, ..container("db.1", "db", OTHER) });
+    put(&mut proxy, Endpoint { is_ready: false, is_stopping: true, ..container("db.1", "db", OTHER) });
     assert_eq!(proxy.take_effects(), [Effect::Close(at(address), Port::tcp(5432))]);
     put(&mut proxy, container("db.2", "db", OWN));
     proxy.set_ports(id(OWN), listens("db.2", &[Port::tcp(5432)]));
@@ -185,11 +188,13 @@ fn a_virtual_address_is_the_same_on_all_nodes_and_has_a_name() {
     put(&mut same, process("web.1", OTHER, "/web:80"));
     assert_eq!(same.take_effects(), effects);
 
-    // An instance of this node has precedence.
     put(&mut proxy, process("web.2", OWN, "/web:80"));
     let chosen = proxy.choose(port, &mut Rng::new(1));
     let own = ["10.0.0.1:31000", "127.0.0.1:31000"].map(|address| address.parse().expect("an address"));
-    assert_eq!((chosen.len(), &chosen[0].route), (2, &Route::Here(own.to_vec())));
+    assert!(
+        chosen.len() == 2 && chosen.iter().any(|one| one.route == Route::Here(own.to_vec())),
+        "{chosen:?}"
+    );
     for task in ["web.1", "web.2"] {
         proxy.apply(DirectoryChange::TaskEnded("f".into(), task.into()));
     }
@@ -261,10 +266,10 @@ fn ports_in_the_definition_count_until_the_node_has_looked() {
 
 /// The address of each machine at which the tests publish a port.
 const PUBLISHED_AT: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-const PUBLISHED: Port = Port::tcp(18_000);
+pub(super) const PUBLISHED: Port = Port::tcp(18_000);
 
 /// A container of a service whose project publishes a port.
-fn publisher(task: &str, name: &str, node: u64) -> Endpoint {
+pub(super) fn publisher(task: &str, name: &str, node: u64) -> Endpoint {
     let port = EndpointPort {
         number: PUBLISHED.number.into(),
         container_port: Some(8000),
@@ -275,11 +280,11 @@ fn publisher(task: &str, name: &str, node: u64) -> Endpoint {
     Endpoint { ports: vec![port], ..container(task, name, node) }
 }
 
-fn published(name: &str, port: Port) -> ServicePort {
+pub(super) fn published(name: &str, port: Port) -> ServicePort {
     (Destination::Published(service(name), PUBLISHED_AT), port)
 }
 
-fn publishes(name: &str) -> Effect {
+pub(super) fn publishes(name: &str) -> Effect {
     Effect::Publish(PUBLISHED_AT, published(name, PUBLISHED))
 }
 
@@ -287,9 +292,9 @@ fn publishes(name: &str) -> Effect {
 fn a_published_port_leads_to_an_instance_on_another_machine() {
     let mut proxy = proxy();
     put(&mut proxy, Endpoint { is_ready: false, ..publisher("web.1", "web", OTHER) });
-    assert_eq!(proxy.take_effects(), [], "the instance is not ready");
-    put(&mut proxy, publisher("web.1", "web", OTHER));
     assert_eq!(proxy.take_effects(), [publishes("web")]);
+    put(&mut proxy, publisher("web.1", "web", OTHER));
+    assert_eq!(proxy.take_effects(), []);
     let other = NodeAddress { id: id(OTHER), address: "10.0.0.2:5052".to_owned() };
     let port = TaskPort { task: key("web.1"), number: 8000, is_host_port: false };
     let published = published("web", PUBLISHED);
@@ -301,7 +306,9 @@ fn a_published_port_leads_to_an_instance_on_another_machine() {
     proxy.apply(DirectoryChange::AgentEnded(format!("S{OTHER}").into()));
     assert!(proxy.choose(&published, &mut Rng::new(1)).is_empty());
     let effects = proxy.take_effects();
-    assert_eq!(effects, [Effect::EndConnections(key("web.1")), Effect::Withdraw(PUBLISHED_AT, PUBLISHED)]);
+    let (ended, withdrawn) =
+        (Effect::EndConnections(key("web.1")), Effect::Withdraw(PUBLISHED_AT, PUBLISHED));
+    assert_eq!(effects, [ended, withdrawn, Effect::FollowHeartbeats(BTreeSet::new())]);
 }
 
 #[test]
@@ -415,7 +422,7 @@ fn running_containers_learn_the_names_of_later_services() {
     assert!(proxy.take_effects().contains(&told(std::slice::from_ref(&db))), "its last task has ended");
     // On the only node, the names of the engine lead to all containers.
     proxy.apply(DirectoryChange::AgentEnded(format!("S{OTHER}").into()));
-    assert_eq!(proxy.take_effects(), [told(&[])]);
+    assert_eq!(proxy.take_effects(), [Effect::FollowHeartbeats(BTreeSet::new()), told(&[])]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Listens on the ports of services, and accepts the connections to them. `datagrams` serves UDP ports.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,12 +53,23 @@ impl Place {
                 ServerSocket::new(socket).map(Listener::Udp)
             }
             (Self::VirtualHost(_), SocketAddr::V6(_), _) => Err(io::ErrorKind::AddrNotAvailable.into()),
-            (Self::Machine, _, Protocol::Tcp) => TcpListener::bind(address).await.map(Listener::Tcp),
+            (Self::Machine, _, Protocol::Tcp) => bind_on_machine(address).await.map(Listener::Tcp),
             (Self::Machine, _, Protocol::Udp) => {
                 std::net::UdpSocket::bind(address).and_then(ServerSocket::new).map(Listener::Udp)
             }
         }
     }
+}
+
+/// Listens on a port of this machine. As with the engine, 0.0.0.0 includes the IPv6 addresses, if the machine has any.
+async fn bind_on_machine(address: SocketAddr) -> io::Result<TcpListener> {
+    if address.ip() == Ipv4Addr::UNSPECIFIED {
+        match mesita_os::listeners::bind_all_addresses(address.port()) {
+            Ok(listener) => return TcpListener::from_std(listener),
+            Err(error) => tracing::debug!(%error, %address, "a published port takes no IPv6 connections"),
+        }
+    }
+    TcpListener::bind(address).await
 }
 
 /// Serves a port of a service at an address until the task is aborted. Connections that are open then go on.

@@ -18,6 +18,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
@@ -52,6 +53,8 @@ const DESCRIPTORS_PER_TASK_SOCKET: usize = 8;
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks whether this node knows all others.
 const DIRECTORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between the ticks of the core.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The proxy of a node. Clones share it.
 #[derive(Clone)]
@@ -81,6 +84,8 @@ struct Shared {
     names: Directory,
     /// Whether the cluster has no other node, and never will.
     is_alone: bool,
+    /// The port that the heartbeats of this node announce. 0: none.
+    data_port: AtomicU16,
     /// True when the node stops. Then all connections end.
     has_stopped: watch::Sender<bool>,
 }
@@ -93,6 +98,10 @@ struct State {
     services: watch::Sender<Arc<NamesOfServices>>,
     /// The tasks with connections. Dropping the sender ends them.
     ends: BTreeMap<TaskKey, watch::Sender<()>>,
+    /// The nodes with connections to the tasks of this one. Dropping the sender ends them.
+    peers: BTreeMap<NodeId, watch::Sender<()>>,
+    /// See [`Proxy::take_view`].
+    view: Directory,
 }
 
 impl Handle {
@@ -110,7 +119,10 @@ impl Handle {
 
     fn with(nodes: Arc<dyn OtherNodes>, is_alone: bool) -> Self {
         let range = Subnet::new(VIRTUAL_RANGE.0, VIRTUAL_RANGE.1);
-        let core = Proxy::new(nodes.own_id(), nodes.cluster_id(), range);
+        let mut core = Proxy::new(nodes.own_id(), nodes.cluster_id(), range);
+        if is_alone {
+            core.leave_ports_to_engine();
+        }
         let total = (host::open_files() / DESCRIPTORS_PER_CONNECTION).max(2);
         // A single container cannot use all connections.
         let limits = ConnectionLimits { total, per_client: total - total / 4 };
@@ -123,6 +135,8 @@ impl Handle {
                 effects: Vec::new(),
                 services: watch::Sender::default(),
                 ends: BTreeMap::new(),
+                peers: BTreeMap::new(),
+                view: Directory::default(),
             }),
             sockets: tokio::sync::Mutex::default(),
             has_effects: Notify::new(),
@@ -131,6 +145,7 @@ impl Handle {
             task_sockets: Arc::new(Semaphore::new(task_sockets)),
             names: Directory::default(),
             is_alone,
+            data_port: AtomicU16::new(0),
             has_stopped: watch::Sender::new(false),
         };
         Self { shared: Arc::new(shared) }
@@ -164,6 +179,18 @@ impl Handle {
         Arc::clone(&self.shared.connections)
     }
 
+    /// The directory as the proxy sees it, for the ingress. It keeps the tasks of stopped nodes, and only tasks that should
+    /// get new connections are ready in it.
+    #[must_use]
+    pub fn view(&self) -> Arc<dyn DirectoryApi> {
+        Arc::new(self.shared.state().view.clone())
+    }
+
+    /// Tells other nodes at which port the data plane of this one accepts them.
+    pub fn announce_data_port(&self, port: u16) {
+        self.shared.data_port.store(port, Ordering::Relaxed);
+    }
+
     /// The virtual addresses, as tasks that have them.
     #[must_use]
     pub fn names(&self) -> Arc<dyn DirectoryApi> {
@@ -177,6 +204,14 @@ impl Shared {
         tokio::select! {
             () = self.follow(directory) => {}
             () = self.perform_all_effects() => {}
+            () = self.tick() => {}
+        }
+    }
+
+    async fn tick(&self) {
+        loop {
+            tokio::time::sleep(TICK_INTERVAL).await;
+            self.update(Proxy::tick);
         }
     }
 
@@ -282,10 +317,12 @@ impl State {
         for effect in self.core.take_effects() {
             match effect {
                 Effect::EndConnections(task) => drop(self.ends.remove(&task)),
+                Effect::EndConnectionsFrom(node) => drop(self.peers.remove(&node)),
                 Effect::TellNames(names) => drop(self.services.send_replace(names)),
                 effect => self.effects.push(effect),
             }
         }
+        self.view.apply(self.core.take_view());
         outcome
     }
 
@@ -354,6 +391,10 @@ impl ServiceNetwork for Handle {
         }
     }
 
+    async fn owns_published_ports(&self) -> bool {
+        self.shared.has_other_nodes().await && self.shared.state().core.owns_published_ports()
+    }
+
     fn watch_ports(&self, task: TaskKey, pid: u32) -> ServiceGuard {
         Box::new(self.shared.ports.add(task, pid))
     }
@@ -388,5 +429,15 @@ impl OwnTasks for Handle {
     fn listening_ports(&self, peer: NodeId) -> io::Result<watch::Receiver<Arc<ListeningPorts>>> {
         self.shared.state().core.check_peer(peer).map_err(io::Error::other)?;
         Ok(self.shared.ports.subscribe())
+    }
+
+    fn data_port(&self) -> Option<u16> {
+        Some(self.shared.data_port.load(Ordering::Relaxed)).filter(|port| *port > 0)
+    }
+
+    async fn lost(&self, peer: NodeId) {
+        let mut end = self.shared.state().peers.entry(peer).or_default().subscribe();
+        // The sender never sends, so the error means that the node is lost.
+        let _ = end.changed().await;
     }
 }

@@ -32,11 +32,16 @@ struct Container {
 pub(super) struct WatchedContainer {
     watcher: Arc<PortWatcher>,
     task: TaskKey,
+    container: Arc<Container>,
 }
 
 impl Drop for WatchedContainer {
     fn drop(&mut self) {
-        self.watcher.containers().remove(&self.task);
+        let mut containers = self.watcher.containers();
+        // After a restart of the node, a newer value watches the same task.
+        if containers.get(&self.task).is_some_and(|known| Arc::ptr_eq(known, &self.container)) {
+            containers.remove(&self.task);
+        }
     }
 }
 
@@ -48,8 +53,8 @@ impl PortWatcher {
     /// Watches the container of a task.
     pub(super) fn add(self: &Arc<Self>, task: TaskKey, pid: u32) -> WatchedContainer {
         let container = Arc::new(Container { pid, ports: OnceLock::new() });
-        self.containers().insert(task.clone(), container);
-        WatchedContainer { watcher: Arc::clone(self), task }
+        self.containers().insert(task.clone(), Arc::clone(&container));
+        WatchedContainer { watcher: Arc::clone(self), task, container }
     }
 
     /// The ports of all containers now, and after each change.

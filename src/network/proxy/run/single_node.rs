@@ -4,7 +4,7 @@ use std::io;
 
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
-use mesita_api::discovery::{ListeningPorts, NodeAddress, TaskPort};
+use mesita_api::discovery::{ListeningPorts, Liveness, NodeAddress, TaskPort};
 use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, Tunnel};
 use mesita_base::id::NodeId;
 
@@ -21,6 +21,8 @@ impl OtherNodes for SingleNode {
     fn cluster_id(&self) -> String {
         String::new()
     }
+
+    async fn follow_heartbeats(&self, _: &NodeAddress, _: &(dyn Fn(Liveness) + Send + Sync)) {}
 
     async fn connect(&self, _: &NodeAddress, _: &TaskPort) -> io::Result<Box<dyn Tunnel>> {
         Err(no_others())

@@ -33,6 +33,7 @@ pub(super) struct Sockets {
     published: BTreeMap<(IpAddr, Port), JoinHandle<()>>,
     listeners: BTreeMap<(ServiceAddress, Port), AbortHandle>,
     followed: BTreeMap<NodeAddress, AbortHandle>,
+    heartbeats: BTreeMap<NodeAddress, AbortHandle>,
     /// Whether the log says why containers do not find services on other nodes.
     has_warned: bool,
 }
@@ -68,7 +69,15 @@ impl Sockets {
                     "this node forwards too many ports of services: some cannot be reached by their names"
                 );
             }
-            Effect::Follow(nodes) => self.follow(nodes, shared),
+            Effect::Follow(nodes) => {
+                run_for_each(&mut self.followed, nodes, |node| {
+                    tokio::spawn(follow(Arc::clone(shared), node))
+                });
+            }
+            Effect::FollowHeartbeats(nodes) => {
+                let start = |node| tokio::spawn(follow_heartbeats(Arc::clone(shared), node));
+                run_for_each(&mut self.heartbeats, nodes, start);
+            }
             Effect::Publish(address, port) => {
                 let at = (address, port.1);
                 let listening = listeners::listen(Arc::clone(shared), Place::Machine, address, port);
@@ -87,13 +96,14 @@ impl Sockets {
                 }
             }
             // `State::change` has dealt with these.
-            Effect::EndConnections(_) | Effect::TellNames(_) => {}
+            Effect::EndConnections(_) | Effect::EndConnectionsFrom(_) | Effect::TellNames(_) => {}
         }
     }
 
     /// Ends everything except for open connections.
     pub(super) fn close(&mut self) {
         self.listeners.values().chain(self.followed.values()).for_each(AbortHandle::abort);
+        self.heartbeats.values().for_each(AbortHandle::abort);
         self.published.values().for_each(JoinHandle::abort);
         *self = Self::default();
     }
@@ -210,20 +220,29 @@ impl Sockets {
         let listening = listeners::listen(Arc::clone(shared), Place::VirtualHost(host), address, port);
         self.listeners.insert(at, tokio::spawn(listening).abort_handle());
     }
+}
 
-    fn follow(&mut self, nodes: BTreeSet<NodeAddress>, shared: &Arc<Shared>) {
-        self.followed.retain(|node, following| {
-            let is_wanted = nodes.contains(node);
-            if !is_wanted {
-                following.abort();
-            }
-            is_wanted
-        });
-        for node in nodes {
-            let start = || tokio::spawn(follow(Arc::clone(shared), node.clone())).abort_handle();
-            self.followed.entry(node.clone()).or_insert_with(start);
+/// Starts and aborts tasks, so that one runs for each of these nodes.
+fn run_for_each(
+    running: &mut BTreeMap<NodeAddress, AbortHandle>,
+    nodes: BTreeSet<NodeAddress>,
+    start: impl Fn(NodeAddress) -> JoinHandle<()>,
+) {
+    running.retain(|node, task| {
+        let is_wanted = nodes.contains(node);
+        if !is_wanted {
+            task.abort();
         }
+        is_wanted
+    });
+    for node in nodes {
+        running.entry(node.clone()).or_insert_with(|| start(node).abort_handle());
     }
+}
+
+async fn follow_heartbeats(shared: Arc<Shared>, node: NodeAddress) {
+    let report = |liveness| shared.update(|core| core.set_liveness(node.id, liveness));
+    shared.nodes.follow_heartbeats(&node, &report).await;
 }
 
 fn virtual_range() -> Subnet {

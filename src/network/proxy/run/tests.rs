@@ -8,8 +8,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use mesita_api::discovery::{
-    AgentAddress, DirectoryChange, Endpoint, EndpointPort, ListeningPorts, NodeAddress, Port, ProjectService,
-    TaskPort,
+    AgentAddress, DirectoryChange, Endpoint, EndpointPort, ListeningPorts, Liveness, NodeAddress, Port,
+    ProjectService, TaskPort,
 };
 use mesita_api::interfaces::ServiceNetwork as _;
 use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, OwnTasks as _, Tunnel};
@@ -60,8 +60,11 @@ impl OtherNodes for Silence {
         "c1".to_owned()
     }
 
+    async fn follow_heartbeats(&self, _: &NodeAddress, _: &(dyn Fn(Liveness) + Send + Sync)) {}
+
     async fn connect(&self, _: &NodeAddress, _: &TaskPort) -> io::Result<Box<dyn Tunnel>> {
-        Err(io::ErrorKind::ConnectionRefused.into())
+        // A machine without power refuses nothing.
+        std::future::pending().await
     }
 
     async fn carry_datagrams(
@@ -107,6 +110,8 @@ fn container(task: &str, node: u64, address: [u8; 4], port: EndpointPort) -> End
         service: Some(service(name)),
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: true,
+        is_stopping: false,
+        ingress: Default::default(),
         is_ready: true,
     }
 }
@@ -172,7 +177,23 @@ async fn a_client_reaches_an_instance_that_answers_until_it_ends() {
     assert_eq!(client.read_u8().await.expect("the beginning of the answer"), b'a');
     let ended = DirectoryChange::TaskEnded("f".into(), "db.2".into());
     proxy.shared.change(|core| core.apply(ended)).await;
+    instance.write_all(b"b").await.expect("written");
+    assert_eq!(client.read_u8().await.expect("the last data of the task"), b'b');
     assert!(is_reset(&mut client).await, "the answer has no regular end");
+}
+
+#[tokio::test]
+async fn a_client_does_not_wait_for_a_machine_without_power() {
+    let listener = TcpListener::bind(SocketAddr::from((CONTAINERS[1], 0))).await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let proxy = proxy(port).await;
+    for task in ["db.1", "db.3", "db.4"] {
+        put(&proxy, container(task, 2, [172, 18, 0, 2], own_port(port))).await;
+    }
+    let clients = futures_util::future::join_all((0..10).map(|_| client(&proxy, port))).await;
+    for _ in &clients {
+        tokio::time::timeout(LISTEN_TIMEOUT, listener.accept()).await.expect("in time").expect("accepted");
+    }
 }
 
 #[tokio::test]
