@@ -12,11 +12,12 @@ use mesita_api::discovery::{
     Protocol, TaskKey, VIP_PREFIX,
 };
 use mesita_api::docker::{MESOS_BRIDGE, Parameter};
+use mesita_api::ingress::TaskIngress;
 use mesita_api::service_names::{NetworkNames, network_names};
 use mesita_api::task_labels::{HOST_IP, NETWORKS, ONE_OFF, PROJECT, SERVICE, host_address, networks};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::id::{AgentId, FrameworkId, NodeId, TaskId};
-use mesita_registry::core::State as Registry;
+use mesita_registry::core::{AgentEntry, Standing, State as Registry};
 
 use super::agents::Agent;
 use super::frameworks::Framework;
@@ -27,6 +28,10 @@ use super::wire;
 /// Maximum number of ports of a task without DiscoveryInfo that the directory knows. A task with more has a range for
 /// its own use, and no client looks for all of them.
 const MAX_PORTS: usize = 100;
+
+/// Maximum number of unreachable agents that the directory knows. The proxies drop the routes to the tasks of agents that
+/// have been unreachable for longer.
+const MAX_UNREACHABLE: usize = 256;
 
 /// What has changed since the last report.
 #[derive(Debug, Default)]
@@ -41,11 +46,36 @@ pub(super) struct DirectoryReports {
     agents: BTreeSet<AgentId>,
     /// The masters in the last report.
     masters: Arc<[MasterAddress]>,
+    /// The unreachable agents in the last report, the latest first.
+    unreachable: Arc<[AgentId]>,
     /// The names of the frameworks, which are part of the names of their tasks.
     names: BTreeMap<FrameworkId, String>,
 }
 
 impl DirectoryReports {
+    /// The unreachable agents, if they have changed. Call it before the noted agents are taken.
+    fn unreachable_change(&mut self, registry: &Registry) -> Option<DirectoryChange> {
+        let may_return = |entry: &AgentEntry| {
+            entry.standing == Standing::Unreachable
+                && !entry.node.is_some_and(|node| registry.is_removed_node(node))
+        };
+        let mut candidates: BTreeSet<&AgentId> = self.unreachable.iter().chain(&self.agents).collect();
+        if self.begins {
+            candidates.extend(registry.agents().map(|(id, _)| id));
+        }
+        let since =
+            |id: &AgentId| registry.agent(id).filter(|entry| may_return(entry)).map(|entry| entry.since);
+        let mut found: Vec<_> =
+            candidates.into_iter().filter_map(|id| Some((since(id)?, id.clone()))).collect();
+        found.sort();
+        let found: Arc<[AgentId]> = found.into_iter().rev().take(MAX_UNREACHABLE).map(|(_, id)| id).collect();
+        if found == self.unreachable {
+            return None;
+        }
+        self.unreachable = Arc::clone(&found);
+        Some(DirectoryChange::Unreachable(found))
+    }
+
     /// Notes that a task has another state or another status.
     pub(super) fn note_task(&mut self, framework_id: &FrameworkId, task_id: &str) {
         if self.is_read {
@@ -96,9 +126,11 @@ impl Master {
             return Vec::new();
         }
         let mut changes = Vec::new();
+        let unreachable = self.monitoring.directory.unreachable_change(registry);
         if std::mem::take(&mut self.monitoring.directory.begins) {
             changes.push(DirectoryChange::Begin);
         }
+        changes.extend(unreachable);
         let masters = self.master_addresses(registry, own);
         if *masters != *self.monitoring.directory.masters {
             let masters: Arc<[MasterAddress]> = masters.into();
@@ -156,16 +188,24 @@ impl Master {
     fn endpoint(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<Endpoint> {
         let framework = self.frameworks.get(framework_id)?;
         let task = framework.tasks.get(task_id)?;
-        if wire::state_of(&task.wire) != TaskState::TaskRunning {
-            return None;
-        }
         let is_running = |status: &&v1::TaskStatus| status.state == i32::from(TaskState::TaskRunning);
         let status = task.wire.statuses.iter().rfind(is_running);
+        let is_stopping = match wire::state_of(&task.wire) {
+            TaskState::TaskRunning => false,
+            // Its connections may finish within its grace period.
+            TaskState::TaskKilling if status.is_some() => true,
+            _ => return None,
+        };
         let addresses = own_addresses(status, self.agents.get(&task.agent_id));
         let healthy = status.and_then(|status| status.healthy);
         let discovery = task.wire.discovery.as_ref();
         let discovery_name = discovery.and_then(|discovery| discovery.name.clone());
         let service = project_service(task.wire.labels.as_ref());
+        let ports = ports(task, addresses.is_empty());
+        let labels = task.wire.labels.iter().flat_map(|labels| &labels.labels);
+        let labels = labels.filter_map(|label| Some((label.key.as_str(), label.value.as_deref()?)));
+        // A task with a health check is ready only after the first success.
+        let is_healthy = healthy == Some(true) || (healthy.is_none() && task.wire.health_check.is_none());
         Some(Endpoint {
             task_id: task_id.clone(),
             framework_id: framework_id.clone(),
@@ -173,13 +213,14 @@ impl Master {
             has_discovery_name: discovery_name.is_some(),
             name: discovery_name.unwrap_or_else(|| task.wire.name.clone()),
             agent_id: task.agent_id.clone(),
-            ports: ports(task, addresses.is_empty()),
+            ingress: TaskIngress::of(labels, &ports, !addresses.is_empty()),
+            ports,
             addresses,
             is_in_bridge: is_in_bridge(task),
             network_names: if service.is_some() { names_in_networks(task) } else { NetworkNames::new() },
             service,
-            // A task with a health check is ready only after the first success.
-            is_ready: healthy == Some(true) || (healthy.is_none() && task.wire.health_check.is_none()),
+            is_ready: is_healthy && !is_stopping,
+            is_stopping,
         })
     }
 }
