@@ -168,6 +168,9 @@ pub(super) struct RunningMaster {
     pub(super) access: Option<mesita_server::Access>,
     /// Forwards connections to services on other nodes. `None` if there are no other nodes.
     pub(super) proxy: Option<Proxy>,
+    /// The identity of the node. `None` if there are no other nodes.
+    #[cfg(feature = "tls")]
+    pub(super) credentials: Option<mesita_transport::Credentials>,
 }
 
 impl RunningMaster {
@@ -213,8 +216,12 @@ impl RunningMaster {
         let (master, diagnostics) = start_master(&mut jobs, config, &registry, clock, known_at.0, &root);
         let scheduler: Arc<dyn SchedulerApi> = Arc::clone(&master) as _;
         let proxy = peer_listener.proxy();
+        #[cfg(feature = "tls")]
+        let credentials = peer_listener.credentials();
         let (prober, keys) = (prober(config, proxy.as_ref()), environment.secret_keys.clone());
         let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, keys);
+        #[cfg(feature = "tls")]
+        super::ingress_controller::start(&mut jobs, environment, &registry, service.clone(), clock);
         let metrics = metrics(environment, number, &registry, &master, &service);
         let reports = environment.node_reports.clone();
         let apis = MasterApis {
@@ -247,7 +254,18 @@ impl RunningMaster {
         if let Some(listeners) = listeners {
             serve_apis(&mut jobs, listeners, router, environment, access.clone());
         }
-        Ok(Self { jobs, registry, leader_connector, directory_source, addresses, peer, access, proxy })
+        Ok(Self {
+            jobs,
+            registry,
+            leader_connector,
+            directory_source,
+            addresses,
+            peer,
+            access,
+            proxy,
+            #[cfg(feature = "tls")]
+            credentials,
+        })
     }
 }
 

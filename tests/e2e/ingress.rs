@@ -1,1 +1,232 @@
 //! The ingress and its certificates.
+//!
+//! Without `pebble`, the test of ACME says that it is skipped; with `MESITA_REQUIRE_PEBBLE=1` it fails instead.
+
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde_json::json;
+
+use crate::compose_folder::ComposeFolder;
+use crate::nodes::{Node, cli, command_at, token};
+use crate::support::{DEADLINE, end, output_of, raw, remember, request, wait_for};
+
+const HOST: &str = "shop.example";
+const ACME_SECRET: &str = "ingress/acme/certificates/shop.example";
+
+/// A free port at a loopback address that no other test uses, so that it stays free.
+fn free_address(number: u8) -> SocketAddr {
+    let [_, _, high, low] = std::process::id().to_be_bytes();
+    let listener = TcpListener::bind((Ipv4Addr::new(127, high | 0x80, low, number), 0)).expect("a free port");
+    listener.local_addr().expect("an address")
+}
+
+fn get_text(host: &str, path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")
+}
+
+fn http(address: SocketAddr, host: &str, path: &str) -> (u16, String) {
+    let (status, body) = raw(&address.to_string(), get_text(host, path).as_bytes());
+    remember(&format!("{address} {host}{path}"), &body);
+    (status, String::from_utf8_lossy(&body).into_owned())
+}
+
+/// The successful response to a request from a client that trusts only `authority`.
+fn https(address: SocketAddr, host: &str, path: &str, authority: &str) -> Option<String> {
+    let mut authorities = rustls::RootCertStore::empty();
+    authorities
+        .add(CertificateDer::from_pem_slice(authority.as_bytes()).expect("PEM"))
+        .expect("an authority");
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = config.expect("versions").with_root_certificates(authorities).with_no_client_auth();
+    let client = rustls::ClientConnection::new(Arc::new(config), host.to_owned().try_into().expect("a name"));
+    let socket = TcpStream::connect(address).ok()?;
+    socket.set_read_timeout(Some(DEADLINE)).expect("a timeout");
+    let (mut stream, mut response) =
+        (rustls::StreamOwned::new(client.expect("a client"), socket), String::new());
+    let outcome =
+        stream.write_all(get_text(host, path).as_bytes()).and_then(|()| stream.read_to_string(&mut response));
+    remember(&format!("{address} {host}{path}"), format!("{outcome:?} {response}").as_bytes());
+    response.starts_with("HTTP/1.1 200").then_some(response)
+}
+
+/// A self-signed certificate and its key. Most of its lifetime has passed.
+fn old_certificate(host: &str) -> (String, String) {
+    let mut parameters = rcgen::CertificateParams::new([host.to_owned()]).expect("a name");
+    (parameters.not_before, parameters.not_after) =
+        (rcgen::date_time_ymd(1970, 1, 2), rcgen::date_time_ymd(2050, 1, 1));
+    let key = rcgen::KeyPair::generate().expect("a key");
+    (parameters.self_signed(&key).expect("signed").pem(), key.serialize_pem())
+}
+
+/// An ACME server on loopback, whose own DNS server leads all names to one address.
+struct Pebble {
+    processes: [Child; 2],
+    directory: String,
+    /// The authority of the certificates that it issues.
+    root: String,
+}
+
+impl Pebble {
+    /// `None` if the test is skipped. The server checks challenges at `checked`. Its own certificate is `pebble.pem`.
+    fn start(folder: &Path, checked: SocketAddr) -> Option<Self> {
+        if Command::new("pebble").arg("-h").output().is_err() {
+            assert!(std::env::var("MESITA_REQUIRE_PEBBLE").is_err(), "there is no pebble");
+            eprintln!("SKIPPED: there is no pebble (MESITA_REQUIRE_PEBBLE=1 makes this fail)");
+            return None;
+        }
+        let [api, management, dns, dns_management] = [10, 11, 12, 13].map(free_address);
+        let own =
+            rcgen::generate_simple_self_signed([api.ip().to_string(), "pebble".to_owned()]).expect("signed");
+        let config = json!({ "pebble": {
+            "listenAddress": api, "managementListenAddress": management, "httpPort": checked.port(),
+            "tlsPort": checked.port(), "certificate": "pebble.pem", "privateKey": "pebble.key",
+        }});
+        let files =
+            [("pem", own.cert.pem()), ("key", own.signing_key.serialize_pem()), ("json", config.to_string())];
+        for (extension, text) in files {
+            std::fs::write(folder.join("pebble").with_extension(extension), text).expect("written");
+        }
+        let mut names = Command::new("pebble-challtestsrv");
+        names.args([
+            "-http01=",
+            "-https01=",
+            "-tlsalpn01=",
+            "-defaultIPv6=",
+            "-defaultIPv4",
+            &checked.ip().to_string(),
+        ]);
+        names.args(["-dns01", &dns.to_string(), "-management", &dns_management.to_string()]);
+        let mut server = Command::new("pebble");
+        server
+            .args(["-config", "pebble.json", "-dnsserver", &dns.to_string()])
+            .current_dir(folder)
+            .env_clear();
+        server.envs([
+            ("PEBBLE_VA_NOSLEEP", "1"),
+            ("PEBBLE_WFE_NONCEREJECT", "0"),
+            ("PEBBLE_AUTHZREUSE", "0"),
+        ]);
+        server.env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        let processes = [names, server].map(|mut one| one.stdout(Stdio::null()).spawn().expect("it starts"));
+        let mut pebble = Self { processes, directory: format!("https://{api}/dir"), root: String::new() };
+        let response = wait_for("pebble", || {
+            [api, dns].into_iter().try_for_each(|address| TcpStream::connect(address).ok().map(drop))?;
+            https(management, "pebble", "/roots/0", &own.cert.pem())
+        });
+        response.split_once("\r\n\r\n").expect("a body").1.clone_into(&mut pebble.root);
+        Some(pebble)
+    }
+}
+
+impl Drop for Pebble {
+    fn drop(&mut self) {
+        self.processes.iter_mut().for_each(end);
+    }
+}
+
+fn set_secret(node: &Node, name: &str, value: &str) {
+    let (path, body) = (format!("/secrets/v1/secret/default/{name}"), json!({ "value": value }).to_string());
+    let set = |method| {
+        request(&node.master(), method, &path, &[("Content-Type", "application/json")], body.as_bytes()).0
+    };
+    assert!(set("PUT") == 201 || set("PATCH") == 204, "{name}");
+}
+
+#[test]
+fn every_node_serves_https_with_certificates_from_acme_and_from_secrets() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (plain, secure) = ([1, 2].map(free_address), [3, 4].map(free_address));
+    // The server checks the node that has no master.
+    let Some(pebble) = Pebble::start(folder.path(), plain[1]) else { return };
+    let start = |number: usize, arguments: &[&str]| {
+        let data = folder.path().join(format!("node-{number}"));
+        let mut command = command_at(&data, arguments, "127.0.0.1", "31000-31009");
+        command.env("MESITA_INGRESS_HTTP_ADDR", plain[number].to_string());
+        command.env("MESITA_INGRESS_HTTPS_ADDR", secure[number].to_string());
+        command.env("MESITA_INGRESS_ACME_AUTHORITY", folder.path().join("pebble.pem"));
+        Node::of(&data, command.env("MESITA_INGRESS_ACME_DIRECTORY", &pebble.directory))
+    };
+    let first = start(0, &["--bootstrap"]);
+    let _second = start(
+        1,
+        &["--roles", "agent", "--join", &first.peer(), "--token-file", &token(&first.data, "agent")],
+    );
+    assert!(
+        plain.iter().chain(&secure).all(|address| TcpStream::connect(address).is_err()),
+        "there is no route"
+    );
+
+    let (own, key) = old_certificate("own.example");
+    set_secret(&first, "ingress/certificates/own", &format!("{own}{key}"));
+    set_secret(&first, "ingress/certificates/wrong", &format!("{}{key}", old_certificate(HOST).0));
+    // Other tests use the ports that the agents offer, so the task takes a free one.
+    let port =
+        TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a port").port();
+    let app = json!({
+        "id": "/web", "cpus": 0.1, "mem": 32, "portDefinitions": [],
+        "cmd": format!("exec {} demo-web --host 127.0.0.1 --port {port}", env!("CARGO_BIN_EXE_mesita")),
+        "labels": { "HAPROXY_0_VHOST": format!("{HOST},own.example"), "HAPROXY_0_BACKEND_PORT": port.to_string() },
+    });
+    let json = [("Content-Type", "application/json")];
+    assert_eq!(request(&first.master(), "POST", "/v2/apps", &json, app.to_string().as_bytes()).0, 201);
+    for (plain, secure) in plain.into_iter().zip(secure) {
+        for (host, authority) in [("own.example", &own), (HOST, &pebble.root)] {
+            assert!(
+                wait_for("a page over HTTPS", || https(secure, host, "/", authority))
+                    .contains("<h1>/web</h1>")
+            );
+        }
+        assert_eq!((http(plain, HOST, "/").0, http(plain, "other.example", "/").0), (308, 404));
+    }
+    let (_, stored) = cli(&first, &["secret", "show", ACME_SECRET, "--reveal"]);
+    let key_line = stored.lines().skip_while(|line| !line.contains("BEGIN PRIVATE")).nth(1).expect("a key");
+    let found =
+        output_of(Command::new("grep").args(["-rlF", "-D", "skip", "--", key_line]).arg(folder.path()));
+    assert_eq!(String::from_utf8_lossy(&found.stdout), "", "no file has the key in clear text");
+    let metrics = String::from_utf8(request(&first.master(), "GET", "/metrics", &[], b"").1).expect("a text");
+    assert!(
+        metrics.contains(&format!("mesita_ingress_certificate_expiry_seconds{{secret=\"{ACME_SECRET}\"}}"))
+    );
+
+    // The pause between two orders for a host is a minute, so another host shows the renewal.
+    let (due, key) = old_certificate("due.example");
+    set_secret(
+        &first,
+        "ingress/acme/certificates/due.example",
+        &format!("Issued by {}\n{due}{key}", pebble.directory),
+    );
+    let app = json!({ "id": "/due", "cmd": "true", "instances": 0, "labels": { "HAPROXY_0_VHOST": "due.example" } });
+    assert_eq!(request(&first.master(), "POST", "/v2/apps", &json, app.to_string().as_bytes()).0, 201);
+    wait_for("the renewal", || {
+        let (is_there, stored) =
+            cli(&first, &["secret", "show", "ingress/acme/certificates/due.example", "--reveal"]);
+        (is_there && !stored.contains(due.trim())).then_some(())
+    });
+}
+
+#[test]
+fn a_compose_service_answers_at_its_host_and_at_its_local_name() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let script = "mkdir -p /www/api; echo $HOSTNAME > /www/api/name; exec httpd -f -p 8000 -h /www";
+    let ingress = json!({ "host": HOST, "path": "/api", "port": 8000 });
+    let web = shop.service(script, json!({ "hostname": "web-1", "x-mesita": { "ingress": ingress } }));
+    shop.save(&json!({ "services": { "web": web } }));
+    let address = free_address(5);
+    let up = output_of(
+        shop.command(&["compose", "up", "-d"]).env("MESITA_INGRESS_HTTP_ADDR", address.to_string()),
+    );
+    assert!(up.status.success(), "{up:?}");
+    for host in [HOST.to_owned(), format!("web.{}.localhost", shop.name)] {
+        wait_for("the service", || {
+            (http(address, &host, "/api/name") == (200, "web-1\n".to_owned())).then_some(())
+        });
+    }
+    assert!(http(address, HOST, "/").1.contains("no service has a route"));
+}

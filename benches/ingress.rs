@@ -1,0 +1,331 @@
+//! Measures HTTPS requests through the ingress, beside Caddy, Traefik and nginx.
+//!
+//! All proxies have the same certificate and the same server behind them, keep their connections to it, and write no
+//! access log. They take turns, and each figure is the median of the rounds. Everything is on loopback, so the client and
+//! the server share the processors with the proxy. A proxy that is not on PATH is left out.
+//!
+//! `scripts/bench.sh` runs it. `MESITA_BENCH_SECONDS` sets the length of a round. This is not a test.
+
+#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
+
+use std::convert::Infallible;
+use std::io::{BufRead as _, BufReader};
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use http_body_util::BodyExt as _;
+use hyper::client::conn::{http1, http2};
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use nix::sys::signal::Signal;
+use rustls::pki_types::CertificateDer;
+use serde_json::{Value, json};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsConnector;
+
+#[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
+mod support;
+
+use support::process::{free_ports, on_path, signal};
+use support::{header, now, quantile, row, runtime, until};
+
+const HOST: &str = "shop.example";
+/// Requests in progress at every moment.
+const CLIENTS: usize = 64;
+/// With HTTP/2, this many of them share a connection.
+const STREAMS: usize = 8;
+const BODY_BYTES: usize = 1024;
+const ROUNDS: usize = 3;
+const DEFAULT_SECONDS: f64 = 3.0;
+
+/// A running proxy.
+struct Proxy {
+    name: &'static str,
+    port: u16,
+    process: Child,
+}
+
+impl Drop for Proxy {
+    fn drop(&mut self) {
+        // After SIGKILL, the workers of nginx and the task of mesita would stay.
+        signal(&self.process, Signal::SIGTERM);
+        self.process.wait().unwrap();
+    }
+}
+
+/// Sends requests on one connection.
+enum Sender {
+    Http1(http1::SendRequest<String>),
+    Http2(http2::SendRequest<String>),
+}
+
+impl Sender {
+    async fn connect(port: u16, certificate: &CertificateDer<'static>, is_http2: bool) -> Option<Self> {
+        let mut authorities = rustls::RootCertStore::empty();
+        authorities.add(certificate.clone()).unwrap();
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config =
+            rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let mut config = config.unwrap().with_root_certificates(authorities).with_no_client_auth();
+        config.alpn_protocols = vec![if is_http2 { "h2" } else { "http/1.1" }.into()];
+        let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.ok()?;
+        stream.set_nodelay(true).unwrap();
+        let stream = TlsConnector::from(Arc::new(config)).connect(HOST.try_into().unwrap(), stream).await;
+        let stream = TokioIo::new(stream.ok()?);
+        if is_http2 {
+            let (sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.ok()?;
+            tokio::spawn(connection);
+            return Some(Self::Http2(sender));
+        }
+        let (sender, connection) = http1::handshake(stream).await.ok()?;
+        tokio::spawn(connection);
+        Some(Self::Http1(sender))
+    }
+
+    /// Whether a request gets the whole answer of the server.
+    async fn get(&mut self) -> bool {
+        let response = match self {
+            Self::Http1(sender) => {
+                let request = Request::get("/").header("host", HOST).body(String::new()).unwrap();
+                sender.ready().await.unwrap();
+                sender.send_request(request).await
+            }
+            Self::Http2(sender) => {
+                sender.send_request(Request::get("https://shop.example/").body(String::new()).unwrap()).await
+            }
+        };
+        let response = response.unwrap();
+        response.status() == 200 && response.collect().await.unwrap().to_bytes().len() == BODY_BYTES
+    }
+}
+
+/// Requests a second, and the 99th percentile of their times in milliseconds.
+async fn measure(
+    proxy: &Proxy,
+    certificate: &CertificateDer<'static>,
+    is_http2: bool,
+    length: Duration,
+) -> [f64; 2] {
+    let mut senders = Vec::new();
+    while senders.len() < CLIENTS {
+        match Sender::connect(proxy.port, certificate, is_http2).await.unwrap() {
+            Sender::Http2(shared) => senders.extend((0..STREAMS).map(|_| Sender::Http2(shared.clone()))),
+            sender @ Sender::Http1(_) => senders.push(sender),
+        }
+    }
+    // Meanwhile, the proxy opens its connections to the server.
+    let (name, start) = (proxy.name, now() + length / 5);
+    let client = |mut sender: Sender| async move {
+        let mut times = Vec::new();
+        while now() < start + length {
+            let sent = now();
+            assert!(sender.get().await, "a request through {name} has failed");
+            times.extend((sent >= start).then(|| sent.elapsed()));
+        }
+        times
+    };
+    let clients: Vec<_> = senders.into_iter().map(|sender| tokio::spawn(client(sender))).collect();
+    let mut times = Vec::new();
+    for client in clients {
+        times.extend(client.await.unwrap());
+    }
+    [f64::from(u32::try_from(times.len()).unwrap()) / length.as_secs_f64(), quantile(&mut times, 0.99)]
+}
+
+/// Starts the server behind the proxies. Returns its port.
+async fn serve() -> u16 {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let answer = |_| async { Ok::<_, Infallible>(Response::new("x".repeat(BODY_BYTES))) };
+    tokio::spawn(async move {
+        loop {
+            let (stream, _) = listener.accept().await.unwrap();
+            stream.set_nodelay(true).unwrap();
+            let builder = hyper::server::conn::http1::Builder::new();
+            tokio::spawn(builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)));
+        }
+    });
+    port
+}
+
+/// A command that has its files in `folder`, and none of this user's settings.
+fn command(program: &str, folder: &Path) -> Command {
+    let mut command = Command::new(program);
+    command
+        .current_dir(folder)
+        .env_clear()
+        .env("HOME", folder)
+        .env("PATH", std::env::var_os("PATH").unwrap());
+    command.stdin(Stdio::null()).stdout(Stdio::null());
+    command
+}
+
+/// Starts `mesita dev` with an app whose port is that of the server.
+fn mesita(folder: &Path, port: u16, server: u16) -> Proxy {
+    let program = || {
+        let mut command = command(env!("CARGO_BIN_EXE_mesita"), folder);
+        command.env("MESITA_CONFIG_DIR", folder).env("MESITA_LOG", "error");
+        command
+    };
+    let mut dev = program();
+    dev.args(["dev", "--json"])
+        .stdout(Stdio::piped())
+        .env("MESITA_INGRESS_HTTPS_ADDR", format!("127.0.0.1:{port}"));
+    dev.envs(
+        ["MASTER", "AGENT", "MARATHON", "DNS", "INGRESS_HTTP"]
+            .map(|name| (format!("MESITA_{name}_ADDR"), "127.0.0.1:0")),
+    );
+    let mut proxy = Proxy { name: "mesita", port, process: dev.spawn().unwrap() };
+    let mut lines = BufReader::new(proxy.process.stdout.take().unwrap()).lines();
+    let ready: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
+    std::thread::spawn(move || lines.count());
+    let labels = json!({ "HAPROXY_0_VHOST": HOST, "HAPROXY_0_BACKEND_PORT": server.to_string() });
+    let app = json!({ "id": "/web", "cmd": "exec sleep 100000", "cpus": 0.1, "mem": 16, "labels": labels });
+    std::fs::write(folder.join("web.json"), app.to_string()).unwrap();
+    for arguments in [&["secret", "set", "ingress/certificates/shop"][..], &["deploy", "web.json"]] {
+        let mut client = program();
+        client.args(arguments).env("MESITA_ADDR", ready["masters"][0].as_str().unwrap());
+        let output = client.stdin(std::fs::File::open(folder.join("shop.pem")).unwrap()).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    proxy
+}
+
+/// The other proxies on PATH. None of them orders certificates, has a port for administration, or calls home.
+fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
+    let (pem, server, here) = (folder.join("shop.pem"), format!("127.0.0.1:{server}"), folder.display());
+    let address = |index: usize| format!("127.0.0.1:{}", ports[index]);
+    let handler = json!({
+        "handler": "reverse_proxy", "upstreams": [{ "dial": server }],
+        "transport": { "protocol": "http", "keep_alive": { "max_idle_conns_per_host": CLIENTS * 2 } },
+    });
+    let caddy = json!({
+        "admin": { "disabled": true, "config": { "persist": false } },
+        "logging": { "logs": { "default": { "level": "ERROR" } } },
+        "apps": {
+            "tls": { "disable_ocsp_stapling": true, "certificates": { "load_files": [{ "certificate": pem, "key": pem }] } },
+            "http": { "servers": { "shop": {
+                "listen": [address(0)], "protocols": ["h1", "h2"], "automatic_https": { "disable": true },
+                "tls_connection_policies": [{}], "routes": [{ "match": [{ "host": [HOST] }], "handle": [handler] }],
+            }}},
+        },
+    });
+    let traefik = json!({
+        "global": { "checkNewVersion": false, "sendAnonymousUsage": false },
+        "entryPoints": { "shop": { "address": address(1) } },
+        "providers": { "file": { "filename": "routes.yaml" } },
+    });
+    let routes = json!({
+        "tls": { "certificates": [{ "certFile": pem, "keyFile": pem }] },
+        "http": {
+            "routers": { "shop": { "rule": format!("Host(`{HOST}`)"), "service": "shop", "tls": {} } },
+            "services": { "shop": { "loadBalancer": { "servers": [{ "url": format!("http://{server}") }] } } },
+        },
+    });
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path {here}/{kind};"));
+    let nginx = format!(
+        "daemon off; worker_processes auto; pid {here}/nginx.pid; events {{}}
+        http {{
+            access_log off; keepalive_requests 1000000000; {}
+            upstream shop {{ server {server}; keepalive {CLIENTS}; keepalive_requests 1000000000; }}
+            server {{
+                listen {} ssl reuseport; http2 on; ssl_certificate {here}/shop.pem; ssl_certificate_key {here}/shop.pem;
+                location / {{
+                    proxy_pass http://shop; proxy_http_version 1.1; proxy_set_header Connection \"\";
+                    proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
+                }}
+            }}
+        }}",
+        temporary.concat(),
+        address(2)
+    );
+    let files = [
+        ("caddy.conf", caddy.to_string()),
+        ("traefik.yaml", traefik.to_string()),
+        ("routes.yaml", routes.to_string()),
+        ("nginx.conf", nginx),
+    ];
+    files.iter().for_each(|(name, text)| std::fs::write(folder.join(name), text).unwrap());
+    let nginx = format!("{here}/nginx.conf");
+    let commands = [
+        ("caddy", &["run", "--config", "caddy.conf"][..]),
+        ("traefik", &["--configFile=traefik.yaml"]),
+        ("nginx", &["-e", "stderr", "-c", &nginx]),
+    ];
+    let start = |((name, arguments), port): ((&'static str, &[&str]), &u16)| {
+        let spawn = || command(name, folder).args(arguments).stderr(Stdio::null()).spawn().unwrap();
+        on_path(name).then(|| Proxy { name, port: *port, process: spawn() })
+    };
+    commands.into_iter().zip(ports).filter_map(start).collect()
+}
+
+/// Prints the rows of one protocol. The figures of mesita come first.
+fn print(protocol: &str, proxies: &[Proxy], figures: &[[f64; 2]]) {
+    let [rate, p99] = figures[0];
+    let ours = [format!("{rate:.0}/s"), format!("{p99:.2} ms")];
+    for name in ["caddy", "traefik", "nginx"] {
+        let work = format!("HTTPS requests with {protocol}, {CLIENTS} at once");
+        let targets = if name == "nginx" { ["≥ 0.7×", "none"] } else { ["≥ 1×", "≤ 1×"] };
+        let Some([their_rate, their_p99]) =
+            proxies.iter().position(|proxy| proxy.name == name).map(|at| figures[at])
+        else {
+            row(&work, &format!("{name} is not on PATH"), &ours.join(", p99 "), "", targets[0]);
+            continue;
+        };
+        row(
+            &work,
+            &format!("{name}: {their_rate:.0}/s"),
+            &ours[0],
+            &format!("{:.2}×", rate / their_rate),
+            targets[0],
+        );
+        row(
+            "their p99",
+            &format!("{name}: {their_p99:.2} ms"),
+            &ours[1],
+            &format!("{:.2}×", p99 / their_p99),
+            targets[1],
+        );
+    }
+}
+
+fn main() {
+    let seconds = std::env::var("MESITA_BENCH_SECONDS").map_or(DEFAULT_SECONDS, |text| text.parse().unwrap());
+    let (folder, own) =
+        (tempfile::tempdir().unwrap(), rcgen::generate_simple_self_signed([HOST.to_owned()]).unwrap());
+    std::fs::write(folder.path().join("shop.pem"), own.cert.pem() + &own.signing_key.serialize_pem())
+        .unwrap();
+    runtime().block_on(async {
+        let (server, ports) = (serve().await, free_ports(4));
+        let mut proxies = vec![mesita(folder.path(), ports[3], server)];
+        proxies.extend(others(folder.path(), &ports, server));
+        for proxy in &proxies {
+            until(proxy.name, async || {
+                Sender::connect(proxy.port, own.cert.der(), false).await?.get().await.then_some(())
+            })
+            .await;
+        }
+        header();
+        for (protocol, is_http2) in [("HTTP/1.1", false), ("HTTP/2", true)] {
+            let mut rounds = vec![Vec::new(); proxies.len()];
+            for _ in 0..ROUNDS {
+                for (proxy, figures) in proxies.iter().zip(&mut rounds) {
+                    figures.push(
+                        measure(proxy, own.cert.der(), is_http2, Duration::from_secs_f64(seconds)).await,
+                    );
+                }
+            }
+            let medians = |rounds: &mut Vec<[f64; 2]>| {
+                [0, 1].map(|figure| {
+                    rounds.sort_by(|one, other| one[figure].total_cmp(&other[figure]));
+                    rounds[ROUNDS / 2][figure]
+                })
+            };
+            print(protocol, &proxies, &rounds.iter_mut().map(medians).collect::<Vec<_>>());
+        }
+    });
+}

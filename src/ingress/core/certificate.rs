@@ -1,0 +1,80 @@
+//! Reads a certificate with its key, and says when it is due for renewal.
+
+use std::sync::Arc;
+
+use mesita_base::time::Timestamp;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
+use x509_parser::extensions::GeneralName;
+
+use super::hosts::covers;
+
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+/// A certificate that a server can use.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerCertificate {
+    /// The host names for which it is valid, in lower case.
+    pub(crate) names: Vec<String>,
+    pub(crate) not_before: Timestamp,
+    pub(crate) not_after: Timestamp,
+    pub(crate) key: Arc<CertifiedKey>,
+}
+
+/// Why a server cannot use a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum CertificateError {
+    #[error("it contains no readable certificate; store the chain and the private key together, in PEM")]
+    NoCertificate,
+    #[error("it contains no readable private key; append the key in PEM, without a passphrase")]
+    NoKey,
+    #[error("the key does not belong to the first certificate; put the server's own certificate first")]
+    OtherKey,
+    #[error("the key is not usable ({0}); use RSA with 2048 to 4096 bits, ECDSA or Ed25519")]
+    UnsupportedKey(String),
+    #[error("the certificate names no host; it needs a subjectAltName")]
+    NoNames,
+}
+
+impl ServerCertificate {
+    /// Reads a chain and a private key in PEM.
+    pub(crate) fn parse(pem: &str) -> Result<Self, CertificateError> {
+        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+        let chain = chain.map_err(|_| CertificateError::NoCertificate)?;
+        let own = chain.first().and_then(|own| x509_parser::parse_x509_certificate(own).ok());
+        let (_, own) = own.ok_or(CertificateError::NoCertificate)?;
+        let alternatives = own.subject_alternative_name().ok().flatten();
+        let alternatives = alternatives.iter().flat_map(|extension| &extension.value.general_names);
+        let names: Vec<String> = alternatives
+            .filter_map(|name| {
+                if let GeneralName::DNSName(name) = name { Some(name.to_ascii_lowercase()) } else { None }
+            })
+            .collect();
+        if names.is_empty() {
+            return Err(CertificateError::NoNames);
+        }
+        let [not_before, not_after] = [own.validity().not_before, own.validity().not_after]
+            .map(|time| Timestamp::from_nanos(time.timestamp().saturating_mul(NANOS_PER_SECOND)));
+        let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| CertificateError::NoKey)?;
+        let provider = rustls::crypto::ring::default_provider();
+        let key = CertifiedKey::from_der(chain, key, &provider).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => CertificateError::OtherKey,
+            error => CertificateError::UnsupportedKey(error.to_string()),
+        })?;
+        Ok(Self { names, not_before, not_after, key: Arc::new(key) })
+    }
+
+    pub(crate) fn covers(&self, host: &str) -> bool {
+        self.names.iter().any(|name| covers(name, host))
+    }
+
+    /// Whether two thirds of its lifetime have passed, which is when Let's Encrypt recommends a renewal.
+    pub(crate) fn is_due(&self, now: Timestamp) -> bool {
+        now >= self.not_before.after(self.not_after.since(self.not_before) / 3 * 2)
+    }
+
+    pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
+        now > self.not_after
+    }
+}

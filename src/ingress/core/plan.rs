@@ -1,0 +1,277 @@
+//! Derives the routes of a cluster from its apps, and the certificates for them from its secrets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use mesita_api::ingress::labels::{self, Backend, BackendPort};
+use mesita_api::ingress::{Certificate, IngressState, Route};
+use mesita_api::task_labels::ONE_OFF;
+use mesita_base::time::Timestamp;
+use mesita_definitions::{AppEntry, AppSpec, AppVersion, State, ids};
+
+use super::certificate::ServerCertificate;
+
+/// The folder of the secrets in which operators store certificates.
+pub(crate) const OWN_CERTIFICATES: &str = "ingress/certificates/";
+/// The folder of the secrets with certificates from ACME. The host follows.
+pub(crate) const ACME_CERTIFICATES: &str = "ingress/acme/certificates/";
+/// Maximum size of all certificates in use, which each node gets in one message. The rest stay unused.
+const MAX_CERTIFICATE_BYTES: usize = 8 << 20;
+
+/// The routes that apps ask for. It reads each version of an app once.
+#[derive(Debug, Default)]
+pub(crate) struct AppRoutes {
+    state: State,
+    /// Only the apps that have a label of the ingress in some version. The versions are in the order of time.
+    apps: BTreeMap<String, BTreeMap<i64, VersionRoutes>>,
+}
+
+/// What a version of an app asks for.
+#[derive(Clone, Debug, Default)]
+struct VersionRoutes {
+    backends: Vec<Backend>,
+    problems: Vec<String>,
+}
+
+/// A certificate among the secrets.
+#[derive(Clone, Debug)]
+pub(crate) struct StoredCertificate {
+    pub(crate) pem: String,
+    pub(crate) parsed: ServerCertificate,
+}
+
+/// What the plan depends on besides the apps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Inputs<'a> {
+    /// By the names of their secrets.
+    pub(crate) certificates: &'a BTreeMap<String, StoredCertificate>,
+    /// The directory of the ACME server, if there is one.
+    pub(crate) acme: Option<&'a str>,
+    pub(crate) has_local_names: bool,
+    pub(crate) now: Timestamp,
+}
+
+/// What all nodes get, and what the leader has to do.
+#[derive(Debug, Default)]
+pub(crate) struct Plan {
+    /// It has no challenges.
+    pub(crate) state: IngressState,
+    /// The hosts for which a certificate must be ordered.
+    pub(crate) orders: BTreeSet<String>,
+    /// The secrets with certificates from ACME that have expired and have no route.
+    pub(crate) obsolete: Vec<String>,
+    /// What the operator should know.
+    pub(crate) problems: BTreeSet<String>,
+}
+
+/// The first line of a secret with a certificate from ACME. After a change of the server, for example from staging to
+/// production, the certificates of the former one are due.
+pub(crate) fn issuer_line(directory: &str) -> String {
+    format!("Issued by {directory}\n")
+}
+
+impl AppRoutes {
+    /// Follows a change of the apps.
+    pub(crate) fn update(&mut self, state: &State) {
+        for (id, _, entry) in self.state.apps().changes(state.apps()) {
+            let known = self.apps.remove(id).unwrap_or_default();
+            let versions = entry.map(|entry| read_versions(entry, &known)).unwrap_or_default();
+            if versions.values().any(|version| !version.backends.is_empty() || !version.problems.is_empty()) {
+                self.apps.insert(id.clone(), versions);
+            }
+        }
+        self.state = state.clone();
+    }
+
+    pub(crate) fn plan(&self, inputs: Inputs<'_>) -> Plan {
+        let mut plan = Plan::default();
+        let mut used = BTreeSet::new();
+        for (mut route, redirects) in self.routes(inputs.has_local_names, &mut plan.problems) {
+            let found = best_certificate(&route.host, inputs);
+            used.extend(found.map(|(secret, _)| secret));
+            let is_current = |(secret, stored): (&String, &StoredCertificate), directory| match is_own(secret)
+            {
+                true => !stored.parsed.has_expired(inputs.now),
+                false => !stored.parsed.is_due(inputs.now) && stored.pem.starts_with(&issuer_line(directory)),
+            };
+            let acme = inputs.acme.filter(|_| is_public(&route.host));
+            if acme.is_some_and(|directory| !found.is_some_and(|found| is_current(found, directory))) {
+                plan.orders.insert(route.host.clone());
+            } else if let Some((secret, _)) =
+                found.filter(|(_, stored)| stored.parsed.has_expired(inputs.now))
+            {
+                plan.problems
+                    .insert(format!("the certificate in the secret {secret} has expired; replace it"));
+            }
+            route.has_https = found.is_some() || acme.is_some();
+            route.redirects = redirects.unwrap_or(route.has_https);
+            plan.state.routes.push(route);
+        }
+        plan.add_certificates(&used, inputs);
+        if !plan.state.routes.is_empty() {
+            self.state.framework_id().unwrap_or_default().clone_into(&mut plan.state.framework_id);
+        }
+        plan
+    }
+
+    /// The routes, each with what its labels say about redirects. Of two apps that ask for the same route, the one
+    /// that has asked for longer keeps it.
+    fn routes(&self, has_local_names: bool, problems: &mut BTreeSet<String>) -> Vec<(Route, Option<bool>)> {
+        let mut claims = Vec::new();
+        for (app, versions) in &self.apps {
+            let local_name = format!("{}.localhost", ids::reversed(app));
+            for (time, version) in self.versions_in_use(app, versions) {
+                problems
+                    .extend(version.problems.iter().map(|problem| format!("the app {app} has {problem}")));
+                for (backend, (host, path)) in with_routes(version) {
+                    let has_it =
+                        |other: &VersionRoutes| with_routes(other).any(|(_, route)| route == (host, path));
+                    let earlier = versions.range(..time).rev().take_while(|(_, other)| has_it(other));
+                    let since = earlier.last().map_or(time, |(since, _)| *since);
+                    if has_local_names || host != local_name {
+                        let local_name = has_local_names.then(|| local_name.clone());
+                        let (host, path, app) = (host.to_owned(), path.to_owned(), app.clone());
+                        claims.push((
+                            since,
+                            Route { host, path, app, local_name, ..Route::default() },
+                            backend.redirects,
+                        ));
+                    }
+                }
+            }
+        }
+        // The sort is stable, so the current version of an app stays before its earlier ones.
+        claims.sort_by_key(|(since, ..)| *since);
+        let mut owners = BTreeMap::new();
+        let mut routes = Vec::new();
+        for (_, route, redirects) in claims {
+            let Route { host, path, app, .. } = route.clone();
+            match owners.get(&(host.clone(), path.clone())) {
+                None => {
+                    owners.insert((host, path), app);
+                    routes.push((route, redirects));
+                }
+                Some(owner) if *owner == app => {}
+                Some(owner) => {
+                    problems.insert(format!(
+                        "the app {app} gets no requests for {host}{path}, because {owner} has this route; remove it from one of them"
+                    ));
+                }
+            }
+        }
+        routes
+    }
+
+    /// The current version of an app, then those that instances still run.
+    fn versions_in_use<'a>(
+        &self,
+        app: &str,
+        versions: &'a BTreeMap<i64, VersionRoutes>,
+    ) -> impl Iterator<Item = (i64, &'a VersionRoutes)> {
+        let (instances, prefix) = (self.state.instances(), task_prefix(app));
+        let own = instances.keys_after(&prefix).take_while(|id| id.starts_with(&prefix));
+        let mut times: BTreeSet<i64> = own.filter_map(|id| Some(instances.get(id)?.version_ns)).collect();
+        let current = self.state.apps().get(app).map(|entry| entry.current.version_ns);
+        times.retain(|time| Some(*time) != current);
+        current.into_iter().chain(times).filter_map(|time| Some((time, versions.get(&time)?)))
+    }
+}
+
+impl Plan {
+    fn add_certificates(&mut self, used: &BTreeSet<&String>, inputs: Inputs<'_>) {
+        let mut ranked: Vec<_> = inputs.certificates.iter().collect();
+        ranked.sort_by_key(|certificate| rank(*certificate, inputs.now));
+        let mut bytes = 0;
+        for (secret, stored) in ranked {
+            // A route for a wildcard has hosts that only clients name.
+            let is_below_wildcard = || {
+                let mut wildcards = self.state.routes.iter().filter(|route| route.host.starts_with('*'));
+                wildcards.any(|route| {
+                    stored.parsed.names.iter().any(|name| super::hosts::covers(&route.host, name))
+                })
+            };
+            let is_needed = used.contains(secret) || (is_own(secret) && is_below_wildcard());
+            if !is_needed {
+                if !is_own(secret) && stored.parsed.has_expired(inputs.now) {
+                    self.obsolete.push(secret.clone());
+                }
+                continue;
+            }
+            bytes += stored.pem.len();
+            if bytes > MAX_CERTIFICATE_BYTES {
+                self.problems.insert(format!(
+                    "the secret {secret} stays unused: all certificates together may have 8 MiB"
+                ));
+                continue;
+            }
+            self.state.certificates.push(Certificate { secret: secret.clone(), pem: stored.pem.clone() });
+        }
+    }
+}
+
+/// The beginning of the ids of an app's instances and tasks.
+pub(crate) fn task_prefix(app: &str) -> String {
+    format!("{}.instance-", ids::safe(app))
+}
+
+fn with_routes(version: &VersionRoutes) -> impl Iterator<Item = (&Backend, (&str, &str))> {
+    version.backends.iter().flat_map(|backend| backend.routes().map(move |route| (backend, route)))
+}
+
+fn read_versions(entry: &AppEntry, known: &BTreeMap<i64, VersionRoutes>) -> BTreeMap<i64, VersionRoutes> {
+    let read = |version: &AppVersion| {
+        known.get(&version.version_ns).cloned().unwrap_or_else(|| read_version(version))
+    };
+    entry.versions().map(|version| (version.version_ns, read(version))).collect()
+}
+
+/// Whether a definition can have labels of the ingress. This is much faster than parsing it.
+fn mentions_labels(version: &AppVersion) -> bool {
+    std::str::from_utf8(&version.definition).is_ok_and(|text| text.contains("\"HAPROXY_"))
+}
+
+fn read_version(version: &AppVersion) -> VersionRoutes {
+    let mut routes = VersionRoutes::default();
+    let spec = mentions_labels(version).then(|| AppSpec::of_version(version).ok()).flatten();
+    let Some(spec) = spec.filter(|spec| !spec.definition.labels.contains_key(ONE_OFF)) else { return routes };
+    for read in labels::read(spec.definition.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+    {
+        match read {
+            Ok(_) if spec.pod.is_some() => routes.problems.push("no route, because it is a pod".to_owned()),
+            Ok(Backend { port: BackendPort::Index(index), .. }) if index >= spec.ports.len() => {
+                let label = labels::name(index, labels::BACKEND_PORT);
+                routes
+                    .problems
+                    .push(format!("no port with the index {index}; add the port, or the label {label}"));
+            }
+            Ok(backend) => routes.backends.push(backend),
+            Err(error) => routes.problems.push(format!("a wrong label {error}")),
+        }
+    }
+    routes
+}
+
+fn is_own(secret: &str) -> bool {
+    secret.starts_with(OWN_CERTIFICATES)
+}
+
+/// Orders certificates, the best first: valid ones, those of the operator, those that last longer.
+fn rank((secret, stored): (&String, &StoredCertificate), now: Timestamp) -> impl Ord + use<> {
+    let ServerCertificate { not_before, not_after, .. } = stored.parsed;
+    (now > not_after || now < not_before, !is_own(secret), std::cmp::Reverse(not_after))
+}
+
+fn best_certificate<'a>(host: &str, inputs: Inputs<'a>) -> Option<(&'a String, &'a StoredCertificate)> {
+    let own = inputs.certificates.range(OWN_CERTIFICATES.to_owned()..);
+    let ordered = inputs.certificates.get_key_value(&format!("{ACME_CERTIFICATES}{host}"));
+    let valid = own.chain(ordered).filter(|(_, stored)| stored.parsed.covers(host));
+    valid.min_by_key(|certificate| rank(*certificate, inputs.now))
+}
+
+/// Whether an ACME server can check a host with an HTTP-01 challenge.
+fn is_public(host: &str) -> bool {
+    host.contains('.')
+        && !host.contains(['*', '_'])
+        && !host.ends_with(".localhost")
+        && host.parse::<IpAddr>().is_err()
+}

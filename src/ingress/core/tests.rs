@@ -1,0 +1,201 @@
+use std::collections::BTreeMap;
+
+use mesita_base::time::Timestamp;
+use mesita_definitions::{AppVersion, Command, Instance, Reply, State, UnknownKeys, read};
+use serde_json::{Value, json};
+
+use super::certificate::{CertificateError, ServerCertificate};
+use super::hosts::Router;
+use super::plan::{AppRoutes, Inputs, Plan, StoredCertificate, issuer_line};
+use super::request::has_dot_segment;
+
+const ACME: &str = "https://acme.example/directory";
+
+/// A self-signed certificate with its key, valid between the beginnings of two years.
+pub(crate) fn pem(host: &str, from: i32, to: i32) -> String {
+    let mut parameters = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+    (parameters.not_before, parameters.not_after) =
+        (rcgen::date_time_ymd(from, 1, 1), rcgen::date_time_ymd(to, 1, 1));
+    let key = rcgen::KeyPair::generate().unwrap();
+    parameters.self_signed(&key).unwrap().pem() + &key.serialize_pem()
+}
+
+/// A cluster whose apps and certificates a test changes.
+#[derive(Default)]
+struct Cluster {
+    state: State,
+    routes: AppRoutes,
+    certificates: BTreeMap<String, StoredCertificate>,
+    version_ns: i64,
+}
+
+impl Cluster {
+    fn apply(&mut self, command: Command) {
+        assert_eq!(self.state.apply(command, Timestamp::default()), Reply::Done);
+        self.routes.update(&self.state);
+    }
+
+    fn change(&mut self, apps: Vec<AppVersion>, removed: Vec<String>) {
+        let (deployment_id, version) = (self.version_ns.to_string(), Timestamp::from_nanos(self.version_ns));
+        let plan =
+            mesita_definitions::Plan { deployment_id, version, apps, removed, ..plan_without_changes() };
+        self.apply(Command::Put(Box::new(plan)));
+    }
+
+    fn deploy(&mut self, id: &str, labels: &Value) {
+        self.version_ns += 1;
+        let app = read(&json!({ "id": id, "cmd": "serve", "labels": labels }), UnknownKeys::Refuse).unwrap();
+        let (id, definition) = (id.to_owned(), serde_json::to_vec(&app).unwrap());
+        self.change(
+            vec![AppVersion { id, version_ns: self.version_ns, definition, ..Default::default() }],
+            Vec::new(),
+        );
+    }
+
+    fn store(&mut self, secret: &str, pem: String) {
+        let parsed = ServerCertificate::parse(&pem).unwrap();
+        self.certificates.insert(format!("ingress/{secret}"), StoredCertificate { pem, parsed });
+    }
+
+    fn plan(&self, acme: Option<&str>, year: u32) -> Plan {
+        let now = Timestamp::parse_rfc3339(&format!("{year}-06-01T00:00:00Z")).unwrap();
+        self.routes.plan(Inputs { certificates: &self.certificates, acme, has_local_names: false, now })
+    }
+
+    fn routes(&self) -> Vec<String> {
+        let routes = self.plan(None, 2030).state.routes;
+        routes.iter().map(|route| format!("{}{} {}", route.host, route.path, route.app)).collect()
+    }
+}
+
+fn plan_without_changes() -> mesita_definitions::Plan {
+    mesita_definitions::Plan {
+        deployment_id: String::new(),
+        version: Timestamp::default(),
+        apps: Vec::new(),
+        removed: Vec::new(),
+        steps: Vec::new(),
+        force: true,
+        create: false,
+        group_changes: None,
+        release: None,
+    }
+}
+
+fn host(host: &str) -> Value {
+    json!({ "HAPROXY_0_VHOST": host })
+}
+
+#[test]
+fn the_app_that_had_a_route_first_keeps_it() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("/shop", &host("a.example"));
+    cluster.deploy("/copy", &host("a.example,b.example"));
+    cluster.deploy("/shop", &json!({ "HAPROXY_0_VHOST": "a.example", "release": "2" }));
+    assert_eq!(cluster.routes(), ["a.example /shop", "b.example /copy"]);
+    let problems = cluster.plan(None, 2030).problems;
+    assert!(
+        problems.first().unwrap().starts_with("the app /copy gets no requests for a.example, because /shop")
+    );
+    cluster.change(Vec::new(), vec!["/shop".to_owned()]);
+    assert_eq!(cluster.routes(), ["a.example /copy", "b.example /copy"]);
+}
+
+#[test]
+fn a_former_route_stays_while_an_instance_serves_it() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("/web", &host("old.example"));
+    let (instance_id, app_id) = ("web.instance-1".to_owned(), "/web".to_owned());
+    let instance = Instance { instance_id: instance_id.clone(), app_id, version_ns: 1, ..Default::default() };
+    cluster.apply(Command::RecordInstance(Box::new(instance)));
+    cluster.deploy("/web", &host("new.example"));
+    assert_eq!(cluster.routes(), ["old.example /web", "new.example /web"]);
+    cluster.apply(Command::Forget { instance_id });
+    assert_eq!(cluster.routes(), ["new.example /web"]);
+}
+
+#[test]
+fn wrong_labels_cost_only_their_own_route() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("/web", &json!({ "HAPROXY_0_VHOST": "a.example", "HAPROXY_1_VHOST": "b.example" }));
+    cluster.deploy("/bad", &host("a.example/\u{1b}[2J"));
+    cluster.deploy("/only/dev", &host("dev.only.localhost"));
+    assert_eq!(cluster.routes(), ["a.example /web"]);
+    let problems = Vec::from_iter(cluster.plan(None, 2030).problems);
+    assert!(
+        problems[0].contains(r#"/bad has a wrong label HAPROXY_0_VHOST: "a.example/\u{1b}[2J""#),
+        "{problems:?}"
+    );
+    assert!(problems[1].contains("/web has no port with the index 1"), "{problems:?}");
+}
+
+#[test]
+fn certificates_are_ordered_when_they_are_missing_or_due() {
+    let mut cluster = Cluster::default();
+    cluster.deploy("/web", &host("a.example,www.own.example,*.b.example,intranet,10.0.0.1,x.localhost"));
+    let orders = |cluster: &Cluster, acme, year| Vec::from_iter(cluster.plan(acme, year).orders).join(" ");
+    assert_eq!(orders(&cluster, None, 2030), "", "ACME is off");
+    assert!(cluster.plan(None, 2030).state.routes.iter().all(|route| !route.has_https && !route.redirects));
+    assert_eq!(orders(&cluster, Some(ACME), 2030), "a.example www.own.example");
+    cluster.store("certificates/own", pem("*.own.example", 2030, 2033));
+    cluster.store("acme/certificates/a.example", issuer_line(ACME) + &pem("a.example", 2030, 2033));
+    cluster.store("acme/certificates/gone.example", pem("gone.example", 2030, 2031));
+    assert_eq!(orders(&cluster, Some(ACME), 2031), "");
+    assert_eq!(orders(&cluster, Some("https://other.example/"), 2031), "a.example");
+    assert_eq!(orders(&cluster, Some(ACME), 2032), "a.example", "a third of its lifetime is left");
+    assert_eq!(orders(&cluster, Some(ACME), 2033), "a.example www.own.example");
+    let plan = cluster.plan(None, 2031);
+    let used: Vec<&str> =
+        plan.state.certificates.iter().map(|certificate| certificate.secret.as_str()).collect();
+    assert_eq!(used, ["ingress/certificates/own", "ingress/acme/certificates/a.example"]);
+    assert_eq!(plan.obsolete, ["ingress/acme/certificates/gone.example"]);
+    assert!(plan.state.routes[1].redirects && !format!("{plan:?}").contains("PRIVATE"));
+    assert!(
+        cluster
+            .plan(None, 2033)
+            .problems
+            .iter()
+            .any(|problem| problem.contains("certificates/own has expired"))
+    );
+}
+
+#[test]
+fn a_certificate_needs_its_own_key() {
+    let [one, other] = [(); 2].map(|()| pem("a.example", 2030, 2031));
+    let split = |pem: &str| pem.find("-----BEGIN PRIVATE").unwrap();
+    let ((certificate, key), other_key) = (one.split_at(split(&one)), &other[split(&other)..]);
+    let error = |pem: &str| ServerCertificate::parse(pem).err();
+    assert_eq!(error(&format!("{key}{certificate}")), None);
+    assert_eq!(error(certificate), Some(CertificateError::NoKey));
+    assert_eq!(error(key), Some(CertificateError::NoCertificate));
+    assert_eq!(error(&format!("{certificate}{other_key}")), Some(CertificateError::OtherKey));
+}
+
+#[test]
+fn a_host_comes_before_its_wildcard() {
+    let mut router = Router::default();
+    for (number, (host, path)) in
+        [("*.example", ""), ("a.example", "/a"), ("a.example", "/a/b")].into_iter().enumerate()
+    {
+        router.add(host, path, number);
+    }
+    let find = |host, path| router.find(host, path).map(|(_, number)| *number);
+    let found = [
+        find("a.example", "/a/bc"),
+        find("a.example", "/a/b/"),
+        find("a.example", "/"),
+        find("b.example", "/a"),
+    ];
+    assert_eq!(found, [Some(1), Some(2), Some(0), Some(0)]);
+    assert_eq!([find("example", "/"), find("x.a.example", "/")], [None, None]);
+}
+
+#[test]
+fn dot_segments_are_found_in_every_spelling() {
+    for path in ["/a/..", "/a/./b", "/a/%2E%2e/b", "/a/..%2Fb", "/a/..\\b", "/a/..;x/b"] {
+        assert!(has_dot_segment(path), "{path}");
+    }
+    for path in ["/a/.well-known", "/a/b..c", "/a/...", "/a/b%2Fc.txt"] {
+        assert!(!has_dot_segment(path), "{path}");
+    }
+}

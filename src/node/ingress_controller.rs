@@ -1,0 +1,90 @@
+//! Runs the controller of the ingress while a master leads. It publishes routes and certificates in the directory.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use mesita_api::discovery::DirectoryChange;
+use mesita_api::ingress::IngressState;
+use mesita_api::interfaces::MarathonApi;
+use mesita_api::marathon::{MarathonError, Request, SecretRequest};
+use mesita_api::secrets::SecretValue;
+use mesita_base::clock::SystemClock;
+use mesita_base::spawn::BackgroundJobs;
+use mesita_definitions::State;
+use mesita_ingress::{Cluster, Controller};
+use mesita_network::discovery;
+use mesita_registry::run::{Leadership, Registry};
+
+use super::master::Environment;
+
+/// The master on which the controller runs.
+struct OwnMaster {
+    registry: Registry,
+    services: Arc<dyn MarathonApi>,
+    directory: discovery::run::Handle,
+}
+
+/// Starts the background job of one master.
+pub(super) fn start(
+    jobs: &mut BackgroundJobs,
+    environment: &Environment,
+    registry: &Registry,
+    services: Arc<dyn MarathonApi>,
+    clock: &Arc<SystemClock>,
+) {
+    let (config, keys) = (environment.config.ingress.clone(), environment.secret_keys.clone());
+    let (registry, clock, mut shutdown) = (registry.clone(), Arc::clone(clock), jobs.shutdown());
+    let master = Arc::new(OwnMaster {
+        registry: registry.clone(),
+        services,
+        directory: environment.directory.clone(),
+    });
+    let leading = async move {
+        let mut leadership = registry.watch_leadership();
+        loop {
+            let current = *leadership.borrow_and_update();
+            let controlling = async {
+                if matches!(current, Leadership::Leader { .. }) {
+                    let controller =
+                        Controller::new(config.clone(), master.clone(), keys.clone(), clock.clone());
+                    Box::pin(controller.run(registry.watch())).await;
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                // A master that has stopped leading must not overwrite what the next leader says.
+                biased;
+                has_stopped = async { leadership.wait_for(|next| *next != current).await.is_err() } => if has_stopped { return },
+                () = controlling => {}
+            }
+        }
+    };
+    jobs.spawn("ingress controller", async move {
+        tokio::select! {
+            () = leading => {}
+            () = shutdown.requested() => {}
+        }
+        Ok(())
+    });
+}
+
+#[async_trait]
+impl Cluster for OwnMaster {
+    fn state(&self) -> Arc<State> {
+        Arc::clone(self.registry.view().service())
+    }
+
+    async fn set_secret(&self, name: &str, value: Vec<u8>, is_new: bool) -> Result<(), MarathonError> {
+        let request = SecretRequest::Set { name: name.to_owned(), value: SecretValue::new(value), is_new };
+        self.services.call(Request::Secrets(request), None).await.map(drop)
+    }
+
+    async fn remove_secret(&self, name: &str) -> Result<(), MarathonError> {
+        let request = SecretRequest::Remove { name: name.to_owned(), force: false };
+        self.services.call(Request::Secrets(request), None).await.map(drop)
+    }
+
+    fn publish(&self, state: Arc<IngressState>) {
+        self.directory.apply(vec![DirectoryChange::Ingress(state)]);
+    }
+}
