@@ -24,7 +24,7 @@ use crate::project::compose_apps::config_hash;
 const DIGEST_DIGITS: usize = 12;
 
 /// The builds of a project.
-pub(super) struct Builds {
+pub(super) struct ImageBuilds {
     /// The name that the project has outside of tests.
     project: String,
     /// The services that have a build.
@@ -33,7 +33,7 @@ pub(super) struct Builds {
     pub(super) names: BTreeMap<String, String>,
 }
 
-impl Builds {
+impl ImageBuilds {
     /// Takes the builds out of a project, whose services then name the results. Reads the build contexts, and so blocks.
     pub(super) fn take_from(project: &mut Project) -> Self {
         let mut services = project.services.clone();
@@ -134,7 +134,7 @@ mod tests {
         let image = |argument: &str| {
             let mut project =
                 ProjectOptions::new(folder.path()).var("A", argument).load().expect("valid").project;
-            Builds::take_from(&mut project);
+            ImageBuilds::take_from(&mut project);
             assert_eq!(project.services["web"].image, project.services["job"].image);
             project.services["web"].image.clone().expect("a name")
         };

@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::addresses::PortRange;
 use super::error::ProjectError;
-use super::record::Record;
+use super::record::ProjectRecord;
 use super::remote::RemoteProject;
 use crate::project::generated_files::GeneratedFiles;
 use crate::services::faults::{FaultClient, affecting};
@@ -19,9 +19,9 @@ use crate::{ClientError, Reporter};
 const DELETE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Everything that exists for one project.
-pub(super) struct Ownership {
+pub(super) struct OwnedProject {
     remote: RemoteProject,
-    pub(super) record: Record,
+    pub(super) record: ProjectRecord,
     pub(super) ports: Option<PortRange>,
     /// Runs what must go on while the test blocks its own thread: the forwarding of connections, and the removal.
     pub(super) runtime: Handle,
@@ -31,10 +31,10 @@ pub(super) struct Ownership {
     has_ended: bool,
 }
 
-impl Ownership {
+impl OwnedProject {
     pub(super) fn new(
         remote: RemoteProject,
-        record: Record,
+        record: ProjectRecord,
         ports: Option<PortRange>,
         reporter: Arc<dyn Reporter + Send>,
     ) -> Result<Self, ProjectError> {
@@ -96,7 +96,7 @@ impl Ownership {
     }
 }
 
-impl Drop for Ownership {
+impl Drop for OwnedProject {
     fn drop(&mut self) {
         if !self.has_ended {
             let (runtime, is_panicking) = (self.runtime.clone(), std::thread::panicking());

@@ -12,7 +12,7 @@ use super::checkpoint::{self, RestoreScope};
 use super::deployment::Deployment;
 use super::error::ProjectError;
 use super::faults::{self, Link};
-use super::ownership::Ownership;
+use super::ownership::OwnedProject;
 use super::service::Service;
 
 /// A compose project that runs for one test, with a name, ports, networks and volumes of its own.
@@ -21,7 +21,7 @@ use super::service::Service;
 #[must_use = "dropping a project removes it"]
 pub struct Project {
     deployment: SharedDeployment,
-    ownership: Ownership,
+    ownership: OwnedProject,
     warnings: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ pub struct Checkpoint {
 }
 
 impl Project {
-    pub(super) fn new(deployment: Deployment, ownership: Ownership, warnings: Vec<String>) -> Self {
+    pub(super) fn new(deployment: Deployment, ownership: OwnedProject, warnings: Vec<String>) -> Self {
         Self { deployment: SharedDeployment(Arc::new(deployment)), ownership, warnings }
     }
 

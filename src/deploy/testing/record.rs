@@ -29,12 +29,12 @@ use crate::local::record::EngineChoice;
 use crate::project::generated_files::GeneratedFiles;
 use crate::project::volumes::remove_from_engine;
 
-/// The file with the [`Record`], in the directory of a project.
+/// The file with the [`ProjectRecord`], in the directory of a project.
 const RECORD_FILE: &str = "project.json";
 
 /// What is needed to remove the project of a test.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct ProjectRecord {
     /// The name of the project.
     pub(super) name: String,
     /// The folder of its compose file.
@@ -50,7 +50,7 @@ pub(super) struct Record {
     pub(super) directory: PathBuf,
 }
 
-impl Record {
+impl ProjectRecord {
     /// Records that this process owns a project.
     pub(super) fn create(
         name: &str,
@@ -138,18 +138,20 @@ pub(super) async fn lock_builds() -> Result<File, ProjectError> {
 
 /// The number of projects that tests have.
 pub(super) fn count() -> usize {
-    Record::all().len()
+    ProjectRecord::all().len()
 }
 
 /// The built images that the projects of tests use.
 pub(super) fn used_images() -> BTreeSet<String> {
-    Record::all().into_iter().flat_map(|record| record.images).collect()
+    ProjectRecord::all().into_iter().flat_map(|record| record.images).collect()
 }
 
 /// Removes the projects of processes that were killed, with the temporary directories of their clusters. Returns what stays.
 pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> {
     let (here, mut problems) = (owner::place(), Vec::new());
-    for record in Record::all().iter().filter(|record| owner::look(&record.directory, &here) == Owner::Gone) {
+    for record in
+        ProjectRecord::all().iter().filter(|record| owner::look(&record.directory, &here) == Owner::Gone)
+    {
         // Of the tests that start at the same time, one is enough.
         let Some(_turn) =
             File::open(record.directory.join(RECORD_FILE)).ok().filter(|file| file.try_lock().is_ok())

@@ -14,12 +14,12 @@ use serde_json::{Value, json};
 use super::addresses::{Forwarder, PortRange};
 use super::deployment::Deployment;
 use super::error::ProjectError;
-use super::images::Builds;
+use super::images::ImageBuilds;
 use super::isolation::{Isolation, isolate};
 use super::options::ProjectOptions;
-use super::ownership::Ownership;
+use super::ownership::OwnedProject;
 use super::project::Project;
-use super::record::{self, Record};
+use super::record::{self, ProjectRecord};
 use super::remote::RemoteProject;
 use crate::Reporter;
 use crate::cluster::target::Target;
@@ -61,8 +61,8 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
     // Podman cannot choose from a range. Without one, containers get ports of their agents.
     let ports = if is_podman().await.map_err(ProjectError::of_request)? { None } else { PortRange::claim() };
     let images = builds.names.values().cloned().collect();
-    let record = Record::create(&project.name, &project.folder, &cluster.data_dir, images)?;
-    let ownership = Ownership::new(remote.clone(), record, ports, Arc::clone(&cluster.reporter))?;
+    let record = ProjectRecord::create(&project.name, &project.folder, &cluster.data_dir, images)?;
+    let ownership = OwnedProject::new(remote.clone(), record, ports, Arc::clone(&cluster.reporter))?;
     let started = async {
         builds.provide(&remote.engine.client, reporter).await?;
         let mut apply = request(&loaded, reporter).await?;
@@ -89,9 +89,9 @@ pub async fn up(cluster: &TestCluster, options: ProjectOptions) -> Result<Projec
 }
 
 /// Reads and isolates the project. Blocks.
-fn read(options: &ProjectOptions) -> Result<(Loaded, Builds, Vec<String>), ProjectError> {
+fn read(options: &ProjectOptions) -> Result<(Loaded, ImageBuilds, Vec<String>), ProjectError> {
     let mut loaded = options.load()?;
-    let builds = Builds::take_from(&mut loaded.project);
+    let builds = ImageBuilds::take_from(&mut loaded.project);
     let name = format!("{:.MAX_NAME_CHARACTERS$}-{:08x}", loaded.project.name, rand::random::<u32>());
     let isolation = Isolation { name: &name, published: &options.published, is_empty: &is_empty };
     let warnings = isolate(&mut loaded.project, &isolation);
@@ -127,7 +127,7 @@ fn adapt_health_check(app: &mut Value) -> Result<(), ProjectError> {
 }
 
 /// Applies the request. While other tests hold all addresses of the engine, it waits for them.
-async fn deploy(ownership: &Ownership, remote: &RemoteProject, apply: &Apply) -> Result<(), ProjectError> {
+async fn deploy(ownership: &OwnedProject, remote: &RemoteProject, apply: &Apply) -> Result<(), ProjectError> {
     loop {
         match remote.release(ProjectChange::Apply(apply.clone())).await {
             Err(ProjectError::Failed { problem, .. })
