@@ -15,3 +15,6 @@ pub const OWN_TOKEN: &str = "api-token";
 
 /// Path on a master below which it passes on calls to its agents, by agent id.
 pub const AGENTS_PATH: &str = "/mesita/v1/agents";
+
+/// Path at which a master of a `mesita node` cluster names the digest of the certificate authority.
+pub const AUTHORITY_PATH: &str = "/mesita/v1/authority";

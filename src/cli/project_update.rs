@@ -99,7 +99,7 @@ pub(crate) fn interrupted(printer: Printer) -> Exit {
 
 /// The ready line of `dev` for a cluster of another process. Its `pid` is this process, which the caller may end.
 fn ready_line(target: &Target) -> String {
-    let base = format!("http://{}", target.address());
+    let base = target.url().unwrap_or_else(|| target.address());
     let mut line = target::running_at(target).map_or_else(
         || json!({ "schema": 1, "event": "ready", "masters": [base], "agents": [], "marathon": base }),
         |cluster| Value::Object(cluster.ready),

@@ -1,19 +1,16 @@
 //! HTTP clients for programs outside of the cluster, which implement the interfaces of [`mesita_api::interfaces`].
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use mesita_api::ApiError;
 use mesita_api::config::{MASTER_PORT, PEER_PORT};
@@ -27,10 +24,14 @@ use mesita_api::recordio::Decoder;
 use mesita_api::v1::{agent, master, scheduler};
 use mesita_base::id::AgentId;
 use mesita_base::text::{root_cause, url_without_password, without_passwords};
-use mesita_crypto::tls_client::{self, Connector};
+use mesita_crypto::tls_client;
 use prost::Message as _;
 use serde_json::Value;
 use tokio::sync::mpsc;
+
+use super::dialer::{Connector, Dialer};
+use super::token::bearer;
+pub use super::token::{FindToken, Token};
 
 /// Events that a client buffers for a slow reader. The server closes the stream of a reader that stays too slow.
 const EVENT_BUFFER: usize = 1_024;
@@ -53,56 +54,15 @@ type Content = (&'static str, Bytes);
 /// An HTTP client of one server.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
+    /// The beginning of the URL of each request.
     pub(super) base: String,
+    /// What messages call the server.
+    shown_base: String,
     timeout: Duration,
-    client: Client<Connector<HttpConnector>, Full<Bytes>>,
+    client: Client<tls_client::Connector<Connector>, Full<Bytes>>,
     pub(super) token: Token,
     /// The content type that requests ask for.
     accepted: &'static str,
-}
-
-/// The API token or the login of a client, or a way to find the token.
-#[derive(Clone, Debug, Default)]
-pub struct Token {
-    /// The value of the header `Authorization`. If one clone of a client finds the token, the others use it, too.
-    pub(super) authorization: Arc<OnceLock<String>>,
-    /// Reads the token from the file that a server on the same machine names, if the client can trust that server.
-    find: Option<FindToken>,
-}
-
-/// Reads the token from the file that the server at a base URL named. The error says why the client refuses to do so.
-pub type FindToken = fn(&str, &Path) -> Result<String, String>;
-
-impl Token {
-    /// Uses `token`.
-    #[must_use]
-    pub fn given(token: String) -> Self {
-        Self { authorization: Arc::new(OnceLock::from(bearer(&token))), find: None }
-    }
-
-    /// Uses a login with basic authentication instead of a token.
-    #[must_use]
-    pub fn login(user: &str, password: &str) -> Self {
-        let login = format!("Basic {}", STANDARD.encode(format!("{user}:{password}")));
-        Self { authorization: Arc::new(OnceLock::from(login)), find: None }
-    }
-
-    /// Calls `find` for the server's own token as soon as the server asks for one.
-    #[must_use]
-    pub fn found_by(find: FindToken) -> Self {
-        Self { authorization: Arc::default(), find: Some(find) }
-    }
-
-    /// The token for another server of the same cluster. A token that a client has found belongs to one server, so the
-    /// client finds that of the other server itself.
-    #[must_use]
-    pub fn for_other_server(&self) -> Self {
-        self.find.map_or_else(|| self.clone(), Self::found_by)
-    }
-}
-
-fn bearer(token: &str) -> String {
-    format!("Bearer {token}")
 }
 
 /// A response with any status.
@@ -176,6 +136,28 @@ impl HttpClient {
     /// # Errors
     /// `base` is neither an `http://` nor an `https://` address, or this machine has no trusted authorities for it.
     pub fn new(base: &str, timeout: Duration) -> Result<Self, ApiError> {
+        let mut tcp = tls_client::tcp();
+        tcp.set_keepalive(Some(IDLE_TIMEOUT));
+        Self::with_connector(base, timeout, Connector::Tcp(tcp))
+    }
+
+    /// A client of the server to which `dialer` leads. Its calls begin at `path`, and messages call the server `name`.
+    ///
+    /// # Errors
+    /// `path` is not valid in a URL.
+    pub fn through(
+        dialer: Arc<dyn Dialer>,
+        name: &str,
+        path: &str,
+        timeout: Duration,
+    ) -> Result<Self, ApiError> {
+        // Every listener serves this host name.
+        let client =
+            Self::with_connector(&format!("http://localhost{path}"), timeout, Connector::Dialer(dialer))?;
+        Ok(Self { shown_base: name.to_owned(), ..client })
+    }
+
+    fn with_connector(base: &str, timeout: Duration, connector: Connector) -> Result<Self, ApiError> {
         let base = base.trim_end_matches('/').to_owned();
         let wrong =
             |problem: &str| ApiError::Unreachable(format!("{:?} {problem}", url_without_password(&base)));
@@ -185,17 +167,12 @@ impl HttpClient {
         }
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        let mut tcp = tls_client::tcp();
-        tcp.set_keepalive(Some(IDLE_TIMEOUT));
         let client = client.build(
-            tls_client::connector(tcp, &uri).map_err(|error| ApiError::Unreachable(error.to_string()))?,
+            tls_client::connector(connector, &uri)
+                .map_err(|error| ApiError::Unreachable(error.to_string()))?,
         );
-        Ok(Self { base, timeout, client, token: Token::default(), accepted: JSON })
-    }
-
-    /// The base URL for messages.
-    fn shown_base(&self) -> String {
-        without_passwords(&self.base)
+        let shown_base = without_passwords(&base);
+        Ok(Self { base, shown_base, timeout, client, token: Token::default(), accepted: JSON })
     }
 
     /// The same client with a token.
@@ -275,7 +252,7 @@ impl HttpClient {
         tokio::time::timeout(self.timeout, work).await.unwrap_or_else(|_| {
             Err(ApiError::Unreachable(format!(
                 "{} did not answer within {} s",
-                self.shown_base(),
+                self.shown_base,
                 self.timeout.as_secs()
             )))
         })
@@ -303,7 +280,7 @@ impl HttpClient {
         let known = self.token.authorization.get();
         let response = self.request_once(method.clone(), path, body.clone(), stream_id).await?;
         let file = response.headers().get(TOKEN_FILE).and_then(|file| file.to_str().ok());
-        let (Some(find), Some(file), None) = (self.token.find, file, known) else {
+        let (Some(find), Some(file), None) = (&self.token.find, file, known) else {
             return Ok(response);
         };
         if response.status() != StatusCode::UNAUTHORIZED {
@@ -349,11 +326,11 @@ impl HttpClient {
         if cause.and_then(|cause| cause.downcast_ref::<hyper::Error>()).is_some_and(hyper::Error::is_parse) {
             return ApiError::Unreachable(format!(
                 "what listens at {} does not speak HTTP. Use the port of the Mesos API (default {MASTER_PORT}); the peer port (default {PEER_PORT}) is for other nodes only",
-                self.shown_base()
+                self.shown_base
             ));
         }
         let cause = cause.map_or_else(|| error.to_string(), ToString::to_string);
-        ApiError::Unreachable(format!("no server answers at {}: {cause}", self.shown_base()))
+        ApiError::Unreachable(format!("no server answers at {}: {cause}", self.shown_base))
     }
 
     /// Sends a POST request whose response is a stream. Only the head of the response must arrive now.
@@ -391,7 +368,7 @@ impl HttpClient {
         tokio::time::timeout(self.timeout, work).await.unwrap_or_else(|_| {
             Err(ApiError::Unreachable(format!(
                 "{} did not answer within {} s",
-                self.shown_base(),
+                self.shown_base,
                 self.timeout.as_secs()
             )))
         })

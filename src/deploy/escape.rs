@@ -1,4 +1,4 @@
-//! Makes foreign text, such as the output of a task, safe for a terminal.
+//! Makes foreign text, such as the output of a task, safe for a terminal or a shell.
 
 use std::ops::RangeInclusive;
 
@@ -14,6 +14,18 @@ pub fn is_dangerous(letter: char) -> bool {
         '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
     );
     (letter.is_control() && letter != '\t') || turns_text || matches!(letter, '\u{2028}' | '\u{2029}')
+}
+
+/// Joins words to a command that a shell splits into the same words.
+pub fn shell_command<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:=@%+,".contains(letter);
+    let quoted = words.into_iter().map(|word| {
+        if !word.is_empty() && word.chars().all(is_plain) {
+            return word.to_owned();
+        }
+        format!("'{}'", word.replace('\'', r"'\''"))
+    });
+    quoted.collect::<Vec<_>>().join(" ")
 }
 
 /// Escapes a single line, and removes its colours.

@@ -24,6 +24,16 @@ pub enum StartError {
         /// The error of the operating system.
         source: io::Error,
     },
+    /// The file with the certificate for the TLS listener cannot be used.
+    #[error(
+        "tls.certificate: {path} cannot be used: {source}. Put the chain of certificates and its key into it, in PEM"
+    )]
+    ApiCertificate {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
     /// The data directory cannot be used.
     #[error(
         "cannot use {path} for data: {source}. Make it writable for this user, or choose another with --data-dir"

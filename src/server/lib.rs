@@ -42,6 +42,7 @@ mod serve;
 mod serve_tests;
 #[cfg(test)]
 mod tests;
+mod tls_api;
 #[cfg(feature = "tls")]
 mod to_leader;
 mod unbuilt;
@@ -70,6 +71,7 @@ pub use page::Page;
 #[cfg(feature = "tls")]
 pub use page::PageLogins;
 pub use serve::{Limits, serve};
+pub use tls_api::{TlsAcceptor, serve_with_tls};
 #[cfg(feature = "tls")]
 pub use to_leader::{ToLeader, forwarding};
 

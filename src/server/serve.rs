@@ -14,6 +14,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use mesita_api::access::is_mesos_api;
+use mesita_api::interfaces::ByteStream;
 use mesita_base::connections::{ConnectionLimits, Connections, Place};
 use mesita_base::spawn::Shutdown;
 use mesita_os::host;
@@ -25,6 +26,7 @@ use super::access::{self, Access, Connection};
 use super::body::{AnswerBody, BodyTimeLimit, RequestBody};
 use super::client_stream::{Answering, ClientStream, Requests};
 use super::error::text;
+use super::tls_api::TlsAcceptor;
 use super::write_turns::WriteTurns;
 use super::{guard, path};
 
@@ -92,7 +94,7 @@ pub async fn serve(
     limits: Limits,
     hostnames: &[String],
     access: Access,
-    mut shutdown: Shutdown,
+    shutdown: Shutdown,
 ) -> io::Result<()> {
     let hosts = guard::Hosts::new(hostnames, host::name());
     // The last layer runs first.
@@ -100,6 +102,19 @@ pub async fn serve(
         .layer(from_fn(guard::keep_secrets))
         .layer(from_fn_with_state(access.clone(), access::check))
         .layer(from_fn_with_state(hosts, guard::check));
+    accept(listener, router, limits, &access, None, shutdown).await;
+    Ok(())
+}
+
+/// Accepts connections until the shutdown. `router` must check the access itself.
+pub(super) async fn accept(
+    listener: TcpListener,
+    router: Router,
+    limits: Limits,
+    access: &Access,
+    tls: Option<Arc<dyn TlsAcceptor>>,
+    mut shutdown: Shutdown,
+) {
     let connections = Connections::new("API's listener", limits.connections);
     let turns = WriteTurns::new(host::spare_processors());
     // The end of this function drops the sender, which tells the connections.
@@ -107,7 +122,7 @@ pub async fn serve(
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            () = shutdown.requested() => return Ok(()),
+            () = shutdown.requested() => return,
         };
         let (stream, client) = match accepted {
             Ok(accepted) => accepted,
@@ -123,9 +138,9 @@ pub async fn serve(
         let _ = stream.set_nodelay(true);
         // Above the limit, the connection closes at once, and `admit` logs the reason.
         if let Some(place) = connections.admit(client.ip()) {
-            let peer = Connection::of(&stream, &access).await;
+            let peer = Connection::of(&stream, access).await;
             tokio::spawn(connection(
-                (stream, turns.clone()),
+                (stream, turns.clone(), tls.clone()),
                 (peer, place),
                 router.clone(),
                 limits,
@@ -136,7 +151,7 @@ pub async fn serve(
 }
 
 async fn connection(
-    (stream, turns): (TcpStream, WriteTurns),
+    (stream, turns, tls): (TcpStream, WriteTurns, Option<Arc<dyn TlsAcceptor>>),
     (peer, place): (Connection, Arc<Place>),
     router: Router,
     limits: Limits,
@@ -144,6 +159,17 @@ async fn connection(
 ) {
     let requests = Requests::new(&place);
     let stream = ClientStream::new(stream, Arc::clone(&place), Arc::clone(&requests), limits, turns);
+    let mut stream: Box<dyn ByteStream> = Box::new(stream);
+    // The time limit for the first head includes the handshake.
+    if let Some(tls) = tls {
+        stream = tokio::select! {
+            accepted = tls.accept(stream) => match accepted {
+                Ok(stream) => stream,
+                Err(error) => return tracing::debug!(%error, "a TLS handshake failed"),
+            },
+            () = place.closed() => return,
+        };
+    }
     let in_service = Arc::clone(&requests);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());

@@ -83,6 +83,7 @@ mod reaping;
 mod recovery;
 mod registry;
 mod releases;
+mod remote;
 mod removal;
 mod secrets;
 mod services;

@@ -22,7 +22,7 @@ pub(crate) struct Ui {
 
 /// Prints the address of the page, and opens it in the browser if the user has one here.
 pub(crate) async fn ui(arguments: &Ui, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
-    let page = format!("http://{}/", target.address());
+    let page = format!("{}/", target.url().ok_or_else(|| no_way_for_browsers(target))?);
     let code = login_code(target).await?;
     let address = match &code {
         Some(code) => format!("{page}#code={code}"),
@@ -45,6 +45,13 @@ pub(crate) async fn ui(arguments: &Ui, target: &Target, printer: Printer) -> Res
         open(&address);
     }
     Ok(Exit::Ok)
+}
+
+fn no_way_for_browsers(target: &Target) -> ClientError {
+    ClientError::with(Exit::Usage, format!("a browser cannot use the address {}", target.address())).hint(format!(
+        "run `ssh -L 5050:127.0.0.1:5050 {}`, and `sudo mesita ui` there; or give the node a `tls.certificate`",
+        target.host()
+    ))
 }
 
 /// A one-time code with which the page logs in. None if the cluster requires no token.

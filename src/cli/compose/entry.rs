@@ -196,6 +196,7 @@ fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings), Cl
     config_layers::add_environment(own, &mut layers)?;
     config_layers::add_files(own, &mut layers)?;
     let mut global = Global::new(&own.global, &layers.effective(NodeCommand::Node));
+    global.use_context(&own.global)?;
     match flags.ansi.as_deref() {
         Some("never") => global.color = Color::Never,
         Some("always") => global.color = Color::Always,

@@ -1,18 +1,28 @@
 //! The options that every command has.
 
+use std::env;
+
 use clap::Args;
+use mesita_deploy::cluster::contexts::{Contexts, DEFAULT_CONTEXT};
 use mesita_deploy::cluster::options::ClusterOptions;
+use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::{self, Settings};
 
 use super::flags::{Flags, GlobalKeys};
 use crate::output::Printer;
 use crate::output::formats::{Color, Format, LogFormat};
 
+/// The variable that names a context.
+const CONTEXT_VARIABLE: &str = "MESITA_CONTEXT";
+
 /// Options that every command accepts.
 #[derive(Debug, Args)]
 pub(crate) struct GlobalArgs {
     #[command(flatten)]
     pub(crate) flags: Flags<GlobalKeys>,
+    /// Context of the cluster to talk to (`mesita context`) [default: `--addr`, else MESITA_CONTEXT, else the current one].
+    #[arg(long = "context", global = true, value_name = "NAME", id = "cluster_context")]
+    pub(crate) context: Option<String>,
     /// Print JSON. Short for `--output json`.
     #[arg(long, global = true)]
     pub(crate) json: bool,
@@ -48,6 +58,7 @@ impl Global {
                 token_file: settings
                     .set(&settings::TOKEN_FILE)
                     .map(|setting| (setting.value.to_string(), setting.source.to_string())),
+                context_token: None,
             },
             output: word(settings, &settings::OUTPUT, Format::Table),
             quiet: arguments.quiet,
@@ -58,6 +69,31 @@ impl Global {
             ),
             log_format: word(settings, &settings::LOG_FORMAT, LogFormat::Text),
         }
+    }
+
+    /// Takes the address and the token from the context that applies. Only the flag `--context` overrides an address, so
+    /// commands under `mesita with` stay with its cluster.
+    ///
+    /// # Errors
+    /// The context does not exist, or the command line names both a context and an address.
+    pub(crate) fn use_context(&mut self, arguments: &GlobalArgs) -> Result<(), ClientError> {
+        if arguments.context.is_some() && arguments.flags.has(&settings::ADDR) {
+            return Err(ClientError::with(Exit::Usage, "--context and --addr both name a cluster")
+                .hint("give one of them"));
+        }
+        let variable = || env::var(CONTEXT_VARIABLE).ok().filter(|name| !name.is_empty());
+        let name = arguments.context.clone().or_else(variable);
+        if name.as_deref() == Some(DEFAULT_CONTEXT)
+            || arguments.context.is_none() && self.cluster.addr.is_some()
+        {
+            return Ok(());
+        }
+        let contexts = Contexts::read()?;
+        if let Some(context) = contexts.find(name.as_deref().unwrap_or_else(|| contexts.current()))? {
+            let (addr, context_token) = (Some(context.address.clone()), context.token.clone());
+            self.cluster = ClusterOptions { addr, token_file: None, context_token };
+        }
+        Ok(())
     }
 
     /// The printer for the requested output format.

@@ -1,6 +1,9 @@
 //! The address of a cluster, and mesita's own routes there.
 
 pub mod archives;
+pub mod contexts;
 pub mod options;
 pub mod replies;
+mod route;
+mod ssh;
 pub mod target;

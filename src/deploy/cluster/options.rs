@@ -1,20 +1,28 @@
 //! What the user has said about the cluster to talk to.
 
-use std::{env, fs};
+use std::{env, fmt, fs};
 
 use crate::{ClientError, Exit};
 
 /// The address and the token that the user has configured.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct ClusterOptions {
     /// Address of the cluster.
     pub addr: Option<String>,
     /// File with the API token, and the place that set it.
     pub token_file: Option<(String, String)>,
+    /// The token of the context that `addr` comes from.
+    pub context_token: Option<String>,
+}
+
+impl fmt::Debug for ClusterOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterOptions").field("addr", &self.addr).finish_non_exhaustive()
+    }
 }
 
 impl ClusterOptions {
-    /// The API token: the value of MESITA_TOKEN, else the content of the configured file, if there is one.
+    /// The API token: the value of MESITA_TOKEN, else the content of the configured file, else that of the context.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -22,7 +30,7 @@ impl ClusterOptions {
         if let Some(token) = env::var("MESITA_TOKEN").ok().filter(|token| !token.trim().is_empty()) {
             return Ok(Some(token.trim().to_owned()));
         }
-        let Some((file, source)) = &self.token_file else { return Ok(None) };
+        let Some((file, source)) = &self.token_file else { return Ok(self.context_token.clone()) };
         let read = fs::read_to_string(file).map(|token| Some(token.trim().to_owned()));
         read.map_err(|error| {
             ClientError::with(Exit::Usage, format!("{source}: the token in {file} cannot be read: {error}"))

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::http::uri::Authority;
@@ -12,6 +13,8 @@ use mesita_client::HttpAgent;
 use mesita_client::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKEN, Token};
 use mesita_os::connection_owner;
 
+use super::route::{PinnedTls, Route, parse_authority};
+use super::ssh::Ssh;
 use crate::local::clusters::{RunningCluster, list, nodes};
 use crate::local::project::Project;
 use crate::local::{clusters, folder};
@@ -19,11 +22,14 @@ use crate::{ClientError, Exit};
 
 /// Timeout of an API call. The cluster answers reads and writes at once, unless something is wrong.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The port of an `https://` address that names none.
+const HTTPS_PORT: u16 = 443;
 
 /// The address of a cluster. Every API port serves all APIs, so one address is enough.
 #[derive(Clone, Debug)]
 pub struct Target {
     base: String,
+    route: Route,
     token: Token,
     /// The compose project whose services have short names.
     project: Option<String>,
@@ -88,14 +94,20 @@ impl Target {
     }
 
     /// Adds an API token. Without one, the client uses the admin token of the contacted node, if that node runs on
-    /// this machine.
+    /// this machine or at the other end of an SSH connection.
     pub fn with_token(self, given: Option<String>) -> Self {
-        Self { token: given.map_or_else(|| Token::found_by(own_token), Token::given), ..self }
+        let token = match (given, self.route.clone()) {
+            (Some(token), _) => Token::given(token),
+            (None, Route::Plain) => Token::found_by(Arc::new(own_token)),
+            (None, Route::Ssh(ssh)) => Token::found_by(Arc::new(move |_, file| ssh.own_token(file))),
+            (None, Route::Tls | Route::PinnedTls(_)) => Token::default(),
+        };
+        Self { token, ..self }
     }
 
     /// The cluster with this base URL.
     pub fn at(base: impl Into<String>) -> Self {
-        Self { base: base.into(), token: Token::default(), project: None }
+        Self { base: base.into(), route: Route::Plain, token: Token::default(), project: None }
     }
 
     /// A Marathon, whose URL can begin with `https://`, contain a login, and end with a path.
@@ -116,50 +128,73 @@ impl Target {
         }
         let token = match login.map(|login| login.split_once(':').unwrap_or((login, ""))) {
             Some((user, password)) => Token::login(&decoded(user), &decoded(password)),
-            None => Token::found_by(own_token),
+            None => Token::found_by(Arc::new(own_token)),
         };
         let base = format!("{scheme}://{address}/{path}").trim_end_matches('/').to_owned();
-        Ok(Self { base, token, project: None })
+        Ok(Self { token, ..Self::at(base) })
     }
 
-    /// The same cluster at the address of another master.
+    /// The same cluster at the address of another master. An encrypted target stays as it is, because that address takes
+    /// plain HTTP.
     pub(crate) fn at_master(&self, address: &str) -> Self {
+        if self.is_encrypted() {
+            return self.clone();
+        }
         let base = format!("http://{address}");
-        Self { base, token: self.token.for_other_server(), project: self.project.clone() }
+        Self { base, token: self.token.for_other_server(), ..self.clone() }
     }
 
-    /// `host:port` of the cluster.
+    /// Whether requests travel through TLS or SSH.
+    pub const fn is_encrypted(&self) -> bool {
+        !matches!(self.route, Route::Plain)
+    }
+
+    /// `host:port` of the cluster, or the URL of an encrypted one.
     pub fn address(&self) -> &str {
         self.base.trim_start_matches("http://")
     }
 
+    /// The URL at which other programs reach the cluster. `None` if only this one knows the way.
+    pub fn url(&self) -> Option<&str> {
+        self.route.dialer().is_none().then_some(&self.base)
+    }
+
     /// The host of the cluster, without its port.
     pub fn host(&self) -> &str {
-        let address = self.address();
+        if let Route::Ssh(ssh) = &self.route {
+            return ssh.host.trim_matches(['[', ']']);
+        }
+        let address = self.address().trim_start_matches("https://");
         address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
     }
 
     fn parse(text: &str) -> Result<Self, ClientError> {
-        let wrong = |problem: &str| {
+        Self::read(text).map_err(|problem| {
             ClientError::with(Exit::Usage, format!("the address {:?} {problem}", url_without_password(text)))
-                .hint("write it as HOST:PORT or http://HOST:PORT, for example 127.0.0.1:5050")
-        };
-        if text.starts_with("https://") {
-            return Err(wrong("uses TLS, which this version does not support"));
+                .hint("write it as HOST:PORT, for example 127.0.0.1:5050, as https://HOST:PORT, or as ssh://USER@HOST")
+        })
+    }
+
+    /// The error completes "the address".
+    fn read(text: &str) -> Result<Self, &'static str> {
+        if let Some(rest) = text.strip_prefix("ssh://") {
+            let route = Route::Ssh(Arc::new(Ssh::parse(rest)?));
+            return Ok(Self { route, ..Self::at(text.trim_end_matches('/')) });
         }
-        let address = text.strip_prefix("http://").unwrap_or(text).trim_end_matches('/');
-        let uri: Result<Authority, _> = address.parse();
-        match uri {
-            Ok(authority) if !authority.host().is_empty() && !address.contains('@') => {
-                let port = match authority.port_u16() {
-                    Some(port) => port,
-                    None if address == authority.host() => MASTER_PORT,
-                    None => return Err(wrong("has no port between 0 and 65535 after its colon")),
-                };
-                Ok(Self::at(format!("http://{}:{port}", authority.host())))
+        let (text, digest) = text.split_once('#').map_or((text, None), |(text, digest)| (text, Some(digest)));
+        let Some(rest) = text.strip_prefix("https://") else {
+            if digest.is_some() {
+                return Err("has an authority, which needs https://");
             }
-            _ => Err(wrong("is not valid")),
-        }
+            let address = host_and_port(text.strip_prefix("http://").unwrap_or(text), MASTER_PORT)?;
+            return Ok(Self::at(format!("http://{address}")));
+        };
+        let address = host_and_port(rest, HTTPS_PORT)?;
+        let target = Self::at(format!("https://{address}"));
+        let Some(digest) = digest else { return Ok(Self { route: Route::Tls, ..target }) };
+        let authority =
+            parse_authority(digest).ok_or("has an authority that is not 64 hexadecimal digits")?;
+        Ok(Self { route: Route::PinnedTls(Arc::new(PinnedTls { address, authority })), ..target })
     }
 
     /// An HTTP client for all paths of the cluster.
@@ -167,7 +202,15 @@ impl Target {
     /// # Errors
     /// The address is not valid.
     pub fn client(&self) -> Result<HttpClient, ClientError> {
-        Ok(HttpClient::new(&self.base, CALL_TIMEOUT)?.with_token(self.token.clone()))
+        self.client_below("")
+    }
+
+    fn client_below(&self, path: &str) -> Result<HttpClient, ClientError> {
+        let client = match self.route.dialer() {
+            Some(dialer) => HttpClient::through(dialer, &self.base, path, CALL_TIMEOUT),
+            None => HttpClient::new(&format!("{}{path}", self.base), CALL_TIMEOUT),
+        };
+        Ok(client?.with_token(self.token.clone()))
     }
 
     /// A client of the scheduler API.
@@ -205,8 +248,20 @@ impl Target {
     /// # Errors
     /// The address is not valid.
     pub fn agent(&self, id: &str) -> Result<HttpAgent, ClientError> {
-        let client = HttpClient::new(&format!("{}{AGENTS_PATH}/{id}", self.base), CALL_TIMEOUT)?;
-        Ok(HttpAgent::new(client.with_token(self.token.clone())))
+        Ok(HttpAgent::new(self.client_below(&format!("{AGENTS_PATH}/{id}"))?))
+    }
+}
+
+/// Completes an address to `host:port`. The error completes "the address".
+fn host_and_port(text: &str, default_port: u16) -> Result<String, &'static str> {
+    let address = text.trim_end_matches('/');
+    let authority =
+        address.parse::<Authority>().ok().filter(|one| !one.host().is_empty() && !address.contains('@'));
+    let authority = authority.ok_or("is not valid")?;
+    match authority.port_u16() {
+        Some(port) => Ok(format!("{}:{port}", authority.host())),
+        None if address == authority.host() => Ok(format!("{address}:{default_port}")),
+        None => Err("has no port between 0 and 65535 after its colon"),
     }
 }
 
@@ -219,7 +274,10 @@ fn decoded(text: &str) -> String {
 
 /// Reads the admin token from the file that the node at `base` named. Only the owner of that file may receive the
 /// token: if a node has stopped, another user's program could listen on its port and ask for the token.
-fn own_token(base: &str, file: &Path) -> Result<String, String> {
+///
+/// # Errors
+/// Why the token was not read, and what the user can do.
+pub fn own_token(base: &str, file: &Path) -> Result<String, String> {
     let give = "give a token with MESITA_TOKEN";
     let unreadable = |error: std::io::Error| {
         format!(
@@ -328,13 +386,14 @@ mod tests {
         for (text, base) in [
             ("127.0.0.1:8080", "http://127.0.0.1:8080"),
             ("http://localhost:5050/", "http://localhost:5050"),
+            ("https://shop.example/", "https://shop.example:443"),
             ("node-1", "http://node-1:5050"),
             ("[::1]:5050", "http://[::1]:5050"),
         ] {
             assert_eq!(Target::find(Some(text)).map(|target| target.base), Ok(base.to_owned()), "{text}");
         }
         assert_eq!((Target::at("http://[::1]:5050").host(), Target::at("http://a:1").host()), ("::1", "a"));
-        for text in ["", "http://", "a b", "https://x", "user@host:1", "host:99999"] {
+        for text in ["", "http://", "a b", "https://x#ab", "x#ab", "ssh://-x", "user@host:1", "host:99999"] {
             let error = Target::find(Some(text)).expect_err(text);
             assert!(error.exit == Exit::Usage && error.hint.is_some(), "{text}");
         }

@@ -12,6 +12,7 @@ use super::local_task::find_task;
 use super::lookup::{self, Purpose};
 use super::state::Instance;
 use crate::cluster::target::Target;
+pub use crate::escape::shell_command;
 use crate::{ClientError, Exit};
 
 /// The running instances of a service in the order of `mesita ps`, or the instance that `name` refers to.
@@ -133,18 +134,6 @@ pub fn location_of(
         pid: status.executor_pid,
         is_docker: container.is_some_and(has_image),
     })
-}
-
-/// Joins words to a command that a shell splits into the same words.
-pub fn shell_command<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "_-./:=@%+,".contains(letter);
-    let quoted = words.into_iter().map(|word| {
-        if !word.is_empty() && word.chars().all(is_plain) {
-            return word.to_owned();
-        }
-        format!("'{}'", word.replace('\'', r"'\''"))
-    });
-    quoted.collect::<Vec<_>>().join(" ")
 }
 
 /// The error for a command that did not start, with the exit code that Docker and shells use.

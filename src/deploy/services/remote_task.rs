@@ -54,7 +54,9 @@ impl RemoteTask {
         instance: &Instance,
     ) -> Result<Option<Self>, ClientError> {
         let task = tasks.iter().find(|task| task.task_id.value == instance.task_id);
-        let Some(task) = task.filter(|_| !is_here(&instance.host, target)) else { return Ok(None) };
+        // The API of an agent takes plain HTTP, which would show the token of an encrypted target.
+        let may_connect = !is_here(&instance.host, target) && !target.is_encrypted();
+        let Some(task) = task.filter(|_| may_connect) else { return Ok(None) };
         let status = task.statuses.iter().rev().find_map(|status| status.container_status.as_ref());
         let Some(container_id) = status.and_then(|status| status.container_id.clone()) else {
             return Ok(None);
