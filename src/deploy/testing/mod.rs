@@ -9,7 +9,7 @@
 //!    projects of processes that were killed.
 //! 4. `images::Builds::provide` builds the images, unless an earlier test has built them from the same files.
 //! 5. `remote::RemoteProject::release` has the cluster run the services, and waits for its verdict.
-//! 6. `ownership::Ownership` removes everything when the project is dropped.
+//! 6. `ownership::OwnedProject` removes everything when the project is dropped.
 //!
 //! A [`Project`] hands out [`Service`]s and [`Link`]s. `addresses` gives the ports of containers addresses that never change,
 //! `health` decides when a wait is over, `report` describes a failure, and [`checkpoint`] saves and restores volumes.
