@@ -85,6 +85,21 @@ fn a_failure_is_cut_down_to_what_it_needs() {
     assert!(run(1, &options).is_ok());
 }
 
+#[test]
+fn failed_releases_are_rolled_back_and_jobs_run() {
+    let options = Options {
+        frameworks: 0,
+        rogues: 0,
+        has_project: true,
+        duration: duration() * 2,
+        ..Options::default()
+    };
+    let reports = run_all(&seeds().into_iter().step_by(4).map(|seed| (seed, options)).collect::<Vec<_>>());
+    let (rollbacks, job_tasks) = (sum(&reports, |it| it.rollbacks), sum(&reports, |it| it.job_tasks));
+    eprintln!("{} worlds: {rollbacks} rollbacks, {job_tasks} tasks of jobs", reports.len());
+    assert!(reports.len() < 5 || rollbacks > 0 && job_tasks > 0);
+}
+
 fn sum(reports: &[Report], of: impl Fn(&Report) -> u64) -> u64 {
     reports.iter().map(of).sum()
 }
@@ -95,15 +110,17 @@ fn hold(seeds: &[u64], only_majority: bool) {
     let reports = run_all(&worlds);
     let all = |of: fn(&Report) -> u64| sum(&reports, of);
     eprintln!(
-        "{} worlds: {} steps, {} faults, {} commands, {} reads, {} releases, {} tasks, {} custom executors, \
-         {} messages, {} snapshots sent, {} members replaced",
+        "{} worlds: {} steps, {} faults, {} commands, {} reads, {} releases, {} rollbacks, {} tasks, \
+         {} of jobs, {} custom executors, {} messages, {} snapshots sent, {} members replaced",
         reports.len(),
         all(|it| it.steps),
         all(|it| it.faults),
         all(|it| it.commits),
         all(|it| it.reads),
         all(|it| it.releases),
+        all(|it| it.rollbacks),
         all(|it| it.launches),
+        all(|it| it.job_tasks),
         all(|it| it.executors),
         all(|it| it.messages),
         all(|it| it.restores),

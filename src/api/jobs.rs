@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::duration;
 use crate::cron::Timetable;
+use crate::marathon::App;
 
 /// The path of the API.
 pub const PATH: &str = "/mesita/v1/jobs";
@@ -25,6 +26,21 @@ pub const MAX_RETRIES: u32 = 10;
 
 /// Pause before a retry, unless the schedule names one.
 pub const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// What is wrong with a label of an app. `None` for a valid [`SCHEDULE`], and for other labels.
+#[must_use]
+pub fn check_label(name: &str, value: &str, app: &App) -> Option<String> {
+    match (name == SCHEDULE).then(|| Schedule::parse(value))? {
+        Err(problem) => Some(problem),
+        Ok(_) if app.instances > 0 => {
+            Some("a job only runs at its times, or with `mesita job run`; set its instances to 0".to_owned())
+        }
+        Ok(_) if app.persistent_volumes().next().is_some() => Some(
+            "each run of a job would get a new persistent volume; mount a named volume instead".to_owned(),
+        ),
+        Ok(_) => None,
+    }
+}
 
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 //! carries through without the client, and for which it records a [`Verdict`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -41,6 +42,8 @@ pub enum ProjectRequest {
         change: Box<ProjectChange>,
         /// Whether the answer only says what would happen.
         is_dry_run: bool,
+        /// Who asks for it.
+        author: String,
     },
     /// `PUT /NAME/leases/ONE-OFF`: the client of a one-off task still runs.
     Renew {
@@ -66,6 +69,16 @@ pub enum ProjectChange {
     Remove(Removal),
     /// Removes services and networks. The project ends unless services stay.
     Delete(Removal),
+    /// Gives all services the definitions of an earlier release, and removes those that came later.
+    Rollback(Rollback),
+}
+
+/// The release to which a project returns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Rollback {
+    /// Its number. `None` for the last one that succeeded before the current definitions were deployed.
+    pub release: Option<u64>,
 }
 
 /// Definitions of services, and what to do with them. Other services of the project stay as they are.
@@ -86,6 +99,27 @@ pub struct Apply {
     pub waits_its_turn: bool,
     /// Time between the stop signal and SIGKILL for containers that end, instead of that of their services.
     pub stop_timeout_seconds: Option<u32>,
+    /// Whether the cluster rolls the release back if it fails, whatever the labels of the services say ([`crate::releases`]).
+    pub rolls_back: bool,
+    /// Time for which changed services must stay healthy, instead of that in their labels.
+    pub monitor_ms: Option<u64>,
+    /// Time after which a monitored release fails if its services are not healthy.
+    pub timeout_seconds: Option<u64>,
+}
+
+/// How the cluster monitors a release.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Monitoring {
+    /// The ids of the monitored apps, each with the time for which it must stay healthy. The release fails if one is unhealthy, or
+    /// ends a few times.
+    pub periods_ms: BTreeMap<String, u64>,
+    /// As in [`Apply::timeout_seconds`].
+    pub timeout_seconds: Option<u64>,
+    /// Whether a failure leads to a rollback.
+    pub rolls_back: bool,
+    /// Whether it does so even if the service to blame has a label against that.
+    pub ignores_labels: bool,
 }
 
 /// A service in an [`Apply`].
@@ -201,6 +235,27 @@ pub struct Receipt {
     pub version: String,
     /// What happens to each service and one-off task that the change concerns, by name.
     pub actions: BTreeMap<String, ServiceAction>,
+    /// As in [`Release::changes`].
+    pub changes: BTreeMap<String, ServiceChange>,
+    /// As in [`Release::restores`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restores: Option<u64>,
+    /// Set if the cluster monitors the release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub monitoring: Option<Monitoring>,
+    /// What works differently than the user may expect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// How a release changes a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ServiceChange {
+    /// What happens to its containers.
+    pub action: ServiceAction,
+    /// How its definition differs from the one before, such as `image shop:1 to shop:2` or `env.MODE`.
+    pub differences: Vec<String>,
 }
 
 /// What a release does with a service.
@@ -226,17 +281,29 @@ pub enum ServiceAction {
 }
 
 /// One change of a project.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Release {
     /// From 1.
     pub number: u64,
-    /// `apply`, `start`, `stop`, `restart`, `remove` or `delete`.
+    /// `apply`, `start`, `stop`, `restart`, `remove`, `delete` or `rollback`.
     pub operation: String,
     /// When the cluster accepted it (RFC 3339).
     pub time: String,
     /// `None` while the cluster works on it.
     pub verdict: Option<Verdict>,
+    /// Who asked for it: what the client says, and the name of its token.
+    pub author: String,
+    /// The services and one-off tasks that it changes, by name.
+    pub changes: BTreeMap<String, ServiceChange>,
+    /// Whether it changed the definitions of services, or repeated a release that had not succeeded.
+    pub is_deployment: bool,
+    /// Whether the cluster still has its definitions, so that a rollback can return to it.
+    pub is_restorable: bool,
+    /// The release to which this rollback returns.
+    pub restores: Option<u64>,
+    /// The rollback that the cluster began because this release has failed.
+    pub rolled_back_by: Option<u64>,
 }
 
 /// How a release has ended.
@@ -267,6 +334,16 @@ pub struct ReleaseFailure {
     pub message: String,
 }
 
+impl fmt::Display for ReleaseFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.service.is_empty() {
+            f.write_str(&self.message)
+        } else {
+            write!(f, "{}: {}", self.service, self.message)
+        }
+    }
+}
+
 /// What has happened to a service whose release has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -281,6 +358,8 @@ pub enum FailureCause {
     Exited(i32),
     /// It ends again and again.
     CrashLoop,
+    /// It has not become ready in the time that its monitored release has.
+    TimedOut,
     /// A container, network or volume cannot be removed.
     NotRemoved,
 }
@@ -295,6 +374,8 @@ pub struct ProjectStatus {
     pub services: BTreeMap<String, ServiceStatus>,
     /// Its last releases, the newest last. Empty if the project was deployed through `/v2`.
     pub releases: Vec<Release>,
+    /// The release to which a rollback without a number would return.
+    pub previous_release: Option<u64>,
 }
 
 /// The state of a service or a one-off task.

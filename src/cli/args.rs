@@ -6,6 +6,7 @@ use crate::commands::checkpoint::CheckpointCommand;
 use crate::commands::cluster::ClusterCommand;
 use crate::commands::completion::Completion;
 use crate::commands::config::ConfigCommand;
+use crate::commands::context::ContextCommand;
 use crate::commands::cp::Cp;
 use crate::commands::debug::DebugCommand;
 use crate::commands::demo_web::DemoWeb;
@@ -19,13 +20,16 @@ use crate::commands::export::Export;
 use crate::commands::fault::FaultCommand;
 use crate::commands::image::ImageCommand;
 use crate::commands::import::ImportCommand;
+use crate::commands::job::JobCommand;
 use crate::commands::logs::Logs;
 use crate::commands::man::Man;
 use crate::commands::node::NodeArgs;
 use crate::commands::plan::Plan;
 use crate::commands::ps::Ps;
 use crate::commands::reap::Reap;
+use crate::commands::releases::Releases;
 use crate::commands::restart::Restart;
+use crate::commands::rollback::Rollback;
 use crate::commands::run::Run;
 use crate::commands::scale::Scale;
 use crate::commands::secret::SecretCommand;
@@ -85,6 +89,16 @@ pub(crate) enum Command {
     Projects,
     /// Deploy compose files or Marathon definitions to a running cluster, and wait until the services are healthy.
     Deploy(Deploy),
+    /// List the releases of the project with their times, authors, changes and results, or show one.
+    Releases(Releases),
+    /// Return the whole project to an earlier release, with its images and files.
+    ///
+    /// Services that came later are removed. Volumes and secrets stay as they are. The rollback is a new release, which the
+    /// cluster carries through even if this command ends.
+    Rollback(Rollback),
+    /// List, run and inspect scheduled jobs: services with `x-mesita.schedule`, and apps with the label `mesita/schedule`.
+    #[command(subcommand)]
+    Job(JobCommand),
     /// Show what `deploy` and `up` would change, without changing or building anything.
     ///
     /// For each service, `plan` shows its image, ports, volumes and dependencies, which fields differ from the service
@@ -198,6 +212,9 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: VolumeCommand,
     },
+    /// Name clusters on other machines, and choose the one that commands talk to.
+    #[command(subcommand)]
+    Context(ContextCommand),
     /// Show and explain configuration settings.
     Config {
         #[command(subcommand)]
@@ -217,7 +234,34 @@ pub(crate) enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Forward the connections of a node, also while it restarts. Nodes run this command themselves.
+    #[command(hide = true)]
+    DataPlane {
+        /// Directory of its socket.
+        directory: std::path::PathBuf,
+    },
     /// Serve a web page that names its own instance. The sample apps run this command.
     #[command(hide = true)]
     DemoWeb(DemoWeb),
+}
+
+impl Command {
+    /// Whether the command talks to the cluster of the user's context. The others start clusters, or manage this machine.
+    pub(crate) const fn uses_context(&self) -> bool {
+        !matches!(
+            self,
+            Self::Dev(_)
+                | Self::With(_)
+                | Self::Node(_)
+                | Self::Reap(_)
+                | Self::Doctor
+                | Self::Context(_)
+                | Self::Config { .. }
+                | Self::Completion(_)
+                | Self::Version
+                | Self::Man(_)
+                | Self::DemoWeb(_)
+                | Self::DataPlane { .. }
+        )
+    }
 }

@@ -13,9 +13,9 @@ use mesita_node::settings::{Layers, NodeCommand};
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    checkpoint, cluster, completion, config, cp, debug, demo_web, deploy, dev, doctor, down, events, exec,
-    explain, export, fault, image, import, logs, man, node, plan, projects, ps, reap, restart, run, scale,
-    secret, stop, top, ui, up, version, volume, wait, with,
+    checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down, events,
+    exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, reap, releases,
+    restart, rollback, run, scale, secret, stop, top, ui, up, version, volume, wait, with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -53,8 +53,10 @@ pub fn main() -> ExitCode {
         .and_then(|()| folder::choose(choice));
     // The global options do not depend on the command. If a configuration source has a mistake, the error is printed
     // in the format that the other sources ask for.
-    let global = Global::new(&cli.global, &layers.effective(NodeCommand::Node));
+    let mut global = Global::new(&cli.global, &layers.effective(NodeCommand::Node));
     let printer = global.printer();
+    let outcome = outcome
+        .and_then(|()| if cli.command.uses_context() { global.use_context(&cli.global) } else { Ok(()) });
     match outcome.and_then(|()| start(cli.command, &global, &layers, printer)) {
         Ok(exit) => exit.into(),
         Err(error) => {
@@ -104,6 +106,13 @@ async fn dispatch(
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global, printer)).await,
+        Command::Releases(arguments) => {
+            show(printer, &releases::releases(&arguments, &target().await?).await?)
+        }
+        Command::Rollback(arguments) => {
+            Box::pin(rollback::rollback(arguments, &target().await?, printer)).await
+        }
+        Command::Job(command) => Box::pin(job::job(command, &target().await?, printer)).await,
         Command::Plan(arguments) => {
             Box::pin(plan::plan(arguments, global)).await.and_then(|plan| show(printer, &plan.report()))
         }
@@ -150,11 +159,13 @@ async fn dispatch(
         Command::Node(arguments) => {
             Box::pin(node::node(arguments, &layers.effective(NodeCommand::Node), printer)).await
         }
+        Command::Context(command) => show(printer, &context::context(command, || any_cluster(global)).await?),
         Command::Config { command } => show(printer, &config::config(&command, layers)?),
         Command::Completion(shell) => show(printer, &completion::completion(&shell, documented_program())?),
         Command::Man(arguments) => man::man(&arguments, documented_program()),
         Command::Version => show(printer, &version::report()),
         Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
+        Command::DataPlane { directory } => node::data_plane(&directory).await,
         Command::Launcher { .. } => Err(ClientError::with(Exit::Usage, "the launcher was started above")),
     }
 }

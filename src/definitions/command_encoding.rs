@@ -44,6 +44,7 @@ impl Command {
                 Wire::RecordFailure(wire::RecordFailure { app_id, failure: *failure })
             }
             Self::EndRelease(end) => Wire::EndRelease(end),
+            Self::Job(update) => Wire::UpdateJob(*update),
             Self::Secrets(change) => change.into_wire(),
             Self::Images(change) => change.into_wire(),
             Self::Reservations(change) => change.into_wire(),
@@ -73,6 +74,7 @@ impl Command {
                 release: put.release,
             })),
             Wire::EndRelease(end) => Self::EndRelease(end),
+            Wire::UpdateJob(update) => Self::Job(Box::new(update)),
             Wire::DeploymentStep(step) => Self::Step { deployment_id: step.deployment_id, step: step.step },
             Wire::FinishDeployment(finish) => Self::Finish { deployment_id: finish.deployment_id },
             Wire::RecordIntent(record) => Self::RecordInstance(Box::new(record.instance)),

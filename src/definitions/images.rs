@@ -146,7 +146,7 @@ impl State {
     }
 
     /// The definitions whose images and files stay: the newest ones of each app, those from which instances run, and
-    /// those that a rollback restores.
+    /// those that the rollback of a deployment or of a project restores.
     fn kept_definitions(&self) -> Vec<&str> {
         let instances = self.instances().values();
         let running: BTreeSet<(&str, i64)> =
@@ -160,6 +160,9 @@ impl State {
                 }
             }
         }
+        let releases = self.projects().by_group().values().flat_map(|project| &project.releases);
+        let recorded = releases.flat_map(|release| &release.definitions);
+        kept.extend(recorded.filter_map(|definition| std::str::from_utf8(definition).ok()));
         kept
     }
 }

@@ -1,10 +1,10 @@
 //! The replicated records of compose projects: their releases, and the agents that may have their containers. The services
 //! of a project are the apps in its group ([`project_group`]).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesita_api::projects::{Goal, Leftovers, Release};
+use mesita_api::projects::{Goal, Leftovers, Monitoring, Release, ServiceChange, Verdict};
 use mesita_api::service::Instance;
 pub use mesita_api::service::{EndRelease, NewRelease, Project as ProjectRecord, Release as ReleaseRecord};
 use mesita_base::shared_map::SharedMap;
@@ -15,6 +15,10 @@ use crate::ids;
 
 /// Number of releases with a verdict that a project keeps. Clients read a verdict right after it is reached.
 const MAX_ENDED_RELEASES: usize = 50;
+
+/// Number of releases of a project that keep their definitions, and with them their images and files. The last one that has
+/// succeeded keeps them in any case.
+const MAX_RESTORABLE_RELEASES: usize = 10;
 
 /// Number of deleted projects whose records stay, so that clients can read the last verdict.
 const MAX_DELETED_PROJECTS: usize = 100;
@@ -31,6 +35,7 @@ pub enum Operation {
     Restart,
     Remove,
     Delete,
+    Rollback,
 }
 
 impl Operation {
@@ -44,6 +49,7 @@ impl Operation {
             Self::Restart => "restart",
             Self::Remove => "remove",
             Self::Delete => "delete",
+            Self::Rollback => "rollback",
         }
     }
 }
@@ -68,6 +74,14 @@ pub struct ReleaseOrder {
     pub stop_timeout_seconds: Option<u32>,
     /// Whether the project has no apps afterwards.
     pub ends_project: bool,
+    /// Set if the cluster monitors it.
+    pub monitoring: Option<Monitoring>,
+    /// Who asked for it.
+    pub author: String,
+    /// What it changes, for people.
+    pub changes: BTreeMap<String, ServiceChange>,
+    /// The release to which this rollback returns.
+    pub restores: Option<u64>,
 }
 
 impl ReleaseOrder {
@@ -81,12 +95,27 @@ impl ReleaseOrder {
 /// A release as the API shows it.
 #[must_use]
 pub fn shown_release(release: &ReleaseRecord) -> Release {
+    let order = ReleaseOrder::of(release);
     Release {
         number: release.number,
-        operation: ReleaseOrder::of(release).operation.name().to_owned(),
+        operation: order.operation.name().to_owned(),
         time: Timestamp::from_nanos(release.time_ns).rfc3339_millis(),
-        verdict: release.verdict.as_deref().and_then(|text| serde_json::from_str(text).ok()),
+        verdict: verdict_of(release),
+        author: order.author,
+        changes: order.changes,
+        is_deployment: release.is_deployment(),
+        is_restorable: !release.definitions.is_empty(),
+        restores: order.restores,
+        rolled_back_by: release.rolled_back_by,
     }
+}
+
+fn verdict_of(release: &ReleaseRecord) -> Option<Verdict> {
+    release.verdict.as_deref().and_then(|text| serde_json::from_str(text).ok())
+}
+
+fn is_restorable_success(release: &ReleaseRecord) -> bool {
+    !release.definitions.is_empty() && verdict_of(release) == Some(Verdict::Succeeded)
 }
 
 /// The group with the apps of a project: its name in the characters that Marathon allows.
@@ -118,6 +147,50 @@ impl Projects {
         self.get(project)?.releases.iter().find(|release| release.number == number)
     }
 
+    fn releases(&self, project: &str) -> &[ReleaseRecord] {
+        self.get(project).map_or(&[], |record| &record.releases)
+    }
+
+    /// The number that the next release of a project gets.
+    #[must_use]
+    pub fn next_number(&self, project: &str) -> u64 {
+        self.releases(project).last().map_or(1, |release| release.number + 1)
+    }
+
+    /// The releases of a project that have their definitions, the newest last.
+    pub fn restorable<'a>(
+        &'a self,
+        project: &str,
+    ) -> impl DoubleEndedIterator<Item = &'a ReleaseRecord> + use<'a> {
+        self.releases(project).iter().filter(|release| !release.definitions.is_empty())
+    }
+
+    /// The release that has deployed the current definitions of a project.
+    #[must_use]
+    pub fn last_deployment(&self, project: &str) -> Option<&ReleaseRecord> {
+        self.restorable(project).next_back()
+    }
+
+    /// The last release of a project that has its definitions and has succeeded.
+    #[must_use]
+    pub fn last_success(&self, project: &str) -> Option<&ReleaseRecord> {
+        self.releases(project).iter().rfind(|release| is_restorable_success(release))
+    }
+
+    /// The last release that succeeded before the current definitions were first deployed. So each further rollback goes further
+    /// back, and none returns to what a user has just left.
+    #[must_use]
+    pub fn previous_release(&self, project: &str) -> Option<&ReleaseRecord> {
+        let mut first = self.last_deployment(project)?.number;
+        while let Some(earlier) = self.release(project, first).and_then(|one| ReleaseOrder::of(one).restores)
+        {
+            first = earlier;
+        }
+        self.releases(project)
+            .iter()
+            .rfind(|release| release.number < first && is_restorable_success(release))
+    }
+
     /// Whether a release is still removing services of a project, or the project. New services must wait for that, because
     /// the release may go on to remove their volumes.
     #[must_use]
@@ -147,7 +220,22 @@ impl Projects {
         });
         let project = Arc::make_mut(project);
         project.name = new.project;
+        if let Some(end) = new.ends
+            && let Some(failed) = project.releases.iter_mut().find(|release| release.number == end.number)
+        {
+            failed.verdict.get_or_insert(end.verdict);
+            failed.rolled_back_by = Some(new.release.number);
+        }
+        let (is_deployment, is_end) =
+            (new.release.is_deployment(), ReleaseOrder::of(&new.release).ends_project);
+        for earlier in &mut project.releases {
+            // The verdict on an open release would be about the new definitions, and say nothing about its own.
+            if is_end || is_deployment && earlier.verdict.is_none() {
+                earlier.definitions.clear();
+            }
+        }
         project.releases.push(new.release);
+        forget_oldest_definitions(project);
     }
 
     /// Records a verdict. The first one on a release stands.
@@ -157,12 +245,14 @@ impl Projects {
             release.verdict.get_or_insert(end.verdict);
         }
         let ended = project.releases.iter().filter(|release| release.verdict.is_some()).count();
-        let is_older = |release: &ReleaseRecord| release.verdict.is_some() && release.number != end.number;
-        if let Some(oldest) =
-            project.releases.iter().position(is_older).filter(|_| ended > MAX_ENDED_RELEASES)
-        {
-            project.releases.remove(oldest);
-        }
+        let newest = project.releases.last().map_or(0, |release| release.number);
+        let mut surplus = ended.saturating_sub(MAX_ENDED_RELEASES);
+        project.releases.retain(|release| {
+            let is_needed = !release.definitions.is_empty() || [end.number, newest].contains(&release.number);
+            let goes = surplus > 0 && release.verdict.is_some() && !is_needed;
+            surplus -= usize::from(goes);
+            !goes
+        });
         if deleted_at(project).is_some() {
             self.forget_oldest_deleted();
         }
@@ -202,6 +292,14 @@ impl Projects {
 
     pub(super) fn from_wire(projects: Vec<ProjectRecord>) -> Self {
         Self(projects.into_iter().map(|project| (project_group(&project.name), Arc::new(project))).collect())
+    }
+}
+
+fn forget_oldest_definitions(project: &mut ProjectRecord) {
+    let proven = project.releases.iter().rfind(|one| is_restorable_success(one)).map(|one| one.number);
+    let restorable = project.releases.iter_mut().rev().filter(|release| !release.definitions.is_empty());
+    for release in restorable.skip(MAX_RESTORABLE_RELEASES).filter(|release| Some(release.number) != proven) {
+        release.definitions.clear();
     }
 }
 

@@ -12,6 +12,7 @@ pub use wire::{Action, AppVersion, Attribute, Failure, Instance, InstanceEnd, Vo
 
 use super::groups::{GroupChanges, GroupRecords, ReplacedApp, ReplacedGroup};
 use super::images::{ImageChange, Images};
+use super::jobs::{JobUpdate, Jobs};
 use super::projects::{EndRelease, NewRelease, Projects};
 use super::reservations::{ReservationChange, Reservations};
 use super::secrets::{SecretChange, Secrets};
@@ -167,6 +168,8 @@ pub enum Command {
     },
     /// The cluster has reached a verdict on a release of a project.
     EndRelease(EndRelease),
+    /// The record of a scheduled job changes, together with the apps of its attempts.
+    Job(Box<JobUpdate>),
     /// The secrets change.
     Secrets(SecretChange),
     /// The images that the masters keep change.
@@ -191,6 +194,8 @@ pub enum Reply {
     Exists(String),
     /// An app does not exist (any more).
     Missing(String),
+    /// The command was decided on a record of a project or a job that has changed since.
+    Outdated,
 }
 
 /// The replicated state of the service framework. A copy costs little, however many apps and instances there are, and a
@@ -207,6 +212,7 @@ pub struct State {
     groups: Arc<GroupRecords>,
     reservations: Arc<Reservations>,
     projects: Projects,
+    jobs: Jobs,
 }
 
 impl State {
@@ -264,6 +270,12 @@ impl State {
         &self.projects
     }
 
+    /// The scheduled jobs with their runs.
+    #[must_use]
+    pub fn jobs(&self) -> &Jobs {
+        &self.jobs
+    }
+
     /// Forgets the reservations on an agent that never returns, so that their apps start elsewhere.
     pub fn forget_agent(&mut self, agent_id: &str) {
         Arc::make_mut(&mut self.reservations).forget_agent(agent_id);
@@ -317,6 +329,7 @@ impl State {
                 }
             }
             Command::EndRelease(end) => self.projects.end_release(end),
+            Command::Job(update) => return self.update_job(*update),
             Command::Secrets(change) => Arc::make_mut(&mut self.secrets).apply(change),
             Command::Images(change) => Arc::make_mut(&mut self.images).apply(change),
             Command::Reservations(change) => Arc::make_mut(&mut self.reservations).apply(change),
@@ -352,7 +365,27 @@ impl State {
         }
     }
 
+    fn update_job(&mut self, mut update: JobUpdate) -> Reply {
+        let is_orphan = !update.started.is_empty() && !self.apps.contains_key(&update.job_id);
+        if is_orphan || update.revision.is_some_and(|revision| revision != self.jobs.revision(&update.job_id))
+        {
+            return Reply::Outdated;
+        }
+        update.removed.iter().for_each(|id| drop(self.apps.remove(id)));
+        std::mem::take(&mut update.started).into_iter().for_each(|app| self.put_app(app));
+        self.jobs.apply(update);
+        Reply::Done
+    }
+
     fn put(&mut self, plan: Plan) -> Reply {
+        // The framework plans rollbacks itself, and a client may have been faster, or the other way round.
+        if plan
+            .release
+            .as_ref()
+            .is_some_and(|new| new.release.number != self.projects.next_number(&new.project))
+        {
+            return Reply::Outdated;
+        }
         let touched: BTreeSet<&str> = plan
             .apps
             .iter()
@@ -458,6 +491,7 @@ impl State {
             past_changes,
             reservations: self.reservations.to_wire(),
             projects: self.projects.to_wire(),
+            jobs: self.jobs.to_wire(),
         };
         state.encode_to_vec()
     }
@@ -492,6 +526,7 @@ impl State {
             images: Arc::new(Images::from_wire(state.images)),
             reservations: Arc::new(Reservations::from_wire(state.reservations)),
             projects: Projects::from_wire(state.projects),
+            jobs: Jobs::from_wire(state.jobs),
             framework_id: state.framework_id,
             apps: apps.collect(),
             deployments: deployments.collect(),

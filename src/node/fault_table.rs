@@ -137,8 +137,7 @@ mod tests {
             let release = |(operation, number): (&&str, u64)| Release {
                 number,
                 operation: (*operation).to_owned(),
-                time: String::new(),
-                verdict: None,
+                ..Release::default()
             };
             let releases = operations.iter().zip(1..).map(release).collect();
             let projects = [ProjectStatus { name: name.to_owned(), releases, ..ProjectStatus::default() }];

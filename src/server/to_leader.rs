@@ -110,7 +110,10 @@ async fn forward(State(leader): State<Arc<dyn ToLeader>>, request: Request, next
 
 /// Says why a request was not forwarded, in the format of the API to which the path belongs.
 fn no_answer(path: &str, status: StatusCode, reason: String) -> Response<Body> {
-    if !["/v2", SECRETS_PATH, mesita_api::projects::PATH].iter().any(|api| path.starts_with(api)) {
+    if !["/v2", SECRETS_PATH, mesita_api::projects::PATH, mesita_api::jobs::PATH]
+        .iter()
+        .any(|api| path.starts_with(api))
+    {
         return text(status, reason);
     }
     let mut response = document(json!({ "message": reason }).to_string());

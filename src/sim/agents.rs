@@ -22,6 +22,7 @@ use super::executor_calls::QueuedTask;
 use super::executors::ExecutorEvent;
 use super::frameworks::rank;
 use super::launches::EXECUTOR_MILLI_CPUS;
+use super::projects::BROKEN_UNTIL_CALM;
 
 /// The resources of every agent.
 pub(super) const RESOURCES: &str = "cpus:4;mem:4096;disk:4096;ports:[31000-31099]";
@@ -295,7 +296,8 @@ impl Machine {
             let problem = format!("{} uses the volumes of {}, which still runs", spec.task_id, other.key.1);
             out.push(Output::Problem(problem));
         }
-        let is_broken = spec.command.value.as_deref() == Some("broken");
+        let command = spec.command.value.as_deref();
+        let is_broken = command == Some("broken") || command == Some(BROKEN_UNTIL_CALM) && !self.is_calm;
         let what = if is_broken { ContainerEvent::Fails } else { ContainerEvent::Starts };
         let container_id = spec.container_id.clone();
         self.containers.insert(container_id.clone(), container);

@@ -13,6 +13,7 @@ use mesita_registry::core::{Change, Command, Standing, State};
 
 use super::history::History;
 use super::offers::OfferTracker;
+use super::project_history::ProjectHistory;
 use super::rogue::ROGUE_TASK_PREFIX;
 
 /// What the checker has seen so far.
@@ -38,6 +39,7 @@ pub(super) struct Checker {
     removed: BTreeSet<FrameworkId>,
     offers: OfferTracker,
     history: History,
+    pub(super) project: ProjectHistory,
     pub(super) problems: Vec<String>,
 }
 
@@ -69,6 +71,7 @@ impl Checker {
         let change = command?.change;
         match &change {
             Change::RemoveFramework { framework_id } => drop(self.removed.insert(framework_id.clone())),
+            Change::Service(command) => self.problems.extend(self.project.committed(command)),
             Change::MarkGone { agent_id } => drop(self.gone.entry(agent_id.clone()).or_insert(index)),
             _ => {}
         }
@@ -170,6 +173,7 @@ impl Checker {
 
     pub(super) fn started(&mut self, task: &TaskId) {
         self.history.started(task);
+        self.problems.extend(self.project.started(task));
     }
 
     /// A task starts on a machine where the tasks `running` run.

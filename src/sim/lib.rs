@@ -23,6 +23,7 @@ mod master_output;
 mod masters;
 mod nodes;
 mod offers;
+mod project_history;
 mod projects;
 mod rest;
 mod rogue;

@@ -1,10 +1,13 @@
-//! A client applies, stops, starts, restarts and deletes a compose project. It sends each request once, and never looks
+//! A client applies, stops, starts, restarts, rolls back and deletes a compose project with a job. It sends each request once, and never looks
 //! again: the cluster must carry through whatever it has recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::jobs::SCHEDULE;
 use mesita_api::marathon::App;
-use mesita_api::projects::{Apply, Goal, ProjectChange, Removal, Selection, ServiceDefinition, Verdict};
+use mesita_api::projects::{
+    Apply, Goal, ProjectChange, Removal, Rollback, Selection, ServiceDefinition, Verdict,
+};
 use mesita_base::id::TaskId;
 use mesita_definitions::{AppSpec, Command, Operation, ReleaseOrder, State, shown_release};
 use mesita_registry::core::Change;
@@ -16,26 +19,48 @@ pub(super) const PROJECT: &str = "shop";
 /// The services, each with what it depends on.
 const SERVICES: [(&str, &str); 3] = [("db", ""), ("web", "db=started:restart"), ("worker", "db=healthy")];
 
+/// The command of a service that cannot start until the faults are over, so that every cluster can come to rest.
+pub(super) const BROKEN_UNTIL_CALM: &str = "broken until calm";
+
 /// The request that these random bits stand for.
 pub(super) fn drawn_change(draw: u64) -> ProjectChange {
-    match draw % 8 {
+    let kind = draw % 16;
+    match kind {
         0 => ProjectChange::Stop(Selection::default()),
         1 => ProjectChange::Start(Selection::default()),
         2 => ProjectChange::Restart(Selection::default()),
         3 => ProjectChange::Delete(Removal::default()),
+        4 | 5 => ProjectChange::Rollback(Rollback::default()),
         _ => {
             let services =
                 (1..).zip(SERVICES).map(|(index, service)| definition(service, draw >> (8 * index)));
-            let (stops_first, goal) =
-                (draw % 8 > 5, if draw % 8 == 4 { Goal::Healthy } else { Goal::Started });
+            let mut services: Vec<ServiceDefinition> = services.chain([job(draw >> 32)]).collect();
+            if kind >= 13 {
+                services[0].app["cmd"] = BROKEN_UNTIL_CALM.into();
+            }
+            let goal = [Goal::Started, Goal::Healthy, Goal::Settled][(kind % 3) as usize];
+            let rolls_back = kind >= 11;
             ProjectChange::Apply(Apply {
-                services: services.collect(),
+                services,
                 goal,
-                stops_first,
+                stops_first: kind < 8,
+                rolls_back,
+                monitor_ms: rolls_back.then_some(1_500),
+                timeout_seconds: Some(20),
                 ..Apply::default()
             })
         }
     }
+}
+
+/// A job whose runs take longer than its interval or its timeout only if faults delay them.
+fn job(draw: u64) -> ServiceDefinition {
+    let overlap = ["skip", "queue", "replace", "allow"][(draw % 4) as usize];
+    let schedule = json!({ "cron": "*/6 * * * * *", "overlap": overlap, "timeout": "5s", "retries": 1, "retryDelay": "1s" });
+    let mut job = definition(("report", ""), draw);
+    (job.app["cmd"], job.app["instances"]) = ("short 1500".into(), 0.into());
+    job.app["labels"][SCHEDULE] = schedule.to_string().into();
+    job
 }
 
 fn definition((name, needs): (&str, &str), draw: u64) -> ServiceDefinition {
@@ -61,11 +86,18 @@ pub(super) fn is_concerned(change: &Change) -> bool {
     }
 }
 
-/// Checks a cluster at rest: each release has a verdict, and the project is as its last one wanted.
+/// Checks a cluster at rest: each release has a verdict, no run is open, and the project is as its last one wanted.
 pub(super) fn check(state: &State, running: &BTreeMap<TaskId, usize>) -> Result<(), String> {
     let releases = state.projects().get(PROJECT).map(|record| record.releases.as_slice()).unwrap_or_default();
     if let Some(open) = releases.iter().find(|release| release.verdict.is_none()) {
         return Err(format!("the release {} has no verdict: {}", open.number, open.order));
+    }
+    let mut runs = state.jobs().by_id().values().flat_map(|job| &job.runs);
+    if let Some(open) = runs.find(|run| run.is_open) {
+        return Err(format!("a run is still open: {}", open.details));
+    }
+    if let Some(id) = state.apps().keys().find(|id| id.contains("-run-")) {
+        return Err(format!("{id} has outlived its run"));
     }
     let Some(last) = releases.last() else { return Ok(()) };
     if shown_release(last).verdict == Some(Verdict::Superseded) {
@@ -82,7 +114,7 @@ pub(super) fn check(state: &State, running: &BTreeMap<TaskId, usize>) -> Result<
             Operation::Delete | Operation::Remove => wanted.is_none(),
             Operation::Stop => wanted.is_none_or(|instances| instances == 0),
             Operation::Start | Operation::Restart => wanted != Some(0),
-            Operation::Apply => wanted > Some(0),
+            Operation::Apply | Operation::Rollback => wanted > Some(0),
         };
         let config_ns = entry.map_or(0, |entry| entry.current.last_config_change_ns);
         let instances: Vec<_> = state.instances().values().filter(|instance| instance.app_id == id).collect();

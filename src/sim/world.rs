@@ -106,6 +106,10 @@ pub struct Report {
     pub launches: u64,
     /// Releases of the project that were recorded.
     pub releases: u64,
+    /// Failed releases that the cluster rolled back.
+    pub rollbacks: u64,
+    /// Tasks that the job of the project started.
+    pub job_tasks: u64,
     /// Custom executors that were launched.
     pub executors: u64,
     /// Messages that a scheduler sent to an executor, and that the executor sent back.
@@ -368,6 +372,8 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 replacements: world.replacements,
                 launches: world.checker.launches(),
                 releases: world.clients.releases,
+                rollbacks: world.checker.project.rollbacks,
+                job_tasks: world.checker.project.job_tasks(),
                 executors: world.checker.executors(),
                 messages: world.frameworks.iter().map(|framework| framework.answers).sum(),
             });

@@ -1,1 +1,48 @@
 //! Releases of projects, and rollbacks.
+
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+
+#[test]
+fn a_failed_release_rolls_back_and_a_user_returns_to_an_earlier_image() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    // Each version is built under the same name.
+    let save = |script: &str, deploy: Value| {
+        let dockerfile = format!("FROM {}\nCMD {}\n", shop.name, json!(["sh", "-c", script]));
+        std::fs::write(shop.path().join("Dockerfile"), dockerfile).expect("written");
+        let web = json!({ "build": ".", "stop_grace_period": "0s", "deploy": deploy });
+        shop.save(&json!({ "services": { "web": web } }));
+    };
+    let command = || shop.containers("web").iter().map(|one| one["Args"][1].clone()).collect::<Vec<_>>();
+    save("exec sleep 1001", json!({}));
+    shop.says(&["up", "-d", "--build"]);
+    save("exec sleep 1002", json!({}));
+    shop.says(&["deploy", "--build"]);
+
+    save(
+        "echo no such table; exit 3",
+        json!({ "update_config": { "failure_action": "rollback", "monitor": "1m" } }),
+    );
+    let failed = shop.run(&["deploy", "--build"]);
+    let said = String::from_utf8_lossy(&failed.stderr);
+    assert!(!failed.status.success() && said.contains("exit status 3"), "{said}");
+    assert!(said.contains("no such table") && said.contains("runs as after release 2"), "{said}");
+    assert_eq!(command(), ["exec sleep 1002"]);
+
+    assert!(shop.says(&["rollback"]).contains("has returned to release 1"));
+    assert_eq!(command(), ["exec sleep 1001"]);
+    let listed: Value = serde_json::from_str(&shop.says(&["releases", "--output", "json"])).expect("JSON");
+    let releases = listed["releases"].as_array().expect("a list");
+    let summary = |one: &Value| json!([one["number"], one["verdict"]["outcome"], one["restores"]]);
+    let wanted = json!([
+        [5, "succeeded", 1],
+        [4, "succeeded", 2],
+        [3, "failed", null],
+        [2, "succeeded", null],
+        [1, "succeeded", null]
+    ]);
+    assert_eq!(releases.iter().map(summary).collect::<Value>(), wanted);
+    assert!(releases[0]["author"].as_str().is_some_and(|author| author.contains('@')), "{listed}");
+    shop.says(&["compose", "down", "--rmi", "local"]);
+}

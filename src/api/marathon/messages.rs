@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::pod_request::PodRequest;
 use super::secret_requests::SecretRequest;
 use super::selector::Selector;
+use crate::jobs::JobRequest;
 use crate::projects::{ProjectChange, ProjectRequest};
 
 /// How the app definitions of a change are applied to the stored apps.
@@ -256,6 +257,8 @@ pub enum Request {
     Secrets(SecretRequest),
     /// A request to mesita's own API for compose projects.
     Projects(ProjectRequest),
+    /// A request to mesita's own API for scheduled jobs.
+    Jobs(JobRequest),
     /// Ends all tasks, each app before those that it depends on, and starts no new ones. A cluster asks this itself
     /// when it stops; no path of `/v2` leads here. The response counts the `tasks` that still run, and has the longest
     /// of their grace periods (`graceSeconds`). It is empty, and nothing happens, if the order does not matter.
@@ -281,6 +284,7 @@ impl Request {
                 | Self::KillTasks { wipe: true, .. }
                 | Self::ForgetVolume { .. }
                 | Self::Projects(ProjectRequest::Change { .. })
+                | Self::Jobs(JobRequest::Run { .. })
                 | Self::Secrets(SecretRequest::Store { .. } | SecretRequest::Remove { .. })
         )
     }
@@ -327,6 +331,7 @@ impl Request {
                 | Self::Projects(
                     ProjectRequest::List | ProjectRequest::Status { .. } | ProjectRequest::Change { .. }
                 )
+                | Self::Jobs(_)
                 | Self::Volumes
                 | Self::ForgetVolume { .. }
         )

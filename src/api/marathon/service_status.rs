@@ -7,6 +7,8 @@ pub struct ServiceFacts {
     pub is_deploying: bool,
     /// Whether the service has health checks.
     pub has_checks: bool,
+    /// Whether the service is a scheduled job, which has no instances.
+    pub is_job: bool,
     /// Number of instances that the definition asks for.
     pub instances: u64,
     /// Number of instances that run.
@@ -42,6 +44,7 @@ impl ServiceFacts {
     pub fn status(&self) -> &'static str {
         match self {
             _ if self.is_deploying => "deploying",
+            _ if self.is_job => "scheduled",
             _ if self.instances == 0 => "suspended",
             _ if self.failed > 0 => "failed",
             _ if self.outdated > 0 => "outdated",

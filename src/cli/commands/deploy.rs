@@ -29,7 +29,13 @@ pub(crate) struct Deploy {
     /// Do not wait until the services are healthy.
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// Maximum time to wait.
+    /// Have the cluster return the project to its last good release if this one fails, also without this command.
+    #[arg(long)]
+    pub(crate) rollback: bool,
+    /// Time for which changed services must stay healthy before the release succeeds. With --rollback, 10s by default.
+    #[arg(long, value_name = "DURATION", value_parser = mesita_api::config::duration::parse)]
+    pub(crate) monitor: Option<std::time::Duration>,
+    /// Maximum time to wait. After it, a monitored release fails.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: std::time::Duration,
 }
@@ -44,7 +50,8 @@ pub(crate) async fn deploy_definitions(
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));
     }
-    let rollout = Rollout::of(&definitions);
+    let rollout =
+        Rollout { rolls_back: arguments.rollback, monitor: arguments.monitor, ..Rollout::of(&definitions) };
     let files = definitions.hold_files();
     let apps = Box::pin(definitions.into_apps_for(Some(target), &printer)).await?;
     if let Some(files) = &files {

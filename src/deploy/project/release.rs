@@ -161,6 +161,7 @@ pub async fn assemble(
         takes_over: options.acts_as_compose,
         waits_its_turn: false,
         stop_timeout_seconds: options.stop_timeout_seconds,
+        ..Apply::default()
     })
 }
 

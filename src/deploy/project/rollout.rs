@@ -17,7 +17,7 @@ use super::release::{self, ReleaseOptions};
 use super::sources::Definitions;
 use crate::services::client::{Change, MarathonClient};
 use crate::services::projects::{ProjectClient, if_allowed};
-use crate::{ClientError, Reporter};
+use crate::{ClientError, Exit, Reporter};
 
 /// What a deployment needs besides its apps. The default is for apps that belong to no project.
 #[derive(Clone, Debug, Default)]
@@ -26,21 +26,25 @@ pub struct Rollout {
     pub compose: Option<Loaded>,
     /// What happens to the services that its files no longer have.
     pub orphans: OrphanPolicy,
+    /// Whether the cluster rolls the release back if it fails, whatever the files say.
+    pub rolls_back: bool,
+    /// Time for which changed services must stay healthy, instead of that in the files.
+    pub monitor: Option<Duration>,
 }
 
 impl Rollout {
     /// What sends the apps of these definitions to a cluster.
     pub fn of(definitions: &Definitions) -> Self {
-        Self { compose: definitions.compose.clone(), orphans: definitions.orphans() }
+        Self { compose: definitions.compose.clone(), orphans: definitions.orphans(), ..Self::default() }
     }
 
     /// The same as [`Rollout::of`], for a deployment of only some services.
     pub fn keeping_orphans(definitions: &Definitions) -> Self {
-        Self { compose: definitions.compose.clone(), orphans: OrphanPolicy::default() }
+        Self { compose: definitions.compose.clone(), ..Self::default() }
     }
 
     /// Creates or replaces services as one deployment. With `force`, it replaces running deployments of the same services.
-    /// `timeout` limits the wait for orphans in a cluster without the API for projects.
+    /// `timeout` is the time that a monitored release has. In a cluster without the API for projects, it limits the wait for orphans.
     ///
     /// # Errors
     /// The cluster refuses the apps, or does not answer.
@@ -53,12 +57,25 @@ impl Rollout {
         reporter: &dyn Reporter,
     ) -> Result<Change, ClientError> {
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
-            let apply = Apply { waits_its_turn: !force, ..self.request(loaded, &client, apps).await? };
+            let apply = Apply {
+                waits_its_turn: !force,
+                rolls_back: self.rolls_back,
+                monitor_ms: self.monitor.map(|period| u64::try_from(period.as_millis()).unwrap_or(u64::MAX)),
+                timeout_seconds: Some(timeout.as_secs()),
+                ..self.request(loaded, &client, apps).await?
+            };
             let list = services.list().await?;
-            if let Some(change) = if_allowed(services.apply(client.path(), &apply, &list, reporter).await)? {
+            if let Some(change) =
+                if_allowed(services.apply(&client.apply_path(), &apply, &list, reporter).await)?
+            {
                 self.orphans.report(&list, reporter);
                 return Ok(change);
             }
+        }
+        if self.rolls_back || self.monitor.is_some() {
+            let problem = "only the releases of a compose project can be monitored and rolled back";
+            let hint = "deploy compose files alone, with an admin token, to a cluster whose masters are all upgraded";
+            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
         }
         self.orphans.apply(services, timeout, reporter).await?;
         let change = services.deploy(apps, force, reporter).await?;

@@ -2,6 +2,7 @@
 
 use mesita_api::projects::{PATH, ProjectChange, ProjectStatus, Receipt, Release, Verdict};
 use mesita_client::http::{HttpClient, Reply};
+use mesita_os::{host, users};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
@@ -27,14 +28,30 @@ impl ProjectClient {
         Ok(Self { services, client, path: format!("{PATH}/{project}") })
     }
 
+    /// The project of a target and a client for it, for commands that need the API for projects.
+    ///
+    /// # Errors
+    /// The target has no project, or its cluster does not answer or does not have the API.
+    pub async fn of_target(target: &Target) -> Result<(&str, Self), ClientError> {
+        let project = target.project().ok_or_else(|| {
+            ClientError::with(Exit::Usage, "neither this folder nor one above has a compose file")
+                .hint("name the project with --project-name")
+        })?;
+        let client = Self::new(target, project)?;
+        match client.is_supported().await? {
+            true => Ok((project, client)),
+            false => Err(ClientError::new("this cluster keeps no releases").hint("upgrade all its masters")),
+        }
+    }
+
     /// The client for `/v2` of the same cluster.
     pub fn services(&self) -> &MarathonClient {
         &self.services
     }
 
-    /// The path of the project in the API.
-    pub(crate) fn path(&self) -> &str {
-        &self.path
+    /// The path and the query with which this user applies services.
+    pub(crate) fn apply_path(&self) -> String {
+        format!("{}?{}", self.path, author_query())
     }
 
     /// Whether the cluster has this API. Clusters of earlier versions, and Marathon, only have `/v2`.
@@ -85,7 +102,7 @@ impl ProjectClient {
     /// # Errors
     /// The cluster refuses. [`Exit::NotFound`]: it does not have the project.
     pub async fn change(&self, change: &ProjectChange) -> Result<Receipt, ClientError> {
-        self.send(change, "").await
+        self.send(change, &format!("?{}", author_query())).await
     }
 
     /// Asks what a change would do.
@@ -106,6 +123,7 @@ impl ProjectClient {
             ProjectChange::Restart(selection) => ("restart", json!(selection)),
             ProjectChange::Remove(removal) => ("remove", json!(removal)),
             ProjectChange::Delete(removal) => ("delete", json!(removal)),
+            ProjectChange::Rollback(rollback) => ("rollback", json!(rollback)),
         };
         self.read(self.client.post(&format!("{}/{operation}{query}", self.path), &body).await?)
     }
@@ -116,11 +134,15 @@ impl ProjectClient {
     /// The cluster does not answer, or does not know the release.
     pub async fn verdict(&self, release: u64) -> Result<Verdict, ClientError> {
         loop {
-            let reply = self.client.get(&format!("{}/releases/{release}", self.path)).await?;
-            if let Some(verdict) = self.read::<Release>(reply)?.verdict {
+            if let Some(verdict) = self.release(release).await?.verdict {
                 return Ok(verdict);
             }
         }
+    }
+
+    /// A release. The answer waits some seconds for its verdict.
+    pub(crate) async fn release(&self, number: u64) -> Result<Release, ClientError> {
+        self.read(self.client.get(&format!("{}/releases/{number}", self.path)).await?)
     }
 
     /// Tells the cluster that the client of a one-off task still runs.
@@ -136,6 +158,12 @@ impl ProjectClient {
         serde_json::from_value(self.services.check(reply)?)
             .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
     }
+}
+
+/// The parameter that names this user and this machine in the cluster's records.
+pub(super) fn author_query() -> String {
+    let author = format!("{}@{}", users::short_name(users::own().uid), host::name());
+    form_urlencoded::Serializer::new(String::new()).append_pair("author", &author).finish()
 }
 
 /// `None` if the caller may not change projects. A token for reading still serves `plan`, and a caller in a container may

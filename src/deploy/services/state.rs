@@ -34,6 +34,8 @@ pub struct Service {
     pub unhealthy: u64,
     /// Whether it has health checks.
     pub has_checks: bool,
+    /// Whether it is a scheduled job.
+    pub is_job: bool,
     /// Whether a deployment is changing it.
     pub deploying: bool,
     /// Its service ports.
@@ -103,6 +105,7 @@ impl Service {
         let ended = |succeeded| self.ended.iter().filter(|task| task.succeeded == succeeded).count() as u64;
         ServiceFacts {
             is_deploying: self.deploying,
+            is_job: self.is_job,
             has_checks: self.has_checks,
             instances: self.instances,
             running: self.running,
@@ -205,6 +208,7 @@ impl Service {
             id: id.to_owned(),
             project: label(PROJECT).map(str::to_owned),
             name: label(SERVICE).unwrap_or(id).to_owned(),
+            is_job: app["labels"][mesita_api::jobs::SCHEDULE].is_string(),
             may_end: label(RESTART).is_some_and(|policy| !["always", "unless-stopped"].contains(&policy)),
             ended: Vec::new(),
             has_persistent_volumes,

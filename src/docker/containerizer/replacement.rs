@@ -60,7 +60,22 @@ impl KeptStart<'_> {
     ) -> Result<ContainerInspectResponse, LaunchFailure> {
         let (client, name) = (self.client, kept_plan::name(self.service, self.kept));
         let image = find_image(client, plan.body.image.as_deref().unwrap_or_default()).await;
-        let image = image.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
+        let mut image = image.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
+        if let Some(restored) =
+            self.kept.restored_image.as_ref().filter(|one| image.id.as_ref() != Some(&one.id))
+        {
+            match find_image(client, &restored.id).await.map_err(|error| refused(error.to_string()))? {
+                Some(earlier) => (image, plan.body.image) = (earlier, Some(restored.id.clone())),
+                None if image.id.is_some() && image.id == restored.replaced_id => {
+                    return Err(refused(format!(
+                        "the engine no longer has {}, the image of the earlier release; build it again, and deploy",
+                        restored.id
+                    )));
+                }
+                // This engine has pulled its own image under the name.
+                None => {}
+            }
+        }
         plan.body
             .labels
             .get_or_insert_default()

@@ -106,7 +106,8 @@ impl Handle {
                 projects.release(name, *number).is_some_and(|one| one.verdict.is_none())
             }
             ProjectRequest::Change { name, change, .. } => {
-                matches!(**change, ProjectChange::Apply(_)) && projects.is_removing(name)
+                matches!(**change, ProjectChange::Apply(_) | ProjectChange::Rollback(_))
+                    && projects.is_removing(name)
             }
             _ => false,
         };

@@ -4,7 +4,7 @@
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71, 80"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71, 80, 81"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -51,6 +51,8 @@ pub mod command {
         /// Since version 11 of the registry's commands.
         #[prost(message, tag = "80")]
         EndRelease(super::EndRelease),
+        #[prost(message, tag = "81")]
+        UpdateJob(super::UpdateJob),
     }
 }
 impl ::prost::Name for Command {
@@ -107,6 +109,9 @@ pub struct NewRelease {
     pub project: ::prost::alloc::string::String,
     #[prost(message, required, tag = "2")]
     pub release: Release,
+    /// The verdict on the failed release that this one rolls back.
+    #[prost(message, optional, tag = "3")]
+    pub ends: ::core::option::Option<EndRelease>,
 }
 impl ::prost::Name for NewRelease {
     const NAME: &'static str = "NewRelease";
@@ -174,6 +179,15 @@ pub struct Release {
     /// As JSON. Absent while the cluster works on the release.
     #[prost(string, optional, tag = "4")]
     pub verdict: ::core::option::Option<::prost::alloc::string::String>,
+    /// The apps of all services after the release, as in AppVersion. Empty if no rollback can return to it.
+    #[prost(bytes = "vec", repeated, tag = "5")]
+    pub definitions: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Whether the release had definitions when it was recorded.
+    #[prost(bool, optional, tag = "6")]
+    pub is_deployment: ::core::option::Option<bool>,
+    /// The rollback that the cluster began because the release has failed.
+    #[prost(uint64, optional, tag = "7")]
+    pub rolled_back_by: ::core::option::Option<u64>,
 }
 impl ::prost::Name for Release {
     const NAME: &'static str = "Release";
@@ -183,6 +197,93 @@ impl ::prost::Name for Release {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/mesita.service.Release".into()
+    }
+}
+/// A scheduled job.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Job {
+    /// The id of its app.
+    #[prost(string, required, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// Number of updates so far.
+    #[prost(uint64, required, tag = "2")]
+    pub revision: u64,
+    /// No time up to this one becomes a run any more.
+    #[prost(int64, required, tag = "3")]
+    pub done_until_ns: i64,
+    /// The cron expression and the time zone to which that refers. Empty while the job is stopped.
+    #[prost(string, required, tag = "4")]
+    pub timetable: ::prost::alloc::string::String,
+    /// The number of the newest run.
+    #[prost(uint64, required, tag = "5")]
+    pub last_number: u64,
+    /// The open runs and the last ones that have ended, in the order of their last changes.
+    #[prost(message, repeated, tag = "6")]
+    pub runs: ::prost::alloc::vec::Vec<JobRun>,
+}
+impl ::prost::Name for Job {
+    const NAME: &'static str = "Job";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.Job".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.Job".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JobRun {
+    #[prost(uint64, required, tag = "1")]
+    pub number: u64,
+    #[prost(bool, required, tag = "2")]
+    pub is_open: bool,
+    /// The run with its attempts, as JSON.
+    #[prost(string, required, tag = "3")]
+    pub details: ::prost::alloc::string::String,
+}
+impl ::prost::Name for JobRun {
+    const NAME: &'static str = "JobRun";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.JobRun".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.JobRun".into()
+    }
+}
+/// Changes the record of a job, together with the apps of its attempts.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpdateJob {
+    #[prost(string, required, tag = "1")]
+    pub job_id: ::prost::alloc::string::String,
+    /// If present, the update is refused unless the record has this revision. A job without a record has 0.
+    #[prost(uint64, optional, tag = "2")]
+    pub revision: ::core::option::Option<u64>,
+    #[prost(int64, optional, tag = "3")]
+    pub done_until_ns: ::core::option::Option<i64>,
+    #[prost(string, optional, tag = "4")]
+    pub timetable: ::core::option::Option<::prost::alloc::string::String>,
+    /// New and changed runs.
+    #[prost(message, repeated, tag = "5")]
+    pub runs: ::prost::alloc::vec::Vec<JobRun>,
+    /// The apps of attempts that begin.
+    #[prost(message, repeated, tag = "6")]
+    pub started: ::prost::alloc::vec::Vec<AppVersion>,
+    /// The ids of the apps of attempts that end.
+    #[prost(string, repeated, tag = "7")]
+    pub removed: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the record is removed.
+    #[prost(bool, required, tag = "8")]
+    pub forgets_job: bool,
+}
+impl ::prost::Name for UpdateJob {
+    const NAME: &'static str = "UpdateJob";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.UpdateJob".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.UpdateJob".into()
     }
 }
 /// Changes of groups that users created.
@@ -966,6 +1067,8 @@ pub struct State {
     /// Since version 11 of the registry's commands.
     #[prost(message, repeated, tag = "80")]
     pub projects: ::prost::alloc::vec::Vec<Project>,
+    #[prost(message, repeated, tag = "81")]
+    pub jobs: ::prost::alloc::vec::Vec<Job>,
 }
 impl ::prost::Name for State {
     const NAME: &'static str = "State";

@@ -16,6 +16,9 @@ use crate::access::{Caller, address_of};
 use crate::body::whole_body;
 use crate::messages::without_byte_order_mark;
 
+/// Number of characters that the cluster records of the name that a client gives itself.
+const MAX_AUTHOR_CHARACTERS: usize = 100;
+
 /// The outcome of a handler.
 pub(super) type Answer = Result<Success, Refused>;
 
@@ -40,6 +43,16 @@ impl Call {
         }
         let body = without_byte_order_mark(&self.body);
         serde_json::from_slice(&body).map_err(|error| MarathonError::BadJson(error.to_string()))
+    }
+
+    /// Who asks, for the records of releases and runs: the parameter `author` or else the client's address, and the name of its
+    /// token. Only that name is verified, so the parameter cannot have the brackets around it.
+    pub(super) fn author(&self) -> String {
+        let given = self.query.get("author").unwrap_or_default().chars();
+        let given = given.filter(|letter| !letter.is_control() && !"()".contains(*letter));
+        let given: String = given.take(MAX_AUTHOR_CHARACTERS).collect();
+        let name = if given.is_empty() { self.origin.client.to_string() } else { given };
+        self.principal.as_ref().map_or_else(|| name.clone(), |principal| format!("{name} ({principal})"))
     }
 
     /// Has the service framework answer `request` for this caller.

@@ -9,6 +9,7 @@ mod apps;
 mod call;
 mod events;
 mod groups;
+mod jobs;
 mod metrics;
 mod pods;
 mod projects;
@@ -75,7 +76,9 @@ pub(super) fn router(api: Arc<dyn MarathonApi>) -> Router {
         ("/v2/{*path}", any(unknown)),
     ];
     let mut router = Router::new();
-    for (path, route) in routes.into_iter().chain(pods::routes()).chain(projects::routes()) {
+    for (path, route) in
+        routes.into_iter().chain(pods::routes()).chain(projects::routes()).chain(jobs::routes())
+    {
         // As in Marathon, a slash at the end makes no difference. Wildcards match it anyway.
         if !path.contains('*') {
             router = router.route(&format!("{path}/"), route.clone());

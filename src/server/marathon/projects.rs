@@ -65,8 +65,9 @@ fn read(operation: &str, body: Value) -> Result<ProjectChange, MarathonError> {
         "restart" => from_value(body).map(ProjectChange::Restart),
         "remove" => from_value(body).map(ProjectChange::Remove),
         "delete" => from_value(body).map(ProjectChange::Delete),
+        "rollback" => from_value(body).map(ProjectChange::Rollback),
         other => {
-            let known = "apply, start, stop, restart, remove, delete";
+            let known = "apply, start, stop, restart, remove, delete, rollback";
             return Err(MarathonError::NotFound(format!(
                 "projects have no operation {other:?}; use one of {known}"
             )));
@@ -77,6 +78,7 @@ fn read(operation: &str, body: Value) -> Result<ProjectChange, MarathonError> {
 
 async fn send(api: &Arc<dyn MarathonApi>, name: String, change: ProjectChange, call: Call) -> Answer {
     let is_dry_run = call.query.flag("dryRun", false);
-    call.answer(api, Request::Projects(ProjectRequest::Change { name, change: Box::new(change), is_dry_run }))
-        .await
+    let request =
+        ProjectRequest::Change { name, change: Box::new(change), is_dry_run, author: call.author() };
+    call.answer(api, Request::Projects(request)).await
 }

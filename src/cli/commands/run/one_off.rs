@@ -10,8 +10,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::docker::{Mount, MountSource, Parameter};
-use mesita_api::task_labels::{DEPENDS_ON, HEALTH, ONE_OFF, PROJECT, RESTART, SERVICE, WITH_RESTART};
+use mesita_api::one_off::task_definition;
+use mesita_api::task_labels::PROJECT;
 use mesita_api::tasks::SPOOL_VARIABLE;
 use mesita_api::v1::{self, TaskState};
 use mesita_deploy::cluster::target::Target;
@@ -34,29 +34,6 @@ use crate::output::Printer;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of these questions between two questions why the task does not start.
 const POLLS_PER_EXPLANATION: u32 = 10;
-/// Keys of a service that a one-off task does not have: its state, its ports on the host, and what concerns several
-/// instances or later ones.
-const REMOVED_KEYS: [&str; 17] = [
-    "check",
-    "deployments",
-    "healthChecks",
-    "killSelection",
-    "lastTaskFailure",
-    "portDefinitions",
-    "ports",
-    "readinessChecks",
-    "requirePorts",
-    "tasks",
-    "tasksHealthy",
-    "tasksRunning",
-    "tasksStaged",
-    "tasksUnhealthy",
-    "upgradeStrategy",
-    "version",
-    "versionInfo",
-];
-/// Flags of `docker run` that only one container can have.
-const UNIQUE_PARAMETERS: [&str; 4] = ["publish", "p", "mac-address", "hostname"];
 
 /// Makes the definition of the one-off task that the arguments ask for.
 pub(crate) fn task_of(service: &Value, arguments: &Run, variables: &[(String, String)]) -> Value {
@@ -99,21 +76,7 @@ fn keep_parameters(service: &Value, app: &mut Value, keys: &[&str]) {
 /// Makes the definition of a one-off task. `command` replaces that of the service, unless it is empty; the entry point of
 /// an image stays.
 fn definition(service: &Value, number: u32, command: Vec<String>, variables: &[(String, String)]) -> Value {
-    let mut app = service.clone();
-    if let Some(keys) = app.as_object_mut() {
-        keys.retain(|key, _| !REMOVED_KEYS.contains(&key.as_str()));
-    }
-    app["id"] = format!("{}-run-{number:08x}", service["id"].as_str().unwrap_or_default()).into();
-    app["instances"] = 1.into();
-    app["labels"][RESTART] = "no".into();
-    app["labels"][ONE_OFF] = "true".into();
-    if let Some(labels) = app["labels"].as_object_mut() {
-        labels.remove(HEALTH);
-        // A deployment of the others must not run the task again.
-        if let Some(Value::String(needed)) = labels.get_mut(DEPENDS_ON) {
-            *needed = needed.replace(WITH_RESTART, "");
-        }
-    }
+    let mut app = task_definition(service, &format!("{number:08x}"));
     for (name, value) in variables {
         app["env"][name] = value.clone().into();
     }
@@ -121,22 +84,6 @@ fn definition(service: &Value, number: u32, command: Vec<String>, variables: &[(
         set_command(&mut app, command);
     }
     take_docker_type(&mut app);
-    let mappings = app.pointer_mut("/container/portMappings").and_then(Value::as_array_mut);
-    for mapping in mappings.into_iter().flatten() {
-        if let Some(keys) = mapping.as_object_mut() {
-            keys.retain(|key, _| key != "hostPort" && key != "servicePort");
-        }
-    }
-    if let Some(parameters) = parameters_of(&mut app) {
-        parameters.retain(|one| !UNIQUE_PARAMETERS.iter().any(|key| one["key"] == *key));
-        for flag in parameters {
-            let text = |field: &str| flag[field].as_str().unwrap_or_default();
-            let parsed = Parameter::parse(text("key"), text("value")).ok();
-            if let Some(shared) = parsed.and_then(shared_form) {
-                flag["value"] = shared.to_flag().1.into();
-            }
-        }
-    }
     app
 }
 
@@ -148,26 +95,6 @@ fn take_docker_type(app: &mut Value) {
         container.insert("type".to_owned(), "DOCKER".into());
         container.remove("linuxInfo");
     }
-}
-
-/// A parameter without what only one container can have. `None` if it stays as it is.
-fn shared_form(mut parameter: Parameter) -> Option<Parameter> {
-    let before = parameter.clone();
-    match &mut parameter {
-        Parameter::Network(endpoint) => {
-            endpoint.aliases.clear();
-            (endpoint.ipv4, endpoint.ipv6, endpoint.mac_address) = (None, None, None);
-        }
-        // A volume to which the compose file gives no name belongs to one instance. The task gets a new one instead, which
-        // the engine removes with the container.
-        Parameter::Mount(Mount { source: MountSource::Volume { name, labels, .. }, .. })
-            if labels.contains_key(SERVICE) =>
-        {
-            *name = None;
-        }
-        _ => {}
-    }
-    (parameter != before).then_some(parameter)
 }
 
 /// Replaces the command of an app, as a shell would start it.

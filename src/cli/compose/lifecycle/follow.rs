@@ -159,7 +159,10 @@ pub(in crate::compose) fn described(
         FailureCause::Exited(code) => format!("container {container} exited ({code})"),
         FailureCause::Unhealthy => format!("container {container} is unhealthy"),
         FailureCause::NotRemoved => message.clone(),
-        FailureCause::NotStarted | FailureCause::NotPlaceable | FailureCause::CrashLoop => {
+        FailureCause::NotStarted
+        | FailureCause::NotPlaceable
+        | FailureCause::CrashLoop
+        | FailureCause::TimedOut => {
             format!("container {container} cannot start: {message}")
         }
     };

@@ -3,17 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mesita_api::projects::Receipt;
 use serde_json::Value;
 
 use self::reruns::Reruns;
 use super::explanation;
 use crate::cluster::target::Target;
-use crate::services::client::{Change, MarathonClient, Wanted};
+use crate::services::client::{Change, MarathonClient, MonitoredRelease, Wanted};
 use crate::services::names::{short_service, with_short_names};
 use crate::services::state::{Deployment, Service};
 use crate::{ClientError, Exit, ProgressDisplay, Reporter};
 
 mod reruns;
+mod verdict;
 
 /// Interval between two requests for the state of the deployment.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,7 +68,8 @@ impl From<ClientError> for DeploymentFailure {
     }
 }
 
-/// Waits until a deployment has ended and the services that it changed run as they should.
+/// Waits until a deployment has ended and the services that it changed run as they should. For a monitored release, waits for
+/// the verdict of the cluster, which has its own timeout.
 ///
 /// # Errors
 /// The deployment ended, but a service is not in the wanted state; or the timeout passed. The message says how far each
@@ -77,10 +80,32 @@ pub async fn settled(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), ClientError> {
+    if let Some(release) = &change.monitored {
+        return Box::pin(verdict::follow(services, change, release, reporter)).await;
+    }
     match show_progress(services, change, timeout, reporter, EndCounter::new(MAX_ENDS)).await {
         Ok(()) => Ok(()),
         Err(failure) => Err(Box::pin(failure.in_running_cluster(services, change, timeout)).await),
     }
+}
+
+/// Waits for the verdict on a rollback, and shows the progress of the services that it changes.
+///
+/// # Errors
+/// The rollback has failed, or a later change has taken its place.
+pub async fn rolled_back(
+    services: &MarathonClient,
+    project: &str,
+    receipt: &Receipt,
+    reporter: &dyn Reporter,
+) -> Result<(), ClientError> {
+    let ids = receipt.monitoring.iter().flat_map(|monitoring| monitoring.periods_ms.keys());
+    let wanted = ids.map(|id| (id.clone(), Wanted::Versions(vec![receipt.version.clone()]))).collect();
+    let (deployment, completed_before) = (receipt.deployment_id.clone(), Vec::new());
+    let change = Change { deployment, wanted, completed_before, monitored: None };
+    let release =
+        MonitoredRelease { project: project.to_owned(), number: receipt.release, period: Duration::ZERO };
+    verdict::follow(services, &change, &release, reporter).await
 }
 
 /// Like [`settled`], without showing progress.
@@ -112,6 +137,9 @@ pub async fn settled_and_stable(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), ClientError> {
+    if change.monitored.is_some() {
+        return settled(services, change, timeout, reporter).await;
+    }
     let mut ends = BTreeMap::new();
     for (id, wanted) in &change.wanted {
         let Wanted::Versions(versions) = wanted else { continue };
@@ -312,6 +340,7 @@ impl Progress<'_> {
     fn show_state(&mut self, name: &str, service: Option<&Service>, reason: Option<&str>) {
         let Self::Lines(display) = self else { return };
         let mut text = match service {
+            Some(service) if service.is_job => "scheduled".to_owned(),
             // The command that stops a service reports its end.
             Some(service) if service.instances == 0 && service.is_settled() => return,
             Some(service) => text_of(service),

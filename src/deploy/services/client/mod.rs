@@ -2,10 +2,12 @@
 //! replies.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use mesita_api::kept_container::KEPT_CONTAINER;
-use mesita_api::projects::Apply;
+use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
+use mesita_api::task_labels::PROJECT;
 use mesita_client::http::{HttpClient, Reply};
 use mesita_definitions::AppSpec;
 use serde::Deserialize;
@@ -27,6 +29,29 @@ pub struct Change {
     pub wanted: Vec<(String, Wanted)>,
     /// The services among them that had completed their work before. They will probably do so again.
     pub(crate) completed_before: Vec<String>,
+    /// Set if the change is a release that the cluster monitors.
+    pub(crate) monitored: Option<MonitoredRelease>,
+}
+
+/// A release whose verdict a command waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MonitoredRelease {
+    pub(crate) project: String,
+    pub(crate) number: u64,
+    /// The longest time for which one of its services must stay healthy.
+    pub(crate) period: Duration,
+}
+
+impl MonitoredRelease {
+    /// `None` if the cluster does not monitor the release.
+    pub(crate) fn of(project: &str, receipt: &Receipt) -> Option<Self> {
+        let longest = receipt.monitoring.as_ref()?.periods_ms.values().copied().max().unwrap_or(0);
+        Some(Self {
+            project: project.to_owned(),
+            number: receipt.release,
+            period: Duration::from_millis(longest),
+        })
+    }
 }
 
 /// The state that a service should have after a deployment.
@@ -48,7 +73,7 @@ impl Change {
         let version = body["version"].as_str().map(str::to_owned);
         let versions = |before| Wanted::Versions(version.clone().into_iter().chain(before).collect());
         let wanted = ids.into_iter().map(|(id, before)| (id, versions(before))).collect();
-        Ok(Self { deployment, wanted, completed_before: Vec::new() })
+        Ok(Self { deployment, wanted, completed_before: Vec::new(), monitored: None })
     }
 }
 
@@ -230,9 +255,14 @@ impl MarathonClient {
         let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
         let warnings = self.unapplied_changes(apps, list).await?;
         let reply = self.client.put(path, body).await?;
+        // Only the answers of the API for projects are receipts.
+        let receipt = serde_json::from_value::<Receipt>(reply.json()).ok();
+        let project = apps.first().and_then(|app| app["labels"][PROJECT].as_str());
+        let monitored =
+            project.zip(receipt).and_then(|(project, receipt)| MonitoredRelease::of(project, &receipt));
         let change = self.changed(reply, ids, "mesita deploy --force FILE").await?;
         warnings.iter().for_each(|warning| reporter.warning(warning));
-        Ok(Change { completed_before, ..change })
+        Ok(Change { completed_before, monitored, ..change })
     }
 
     /// The services of a change that have kept their version: the deployment does nothing with them.
@@ -368,7 +398,7 @@ impl MarathonClient {
         let of_pod = format!("/v2/pods{id}?force=true");
         if reply.status() == 404 && self.client.delete(&of_pod).await?.is_success() {
             let deployment = self.deployment_of(id).await?;
-            return Ok(Change { deployment, wanted, completed_before: Vec::new() });
+            return Ok(Change { deployment, wanted, completed_before: Vec::new(), monitored: None });
         }
         let change = Change::new(&self.check(reply)?, Vec::new())?;
         Ok(Change { wanted, ..change })
@@ -382,7 +412,7 @@ impl MarathonClient {
         let version = changed["version"].as_str().map(str::to_owned);
         let deployment = self.deployment_of(&id).await?;
         let wanted = Wanted::Versions(version.into_iter().chain(before).collect());
-        Ok(Change { deployment, wanted: vec![(id, wanted)], completed_before: Vec::new() })
+        Ok(Change { deployment, wanted: vec![(id, wanted)], completed_before: Vec::new(), monitored: None })
     }
 
     /// The ID of the deployment that changes a pod: only a header of the reply names it. Empty if it has ended already.

@@ -58,7 +58,10 @@ impl Services {
         let is_current = |instance: &Instance| instance.version_ns >= target.new_instances_config_ns;
         let recorded = self.instances_of(app.id()).filter(|(instance, status)| {
             let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
-            !status.removal_proposed && !is_lost && (is_current(instance) || !status.has_ended())
+            !status.removal_proposed
+                && !is_lost
+                && !status.is_leaving()
+                && (is_current(instance) || !status.has_ended())
         });
         let new = self.unrecorded(app.id()).chain(placed.iter().filter(|one| one.app_id == app.id()));
         let (mut used, mut used_by_current) = (BTreeSet::new(), BTreeSet::new());

@@ -5,13 +5,20 @@
 //! 2. The rest of the core deploys these apps as any others. A stopped service is an app without instances.
 //! 3. `progress` looks at the open releases after each change. `verdict` says whether one has succeeded or failed, and `pruning`
 //!    has agents remove the containers, networks and volumes that the project no longer needs.
+//! 4. `monitoring` delays the success of a release until its services have stayed healthy. If such a release fails, `rollback`
+//!    plans the next one from the definitions that `history` has put into the record of the last success.
 //!
 //! A new leader finds the open releases in the registry, and goes on with them.
 
 mod containers;
+mod history;
+mod monitoring;
 mod planning;
 mod progress;
 mod pruning;
+mod rollback;
+#[cfg(test)]
+mod rollback_tests;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -19,3 +26,4 @@ mod verdict;
 
 pub use planning::PlannedRelease;
 pub(super) use progress::ProjectProgress;
+pub(super) use verdict::exit_code;

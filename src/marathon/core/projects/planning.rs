@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer};
+use mesita_api::jobs::SCHEDULE;
+use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
     Apply, Goal, ProjectChange, Receipt, Recreate, Removal, Selection, ServiceAction, ServiceDefinition,
 };
+use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{
@@ -32,17 +34,20 @@ pub struct PlannedRelease {
 }
 
 /// Collects the parts of a release.
-struct ReleaseDraft<'a> {
+pub(super) struct ReleaseDraft<'a> {
     core: &'a Services,
-    state: &'a State,
-    project: &'a str,
+    pub(super) state: &'a State,
+    pub(super) project: &'a str,
     now: Timestamp,
     version_ns: i64,
+    /// All apps before the change.
+    pub(super) before: Apps,
     /// All apps after the change.
-    apps: Apps,
-    versions: BTreeMap<String, AppVersion>,
-    order: ReleaseOrder,
-    actions: BTreeMap<String, ServiceAction>,
+    pub(super) apps: Apps,
+    pub(super) versions: BTreeMap<String, AppVersion>,
+    pub(super) order: ReleaseOrder,
+    pub(super) actions: BTreeMap<String, ServiceAction>,
+    pub(super) warnings: Vec<String>,
 }
 
 impl Services {
@@ -56,6 +61,7 @@ impl Services {
         state: &State,
         project: &str,
         change: &ProjectChange,
+        author: &str,
         deployment_id: String,
         now: Timestamp,
     ) -> Result<PlannedRelease, MarathonError> {
@@ -64,9 +70,22 @@ impl Services {
         let newest = newest.max(state.groups().newest_change().map_or(0, Timestamp::nanos));
         // Versions have milliseconds, as `/v2` shows them, and are later than all existing ones.
         let version_ns = (now.nanos() / 1_000_000 * 1_000_000).max(newest + 1_000_000);
-        let (versions, order, actions) = Default::default();
-        let mut draft =
-            ReleaseDraft { core: self, state, project, now, version_ns, apps, versions, order, actions };
+        let (versions, actions, warnings) = Default::default();
+        let (before, order) =
+            (apps.clone(), ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() });
+        let mut draft = ReleaseDraft {
+            core: self,
+            state,
+            project,
+            now,
+            version_ns,
+            before,
+            apps,
+            versions,
+            order,
+            actions,
+            warnings,
+        };
         draft.check_turn(change)?;
         match change {
             ProjectChange::Apply(apply) => draft.apply(apply)?,
@@ -75,6 +94,7 @@ impl Services {
             ProjectChange::Stop(selection) => draft.stop(selection),
             ProjectChange::Remove(removal) => draft.remove_selected(removal, Operation::Remove),
             ProjectChange::Delete(removal) => draft.remove_selected(removal, Operation::Delete),
+            ProjectChange::Rollback(rollback) => draft.roll_back(rollback)?,
         }
         let is_patient = matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn);
         draft.finish(deployment_id, !is_patient)
@@ -93,7 +113,8 @@ impl ReleaseDraft<'_> {
                 format!("{project} has {MAX_OPEN_RELEASES} releases without a verdict; try again later");
             return Err(MarathonError::Unavailable(problem));
         }
-        if matches!(change, ProjectChange::Apply(_)) && self.state.projects().is_removing(project) {
+        let adds_services = matches!(change, ProjectChange::Apply(_) | ProjectChange::Rollback(_));
+        if adds_services && self.state.projects().is_removing(project) {
             let problem =
                 format!("services of {project} are still being removed; try again when they have ended");
             return Err(MarathonError::Exists(problem));
@@ -109,7 +130,14 @@ impl ReleaseDraft<'_> {
         apps.filter(is_own).cloned().collect()
     }
 
-    fn selected(&self, names: Option<&BTreeSet<String>>) -> Vec<Arc<AppSpec>> {
+    /// All services that the project has after the change, also new ones.
+    pub(super) fn services(&self) -> Vec<Arc<AppSpec>> {
+        let new = self.versions.keys().filter(|id| !self.state.apps().contains_key(*id));
+        let new = new.filter_map(|id| self.apps.get(id)).filter(|app| !is_one_off(app));
+        self.selected(None).into_iter().chain(new.cloned()).collect()
+    }
+
+    pub(super) fn selected(&self, names: Option<&BTreeSet<String>>) -> Vec<Arc<AppSpec>> {
         let mut members = self.members();
         members.retain(|app| names.map_or_else(|| !is_one_off(app), |names| names.contains(name_of(app))));
         members
@@ -128,7 +156,7 @@ impl ReleaseDraft<'_> {
                 )));
             }
             let has_failed = self.core.ended(&id).any(|ended| !ended.end.succeeded);
-            let action = self.apply_service(app, service, apply);
+            let action = self.apply_service(app, service, apply, digest(&service.inputs), None);
             if action == ServiceAction::Recreate || action == ServiceAction::Start && has_failed {
                 replaced.push(id);
             }
@@ -141,6 +169,7 @@ impl ReleaseDraft<'_> {
                 self.remove(&app);
             }
         }
+        self.order.monitoring = self.monitoring(apply);
         Ok(())
     }
 
@@ -164,10 +193,17 @@ impl ReleaseDraft<'_> {
         self.apps.assign_service_ports(app).map_err(MarathonError::Invalid)
     }
 
-    fn apply_service(&mut self, mut app: App, service: &ServiceDefinition, apply: &Apply) -> ServiceAction {
+    /// Gives a service the definition `app`. `restored_image` is for new containers.
+    pub(super) fn apply_service(
+        &mut self,
+        mut app: App,
+        service: &ServiceDefinition,
+        apply: &Apply,
+        inputs_hash: String,
+        restored_image: Option<RestoredImage>,
+    ) -> ServiceAction {
         let stored = self.apps.get(&app.id).cloned();
         let mut kept = stored.as_ref().and_then(|stored| stored.kept.as_deref().cloned()).unwrap_or_default();
-        let inputs_hash = digest(&service.inputs);
         let is_recreated = match (&stored, service.recreate) {
             (None, _) | (_, Recreate::Always) => true,
             (Some(stored), Recreate::IfChanged) => {
@@ -186,7 +222,7 @@ impl ReleaseDraft<'_> {
         };
         if is_recreated || kept.hash.is_empty() {
             kept.hash = digest(&format!("{} {}", app.id, self.version_ns));
-            kept.inputs_hash = inputs_hash;
+            (kept.inputs_hash, kept.restored_image) = (inputs_hash, restored_image);
             kept.volumes_generation += u64::from(is_recreated && service.renews_volumes && stored.is_some());
             kept.renews_volumes = service.renews_volumes;
             if stored.is_none() && apply.stops_first {
@@ -206,6 +242,7 @@ impl ReleaseDraft<'_> {
         }
         if action != ServiceAction::Keep {
             kept.stops_first = apply.stops_first;
+            kept.is_rollback = self.order.operation == Operation::Rollback;
             kept.takes_over_before = apply.takes_over.then(|| self.now.nanos() / 1_000_000_000 + 1);
         }
         if stored.as_ref().is_some_and(|stored| app.instances < scale_of(stored)) {
@@ -257,7 +294,7 @@ impl ReleaseDraft<'_> {
     }
 
     /// Restarts the services that follow those whose containers are replaced (`restart: true` in `depends_on`).
-    fn restart_followers(&mut self, mut replaced: Vec<String>, only_selected: bool) {
+    pub(super) fn restart_followers(&mut self, mut replaced: Vec<String>, only_selected: bool) {
         while let Some(id) = replaced.pop() {
             let followers: Vec<Arc<AppSpec>> =
                 self.apps.followers(&id).filter_map(|other| self.apps.get(other).cloned()).collect();
@@ -277,7 +314,10 @@ impl ReleaseDraft<'_> {
     fn start(&mut self, selection: &Selection, operation: Operation) {
         (self.order.operation, self.order.goal) = (operation, selection.goal);
         self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
-        for app in self.selected(selection.services.as_ref()).into_iter().filter(|app| scale_of(app) > 0) {
+        // A job has no containers, but its schedule goes on.
+        let can_start =
+            |app: &Arc<AppSpec>| scale_of(app) > 0 || app.definition.labels.contains_key(SCHEDULE);
+        for app in self.selected(selection.services.as_ref()).into_iter().filter(can_start) {
             self.order.started.insert(app.id().to_owned());
             let action = match (self.is_down(&app, false), operation) {
                 (true, _) => ServiceAction::Start,
@@ -323,7 +363,7 @@ impl ReleaseDraft<'_> {
         self.order.ends_project = operation == Operation::Delete && self.members().is_empty();
     }
 
-    fn remove(&mut self, app: &AppSpec) {
+    pub(super) fn remove(&mut self, app: &AppSpec) {
         self.apps.remove(app.id());
         self.versions.remove(app.id());
         self.order.removed.insert(app.id().to_owned());
@@ -355,7 +395,7 @@ impl ReleaseDraft<'_> {
         self.apps.insert(id, Arc::new(spec));
     }
 
-    fn finish(self, deployment_id: String, force: bool) -> Result<PlannedRelease, MarathonError> {
+    fn finish(mut self, deployment_id: String, force: bool) -> Result<PlannedRelease, MarathonError> {
         let groups = self.state.groups().created();
         let changed = self.versions.keys().map(String::as_str);
         check_change(&self.apps, groups, changed, std::iter::empty()).map_err(MarathonError::Invalid)?;
@@ -370,10 +410,17 @@ impl ReleaseDraft<'_> {
         };
         let kinds = self.versions.iter().map(|(id, version)| (id.clone(), kind(version))).collect();
         let removed: Vec<String> = self.order.removed.iter().cloned().collect();
-        let last = self.state.projects().get(self.project).and_then(|record| record.releases.last());
-        let number = last.map_or(1, |release| release.number + 1);
-        let order = json!(self.order).to_string();
-        let release = ReleaseRecord { number, time_ns: self.now.nanos(), order, verdict: None };
+        self.order.changes = self.changes();
+        let (number, definitions) =
+            (self.state.projects().next_number(self.project), self.restorable_definitions());
+        let release = ReleaseRecord {
+            number,
+            time_ns: self.now.nanos(),
+            order: json!(self.order).to_string(),
+            is_deployment: Some(!definitions.is_empty()),
+            definitions,
+            ..ReleaseRecord::default()
+        };
         let version = Timestamp::from_nanos(self.version_ns);
         let plan = Plan {
             deployment_id: deployment_id.clone(),
@@ -384,13 +431,17 @@ impl ReleaseDraft<'_> {
             force,
             create: false,
             group_changes: Some(GroupChanges::default()),
-            release: Some(NewRelease { project: self.project.to_owned(), release }),
+            release: Some(NewRelease { project: self.project.to_owned(), release, ends: None }),
         };
         let receipt = Receipt {
             release: number,
             deployment_id,
             version: version.rfc3339_millis(),
             actions: self.actions,
+            changes: self.order.changes,
+            restores: self.order.restores,
+            monitoring: self.order.monitoring,
+            warnings: self.warnings,
         };
         Ok(PlannedRelease { plan, receipt })
     }
@@ -414,6 +465,8 @@ fn has_same_containers(stored: &App, app: &App) -> bool {
     let essence = |one: &App| {
         let generated_ports = stored.generated_ports.clone();
         let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
+        essence.labels.remove(mesita_api::deploy_policy::DEPLOY_POLICY);
+        essence.labels.retain(|name, _| ![FAILURE_ACTION, MONITOR, SCHEDULE].contains(&name.as_str()));
         essence.labels.retain(|name, _| name != KEPT_CONTAINER && name != DEPENDS_ON);
         essence
     };

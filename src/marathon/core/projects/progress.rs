@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::jobs::JOB;
 use mesita_api::projects::{FailureCause, LEASE_SECONDS, Verdict};
 use mesita_base::time::{Mono, Now};
 use mesita_definitions::{AppSpec, Command, EndRelease, Plan, ProjectRecord, ReleaseOrder, State, ids};
 use serde_json::json;
 
 use super::containers::{is_create_only, is_one_off, scale_of};
+use super::monitoring::MonitorClock;
 use super::pruning::Pruning;
 use crate::core::app_state::AppState;
 use crate::core::{ClusterAgent, Effect, Services, plan};
@@ -34,6 +36,11 @@ pub(in crate::core) struct ProjectProgress {
     /// The apps of one-off tasks, each with the end of its lease. `None` until the framework has looked at it.
     one_offs: BTreeMap<String, Option<Mono>>,
     pub(super) pruning: Pruning,
+    /// The clocks of the open releases that are monitored.
+    pub(super) clocks: BTreeMap<(String, u64), MonitorClock>,
+    /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
+    /// gets this number first, the framework decides again.
+    rollbacks: BTreeMap<(String, u64), u64>,
     needs_check: bool,
     next_check: Option<Mono>,
 }
@@ -71,7 +78,9 @@ impl ProjectProgress {
         before: Option<&AppSpec>,
         after: Option<&AppSpec>,
     ) {
-        if after.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.one_off.is_some())) {
+        // A job records the end of its task before it removes the app.
+        let own = after.filter(|app| !app.definition.labels.contains_key(JOB));
+        if own.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.one_off.is_some())) {
             self.one_offs.entry(id.to_owned()).or_default();
         } else {
             self.one_offs.remove(id);
@@ -95,6 +104,8 @@ impl Services {
                 let key = (group.clone(), release.number);
                 if release.verdict.is_some() {
                     self.projects.open.remove(&key);
+                    self.projects.clocks.remove(&key);
+                    self.projects.rollbacks.remove(&key);
                 } else if release.number > known {
                     let (project, order) = (record.name.clone(), ReleaseOrder::of(release));
                     let open =
@@ -132,15 +143,16 @@ impl Services {
         if !std::mem::take(&mut self.projects.needs_check) && !is_due {
             return;
         }
-        for release in self.projects.open.values().cloned().collect::<Vec<_>>() {
-            let verdict = match self.verdict(&release, now) {
+        for release in self.undecided_releases() {
+            let verdict = self.verdict(&release, now);
+            let verdict = match self.monitored(&release, verdict, now) {
                 Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
                     self.prune_for(&release, now, effects)
                 }
                 verdict => verdict,
             };
             if let Some(verdict) = verdict {
-                self.end_release(&release, &verdict, effects);
+                self.end_release(&release, verdict, now, effects);
             }
         }
         self.prune_requested(|projects, group| projects.of_group(group).next().is_none(), now, effects);
@@ -150,9 +162,37 @@ impl Services {
         self.projects.next_check = soon.into_iter().chain(pruning.next_attempt(now.mono)).min();
     }
 
-    fn end_release(&mut self, release: &OpenRelease, verdict: &Verdict, effects: &mut Vec<Effect>) {
+    /// The open releases, without those that wait for the record of their rollback.
+    fn undecided_releases(&self) -> Vec<Arc<OpenRelease>> {
+        let is_undecided = |(key, release): &(&(String, u64), &Arc<OpenRelease>)| {
+            let next = self.state.projects().next_number(&release.project);
+            self.projects.rollbacks.get(*key).is_none_or(|rollback| *rollback < next)
+        };
+        self.projects.open.iter().filter(is_undecided).map(|(_, release)| Arc::clone(release)).collect()
+    }
+
+    fn end_release(
+        &mut self,
+        release: &OpenRelease,
+        mut verdict: Verdict,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) {
         let OpenRelease { project, number, .. } = release;
         let group = mesita_definitions::project_group(project);
+        // What stays on an agent says nothing against the new definitions.
+        if let Verdict::Failed(failure) = &mut verdict
+            && failure.cause != FailureCause::NotRemoved
+        {
+            match self.roll_back_failure(release, failure, now, effects) {
+                Ok(Some(rollback)) => {
+                    self.projects.rollbacks.insert((group, *number), rollback);
+                    return;
+                }
+                Ok(None) => {}
+                Err(problem) => failure.message.push_str(&format!("; it is not rolled back: {problem}")),
+            }
+        }
         self.projects.pruning.forget_release(&group, *number);
         self.projects.open.remove(&(group, *number));
         let end =
@@ -172,13 +212,13 @@ impl Services {
 
     /// Ends the releases with a service that none of these agents can run until the user acts.
     pub fn fail_unplaceable(&mut self, agents: &[ClusterAgent<'_>], now: Now, effects: &mut Vec<Effect>) {
-        for release in self.projects.open.values().cloned().collect::<Vec<_>>() {
+        for release in self.undecided_releases() {
             let failure = release.order.started.iter().find_map(|id| {
                 let failure = self.placement_failure(id, agents, now)?;
                 Some(self.failure(id, None, FailureCause::NotPlaceable, failure.to_string()))
             });
             if let Some(failure) = failure {
-                self.end_release(&release, &Verdict::Failed(failure), effects);
+                self.end_release(&release, Verdict::Failed(failure), now, effects);
             }
         }
     }

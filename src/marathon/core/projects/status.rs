@@ -32,6 +32,7 @@ impl Services {
             name: name.to_owned(),
             services: services.collect(),
             releases: releases.iter().map(shown_release).collect(),
+            previous_release: self.state.projects().previous_release(name).map(|release| release.number),
         };
         let is_deleted = releases.iter().all(|release| release.verdict.is_some())
             && releases.last().is_none_or(|last| ReleaseOrder::of(last).operation == Operation::Delete);

@@ -22,7 +22,7 @@ fn definition(name: &str, instances: u32, needs: &str) -> Value {
     app(&format!("/shop/{name}"), instances, json!({ "labels": labels, "portDefinitions": [] }))
 }
 
-fn service(name: &str, instances: u32, needs: &str) -> ServiceDefinition {
+pub(super) fn service(name: &str, instances: u32, needs: &str) -> ServiceDefinition {
     let app: App = serde_json::from_value(definition(name, instances, needs)).expect("an app");
     ServiceDefinition { app: json!(app), ..ServiceDefinition::default() }
 }
@@ -33,7 +33,7 @@ fn apply(services: &[ServiceDefinition]) -> ProjectChange {
 
 impl Script {
     /// A cluster in which these services have started.
-    fn with_project(services: &[ServiceDefinition]) -> Self {
+    pub(super) fn with_project(services: &[ServiceDefinition]) -> Self {
         let mut script = Self::new();
         let release = script.release(&apply(services)).release;
         script.subscribe();
@@ -42,20 +42,20 @@ impl Script {
         script
     }
 
-    fn try_release(&mut self, change: &ProjectChange) -> Result<Receipt, MarathonError> {
+    pub(super) fn try_release(&mut self, change: &ProjectChange) -> Result<Receipt, MarathonError> {
         let id = format!("deployment-{}", self.core.rng.uuid());
-        let planned = self.core.plan_release(&self.state, "shop", change, id, self.now.wall)?;
+        let planned = self.core.plan_release(&self.state, "shop", change, "ada", id, self.now.wall)?;
         self.apply(Command::Put(Box::new(planned.plan)));
         self.commit();
         Ok(planned.receipt)
     }
 
-    fn release(&mut self, change: &ProjectChange) -> Receipt {
+    pub(super) fn release(&mut self, change: &ProjectChange) -> Receipt {
         self.try_release(change).expect("accepted")
     }
 
     /// Ends the tasks that the core kills, and lets those run that it launches, until it does neither.
-    fn start_all(&mut self) {
+    pub(super) fn start_all(&mut self) {
         loop {
             let killed = self.take_kills();
             killed.iter().for_each(|task| self.update(task, TaskState::TaskKilled));
@@ -70,7 +70,7 @@ impl Script {
         }
     }
 
-    fn verdict(&self, release: u64) -> Option<Verdict> {
+    pub(super) fn verdict(&self, release: u64) -> Option<Verdict> {
         shown_release(self.state.projects().release("shop", release).expect("recorded")).verdict
     }
 

@@ -16,8 +16,11 @@ use crate::core::{Services, describe};
 /// database is ready need fewer.
 const MAX_ENDS: u32 = 10;
 
+/// Number of times that the tasks of a monitored service may end, besides once for each instance.
+const MAX_MONITORED_ENDS: u32 = 2;
+
 /// How a task has ended, as a shell reports that.
-pub(super) fn exit_code(end: &InstanceEnd) -> i32 {
+pub(in crate::core) fn exit_code(end: &InstanceEnd) -> i32 {
     end.exit_code
         .or_else(|| end.signal.map(|signal| 128 + signal))
         .unwrap_or_else(|| i32::from(!end.succeeded))
@@ -35,7 +38,14 @@ impl Services {
         let is_superseded = order.started.iter().any(is_stopped)
             || order.stopped.iter().any(|id| self.app(id).is_some_and(|app| app.instances() > 0))
             || order.removed.iter().any(|id| self.app(id).is_some());
-        if is_superseded {
+        // Docker Compose's commands wait for the containers, whichever command has defined them last.
+        let is_redeployed = (order.goal == Goal::Settled || order.monitoring.is_some())
+            && self
+                .state
+                .projects()
+                .last_deployment(&release.project)
+                .is_some_and(|last| last.number > release.number);
+        if is_superseded || is_redeployed {
             return Some(Verdict::Superseded);
         }
         // A failed dependency says more than the failure of the same service on its own.
@@ -57,10 +67,11 @@ impl Services {
         let config_ns = self.definitions(id).map_or(i64::MAX, |definitions| definitions.config_ns);
         let statuses = self.instances_of(id).map(|(_, status)| status);
         statuses
+            .filter(|one| !one.must_move())
             .filter(move |one| one.instance.version_ns >= config_ns && !one.killing && !one.removal_proposed)
     }
 
-    fn has_reached(&self, id: &str, goal: Goal, now: Now) -> bool {
+    pub(super) fn has_reached(&self, id: &str, goal: Goal, now: Now) -> bool {
         let Some(app) = self.app(id) else { return false };
         let current: Vec<&InstanceStatus> = self.current_instances(id).collect();
         let is_gone = |status: &InstanceStatus| {
@@ -80,13 +91,22 @@ impl Services {
             Goal::Created | Goal::Started => count(|one| one.started.is_some() || one.instance.end.is_some()),
             Goal::Healthy | Goal::Settled => count(InstanceStatus::is_healthy_or_completed),
         };
+        // A migration that still runs may yet fail.
+        let is_unfinished =
+            matches!(goal, Goal::Healthy | Goal::Settled) && self.awaits_completion_of(id).is_some();
         !has_others
+            && !is_unfinished
             && reached >= app.instances()
             && current.iter().filter(|one| !is_gone(one)).count() <= app.instances()
     }
 
     /// Why a service cannot reach a goal, apart from its dependencies.
     fn own_failure(&self, id: &str, goal: Goal, release: &OpenRelease, now: Now) -> Option<ReleaseFailure> {
+        let is_monitored = release.order.monitoring.iter().any(|one| one.periods_ms.contains_key(id));
+        let (goal, max_ends) = match self.app(id).filter(|_| is_monitored) {
+            Some(app) => (Goal::Healthy, app.definition.instances.saturating_add(MAX_MONITORED_ENDS)),
+            None => (goal, MAX_ENDS),
+        };
         let needs_health = matches!(goal, Goal::Healthy | Goal::Settled);
         for status in self.current_instances(id) {
             let instance = Some(&*status.instance);
@@ -117,7 +137,7 @@ impl Services {
         }
         let has_new_ends =
             self.last_end_time(id, now.mono).is_some_and(|time| time.nanos() >= release.time_ns);
-        (needs_health && has_new_ends && self.recent_end_count(id, now.mono) >= MAX_ENDS).then(|| {
+        (needs_health && has_new_ends && self.recent_end_count(id, now.mono) >= max_ends).then(|| {
             let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
             self.failure(id, None, FailureCause::CrashLoop, format!("its tasks end again and again{cause}"))
         })

@@ -11,6 +11,7 @@ mod groups;
 mod groups_tests;
 mod host_power;
 mod info;
+mod jobs;
 mod kill;
 mod pod_status;
 mod pods;

@@ -43,23 +43,28 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> An
                 Answer::Now(Err(MarathonError::NotFound(format!("{name} has no one-off task {one_off}"))))
             }
         },
-        ProjectRequest::Change { name, change, is_dry_run } => match plan(&name, *change, context) {
-            Ok(PlannedRelease { receipt, .. }) if is_dry_run => Answer::Now(Ok(Response::ok(json!(receipt)))),
-            Ok(PlannedRelease { plan, receipt }) => Answer::Propose(Box::new(Proposal {
-                deployment_id: plan.deployment_id.clone(),
-                version: plan.version,
-                command: Command::Put(Box::new(plan)),
-                kill: Vec::new(),
-                reply: ChangeReply::Document(json!(receipt)),
-            })),
-            Err(refusal) => Answer::Now(Err(refusal)),
-        },
+        ProjectRequest::Change { name, change, is_dry_run, author } => {
+            match plan(&name, *change, &author, context) {
+                Ok(PlannedRelease { receipt, .. }) if is_dry_run => {
+                    Answer::Now(Ok(Response::ok(json!(receipt))))
+                }
+                Ok(PlannedRelease { plan, receipt }) => Answer::Propose(Box::new(Proposal {
+                    deployment_id: plan.deployment_id.clone(),
+                    version: plan.version,
+                    command: Command::Put(Box::new(plan)),
+                    kill: Vec::new(),
+                    reply: ChangeReply::Document(json!(receipt)),
+                })),
+                Err(refusal) => Answer::Now(Err(refusal)),
+            }
+        }
     }
 }
 
 fn plan(
     name: &str,
     mut change: ProjectChange,
+    author: &str,
     context: RequestContext<'_>,
 ) -> Result<PlannedRelease, MarathonError> {
     if let ProjectChange::Apply(apply) = &mut change {
@@ -70,5 +75,5 @@ fn plan(
         }
     }
     let deployment_id = mesita_base::rng::Rng::new(rand::random()).uuid().to_string();
-    context.core.plan_release(context.state, name, &change, deployment_id, context.now.wall)
+    context.core.plan_release(context.state, name, &change, author, deployment_id, context.now.wall)
 }

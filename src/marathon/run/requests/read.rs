@@ -73,6 +73,7 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         | Request::ForgetVolume { .. }
         | Request::Secrets(_)
         | Request::Projects(_)
+        | Request::Jobs(_)
         | Request::ResetDelay { .. }
         | Request::Abdicate
         | Request::EndAll => {

@@ -1,10 +1,12 @@
 //! The state of all services in a few words, for the web page.
 
+use mesita_api::jobs::SCHEDULE;
 use mesita_api::marathon::ServiceFacts;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_api::v1::TaskState;
 use mesita_base::address::host_port;
 use mesita_definitions::AppEntry;
+use mesita_definitions::jobs::read_run;
 use serde_json::{Value, json};
 
 use super::answer::RequestContext;
@@ -33,6 +35,9 @@ pub(super) fn of_all(context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -
             let is_compared = explained * agents.len() <= MAX_COMPARISONS;
             explain(id, &mut service, context, if is_compared { agents } else { &[] });
         }
+        if service["isJob"] == true {
+            add_failed_run(id, &mut service, context);
+        }
         services.push(service);
     }
     json!({ "services": services })
@@ -46,6 +51,7 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
     let is_outdated = |task: &&TaskView<'_>| task.instance.version_ns < entry.current.last_config_change_ns;
     let facts = ServiceFacts {
         is_deploying,
+        is_job: app.is_some_and(|app| app.definition.labels.contains_key(SCHEDULE)),
         has_checks: app.is_some_and(|app| !app.health_checks.is_empty()),
         // The definition of a damaged app cannot be read, and the framework keeps its instances.
         instances: app.map_or(counts.staged + counts.running, |app| app.definition.instances.into()),
@@ -62,6 +68,7 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
         "project": label(PROJECT),
         "name": label(SERVICE),
         "isPod": entry.current.is_pod(),
+        "isJob": facts.is_job,
         "status": facts.status(),
         "instances": facts.instances,
         "running": facts.running,
@@ -85,6 +92,29 @@ fn explain(id: &str, service: &mut Value, context: RequestContext<'_>, agents: &
     }
     for member in ["reasons", "blocked", "remedy", "recentEnds"] {
         service[member] = explanation[member].take();
+    }
+    // The page offers the rollback beside a failure, but not while a deployment makes progress.
+    let has_failed = ["failed", "unhealthy", "outdated"].iter().any(|status| service["status"] == *status)
+        || service["recentEnds"].as_u64() > Some(0)
+        || service["blocked"].is_string();
+    let previous =
+        service["project"].as_str().and_then(|name| context.state.projects().previous_release(name));
+    if let Some(previous) = previous.filter(|_| has_failed) {
+        service["previousRelease"] = previous.number.into();
+    }
+}
+
+/// Lets a job count as failed while its last run has.
+fn add_failed_run(id: &str, service: &mut Value, context: RequestContext<'_>) {
+    let records = context.state.jobs().by_id().get(id).into_iter().flat_map(|job| job.runs.iter().rev());
+    let last = records.filter(|record| !record.is_open).map(read_run).find(|run| !run.attempts.is_empty());
+    let Some(run) = last else { return };
+    if let Some(end) =
+        run.attempts.last().and_then(|one| one.end.as_ref()).filter(|end| end.outcome.is_failure())
+    {
+        service["status"] = "failed".into();
+        service["reasons"] =
+            json!([format!("run {} ended at {}: {}", run.number, end.time.0.rfc3339_millis(), end.message)]);
     }
 }
 

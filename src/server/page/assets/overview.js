@@ -4,13 +4,14 @@ import { createAgents } from "./agents.js";
 import { amount, capacityBar } from "./charts.js";
 import { h, keep } from "./dom.js";
 import { number, plural, reasonText, serviceName } from "./format.js";
+import { rollbackOffer } from "./releases.js";
 import { store } from "./store.js";
 import { createTable } from "./table.js";
 
 /** Status words that need no attention. */
-const CALM = new Set(["running", "completed", "suspended"]);
+const CALM = new Set(["running", "completed", "scheduled", "suspended"]);
 /** Order of the services by status: the most urgent first. */
-const URGENCY = ["failed", "unhealthy", "waiting", "outdated", "deploying", "running", "completed", "suspended"];
+const URGENCY = ["failed", "unhealthy", "waiting", "outdated", "deploying", "running", "completed", "scheduled", "suspended"];
 /** Number of services whose problems are shown. The table has the others. */
 const MAX_PROBLEMS = 8;
 /** Up to this number of machines, the overview lists them. One machine is the whole capacity. */
@@ -96,7 +97,8 @@ function problem(service) {
       h("a", { href: serviceLink(service.id) }, serviceName(service)),
       reasons(service, "p"),
       hasOnlyEnds && h("p", null, `its tasks ended ${plural(service.recentEnds, "time")} lately`),
-      hasOutput && h("p", null, h("a", { href: `${serviceLink(service.id)}?logs` }, "Read its logs"))));
+      hasOutput && h("p", null, h("a", { href: `${serviceLink(service.id)}?${service.isJob ? "runs" : "logs"}` }, "Read its logs")),
+      rollbackOffer(service, "p")));
 }
 
 function attention(services) {

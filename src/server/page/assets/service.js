@@ -1,20 +1,52 @@
-// One service: its instances, their logs, and its definition with earlier versions.
+// One service or job: its instances or runs, their logs, its definition with earlier versions, and the releases of its project.
 
 import { nameAgents } from "./agents.js";
 import { get, idPath } from "./api.js";
 import { definitionView } from "./diff.js";
 import { h, keep } from "./dom.js";
 import { ago, hostPort, number, restarts, serviceName, shortId, stateName } from "./format.js";
+import { createRuns, jobPath, runNow } from "./jobs.js";
 import { MAX_SOURCES, createLog } from "./logs.js";
 import { addressLinks, badge, reasons } from "./overview.js";
 import { paced } from "./pace.js";
+import { projectPath, releaseTable, rollbackOffer } from "./releases.js";
 import { remove, restart, rollBack, scale } from "./service_actions.js";
 import { store } from "./store.js";
 import { createTable } from "./table.js";
 
-const TABS = [["instances", "Instances"], ["logs", "Logs"], ["definition", "Definition"]];
 /** Interval in milliseconds after which details are read again even if the summary is the same. */
 const REFRESH_INTERVAL = 10_000;
+/** Interval in milliseconds between two reads of the runs or the releases, while their tab is open. */
+const RECORDS_INTERVAL = 2_000;
+
+function tabsOf({ isJob, project }) {
+  const own = isJob ? [["runs", "Runs"]] : [["instances", "Instances"], ["logs", "Logs"]];
+  return [...own, ["definition", "Definition"], ...(project ? [["releases", "Releases"]] : [])];
+}
+
+/** Reads a document again and again, from the first `render` until `signal` aborts. */
+function createRecords(signal, draw) {
+  let answer = null;
+  let problem = "";
+  let hasBegun = false;
+  async function read(path) {
+    try {
+      [answer, problem] = [await get(path, signal), ""];
+    } catch (error) {
+      problem = error.message;
+    }
+    if (signal.aborted) return;
+    draw();
+    setTimeout(read, RECORDS_INTERVAL, path);
+  }
+  return {
+    render(path, show) {
+      if (!hasBegun) read(path);
+      hasBegun = true;
+      return [problem && h("p", { class: "problem" }, problem), answer ? show(answer) : !problem && h("p", { class: "empty" }, "Loading…")];
+    },
+  };
+}
 
 /** The address of a task's page. */
 export function taskLink(taskId) {
@@ -81,7 +113,7 @@ function createVersions(id, isPod, draw) {
   };
 }
 
-export function service(id, tab, redraw) {
+export function service(id, wantedTab, redraw) {
   const table = createTable({ columns: COLUMNS, layout: "instances", describe: "Instances" });
   const controller = new AbortController();
   let app = null;
@@ -95,6 +127,8 @@ export function service(id, tab, redraw) {
   const summary = () => store.services.get(id);
   const versions = createVersions(id, () => summary()?.isPod ?? false, redraw);
   let versionSeen = "";
+  const records = createRecords(controller.signal, redraw);
+  const runs = createRuns(redraw);
 
   // The answer has all instances, so a large service must not be read after each of its changes.
   const read = paced(async () => {
@@ -129,7 +163,9 @@ export function service(id, tab, redraw) {
 
   const timer = setInterval(() => { if (Date.now() - readAt >= REFRESH_INTERVAL) read(); }, REFRESH_INTERVAL);
 
-  function content(present) {
+  function content(present, tab) {
+    if (tab === "runs") return records.render(jobPath(id), runs.render);
+    if (tab === "releases") return records.render(projectPath(present.project), releaseTable);
     if (tab === "logs") {
       if (!log) {
         log = createLog(`Logs of ${id}`);
@@ -158,8 +194,8 @@ export function service(id, tab, redraw) {
     ];
   }
 
-  function tabs() {
-    return h("nav", { class: "tabs", "aria-label": "Parts of the service" }, TABS.map(([name, title]) =>
+  function tabs(present, tab) {
+    return h("nav", { class: "tabs", "aria-label": "Parts of the service" }, tabsOf(present).map(([name, title]) =>
       h("a", { href: `#/service${id}?${name}`, "aria-current": name === tab ? "page" : null }, title)));
   }
 
@@ -175,17 +211,18 @@ export function service(id, tab, redraw) {
         seen = fingerprint;
         read();
       }
+      const [tab] = tabsOf(present).find(([name]) => name === wantedTab) ?? tabsOf(present)[0];
       const action = (title, act, kind) => h("button", { type: "button", class: kind, onclick: () => act(present) }, title);
       return [
         h("header", { class: "title" },
           h("div", null, h("h1", null, serviceName(present)), badge(present.status),
-            h("span", { class: "quiet" }, ` ${number(present.running)} of ${number(present.instances)} run`)),
-          h("div", { class: "buttons" }, action("Scale", scale), action("Restart", restart), action("Stop", remove, "danger"))),
+            !present.isJob && h("span", { class: "quiet" }, ` ${number(present.running)} of ${number(present.instances)} run`)),
+          h("div", { class: "buttons" }, present.isJob ? action("Run now", runNow) : [action("Scale", scale), action("Restart", restart)], action("Stop", remove, "danger"))),
         problem && h("p", { class: "problem", role: "alert" }, problem),
         present.reasons?.length > 0 && h("section", { class: "reasons", "aria-label": "Why it does not run as it should" },
-          h("ul", null, reasons(present, "li"))),
-        tabs(),
-        h("div", { "data-key": tab, class: "tab" }, content(present)),
+          h("ul", null, reasons(present, "li")), rollbackOffer(present, "p")),
+        tabs(present, tab),
+        h("div", { "data-key": tab, class: "tab" }, content(present, tab)),
       ];
     },
     close() {
@@ -193,6 +230,7 @@ export function service(id, tab, redraw) {
       clearInterval(timer);
       table.close();
       log?.close();
+      runs.close();
     },
   };
 }

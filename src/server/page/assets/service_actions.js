@@ -4,7 +4,7 @@ import { idPath, request } from "./api.js";
 import { h } from "./dom.js";
 
 /** Shows a dialog. `act` makes the change from the form; if it fails, the dialog stays and says why. */
-function ask({ title, content, button, isDangerous, act }) {
+export function ask({ title, content, button, isDangerous, act }) {
   const problem = h("p", { class: "problem", role: "alert" });
   const confirm = h("button", { class: isDangerous ? "danger" : "primary" }, button);
   const form = h("form", { method: "dialog" },

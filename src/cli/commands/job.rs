@@ -1,0 +1,255 @@
+//! `mesita job`: lists scheduled jobs and their runs, runs one now, and prints the output of a run.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use mesita_api::ApiError;
+use mesita_api::config::duration;
+use mesita_api::jobs::{AttemptTask, JobStatus, Outcome, Run};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::{Clock as _, Timestamp};
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::logs::reader::{LogReader, Stream};
+use mesita_deploy::services::jobs::JobClient;
+use mesita_deploy::{ClientError, Exit};
+use serde_json::json;
+
+use crate::interaction::signals::Interrupt;
+use crate::output::{Printer, Report, Table, ago};
+
+/// Interval between two questions about a run, and two reads of its output.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Subcommands of `job`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum JobCommand {
+    /// List the jobs with their schedules, their next times and their last runs.
+    Ls,
+    /// Run a job now, print its output, and exit with its exit code.
+    ///
+    /// The run obeys the job's timeout, retries and rule for overlaps. Ctrl-C ends only the output.
+    Run {
+        /// The service of the job, or the ID of its app.
+        job: String,
+        /// Print the number of the run, and do not wait for it.
+        #[arg(short, long)]
+        detach: bool,
+    },
+    /// List the last runs of a job with their exit codes.
+    History {
+        /// The service of the job, or the ID of its app.
+        job: String,
+    },
+    /// Print the output of a run so far, with that of all its attempts.
+    Logs {
+        /// The service of the job, or the ID of its app.
+        job: String,
+        /// The run. By default, the last one that has started.
+        #[arg(value_name = "NUMBER")]
+        number: Option<u64>,
+    },
+}
+
+/// Runs a subcommand of `mesita job`.
+pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+    let (client, now) = (JobClient::new(target)?, SystemClock::new().now().wall);
+    let report = match command {
+        JobCommand::Ls => list(&client, &client.list().await?, now),
+        JobCommand::History { job } => history(&client.find(&job).await?, now),
+        JobCommand::Logs { job, number } => {
+            let job = client.find(&job).await?;
+            let run = find_run(&job, number)?;
+            RunOutput::new(target, &job, printer).print_new(run).await?.map_or(Ok(()), Err)?;
+            return Ok(Exit::Ok);
+        }
+        JobCommand::Run { job, detach } => {
+            let job = client.find(&job).await?;
+            let (mut interrupt, run) = (Interrupt::install()?, client.run(&job.id).await?);
+            let (number, name) = (run.number, client.name_of(&job));
+            if !detach {
+                return tokio::select! {
+                    exit = Box::pin(follow(&client, &job, number, target, printer)) => exit,
+                    () = interrupt.wait() => {
+                        printer.note(&format!("run {number} goes on; `mesita job history {name}` shows it"));
+                        Ok(Exit::Command(130))
+                    }
+                };
+            }
+            let (json, lines) =
+                (json!({ "schema": 1, "run": run }), vec![format!("started run {number} of {name}")]);
+            Report { json, items: None, lines, ids: vec![number.to_string()] }
+        }
+    };
+    printer.report(&report).map(|()| Exit::Ok)
+}
+
+fn list(client: &JobClient, jobs: &[JobStatus], now: Timestamp) -> Report {
+    let mut table = Table::new(&["JOB", "SCHEDULE", "ZONE", "NEXT", "LAST RUN", "RESULT"]);
+    for job in jobs {
+        let next = job
+            .next
+            .map_or_else(|| "stopped".to_owned(), |next| format!("in {}", rounded(next.0.since(now))));
+        let last = job.runs.last();
+        let result = last.map(|run| match exit_code(run).filter(|code| *code != 0) {
+            Some(code) => format!("{} (exit code {code})", state(run)),
+            None => state(run).to_owned(),
+        });
+        table.row(vec![
+            client.name_of(job).to_owned(),
+            job.schedule.cron.clone(),
+            job.schedule.zone().to_owned(),
+            next,
+            or_dash(last.map(|run| ago(&run.due.0.rfc3339_millis(), now))),
+            or_dash(result),
+        ]);
+    }
+    let ids = jobs.iter().map(|job| client.name_of(job).to_owned()).collect();
+    Report::table("jobs", jobs.iter().map(|job| json!(job)).collect(), &table, ids)
+}
+
+fn history(job: &JobStatus, now: Timestamp) -> Report {
+    let mut table =
+        Table::new(&["RUN", "DUE", "BY", "RESULT", "EXIT CODE", "ATTEMPTS", "TOOK", "HOST", "DETAILS"]);
+    let runs = || job.runs.iter().rev();
+    for run in runs() {
+        let last = run.attempts.last();
+        let (task, end) = (last.and_then(|one| one.task.as_ref()), last.and_then(|one| one.end.as_ref()));
+        let took =
+            task.and_then(|task| task.started).map(|start| end.map_or(now, |end| end.time.0).since(start.0));
+        let problem = end.filter(|end| end.outcome != Outcome::Succeeded).map(|end| end.message.clone());
+        table.row(vec![
+            run.number.to_string(),
+            run.due.0.rfc3339_millis(),
+            run.author.clone().unwrap_or_else(|| "schedule".to_owned()),
+            state(run).to_owned(),
+            or_dash(exit_code(run).map(|code| code.to_string())),
+            run.attempts.len().to_string(),
+            or_dash(took.map(rounded)),
+            or_dash(task.map(|task| task.host.clone())),
+            run.reasons.last().cloned().or(problem).unwrap_or_default(),
+        ]);
+    }
+    let ids = runs().map(|run| run.number.to_string()).collect();
+    Report::table("runs", runs().map(|run| json!(run)).collect(), &table, ids)
+}
+
+fn or_dash(text: Option<String>) -> String {
+    text.unwrap_or_else(|| "-".to_owned())
+}
+
+/// A duration in whole seconds, or in whole minutes from an hour on.
+fn rounded(time: Duration) -> String {
+    let seconds = time.as_secs();
+    duration::text(Duration::from_secs(if seconds < 3_600 { seconds } else { seconds / 60 * 60 }))
+}
+
+fn state(run: &Run) -> &'static str {
+    match (run.outcome, run.attempts.last()) {
+        (Some(outcome), _) => outcome.words(),
+        (None, Some(last)) if last.end.is_none() && last.task.iter().any(|task| task.started.is_some()) => {
+            "running"
+        }
+        (None, _) => "waiting",
+    }
+}
+
+fn exit_code(run: &Run) -> Option<i32> {
+    run.attempts.last()?.end.as_ref()?.exit_code
+}
+
+/// The run with this number, or else the last one that has a task.
+fn find_run(job: &JobStatus, number: Option<u64>) -> Result<&Run, ClientError> {
+    let has_task = |run: &Run| run.attempts.iter().any(|attempt| attempt.task.is_some());
+    let found =
+        job.runs.iter().rfind(|run| number.map_or_else(|| has_task(run), |number| run.number == number));
+    found.ok_or_else(|| {
+        let message = match number {
+            Some(number) => format!("the cluster remembers no run {number} of {}", job.id),
+            None => format!("no run of {} has started so far", job.id),
+        };
+        ClientError::with(Exit::NotFound, message)
+            .hint(format!("`mesita job history {}` lists its runs", job.id))
+    })
+}
+
+/// Prints the output of a run until it has ended, and returns its exit code.
+async fn follow(
+    client: &JobClient,
+    job: &JobStatus,
+    number: u64,
+    target: &Target,
+    printer: Printer,
+) -> Result<Exit, ClientError> {
+    let mut output = RunOutput::new(target, job, printer);
+    loop {
+        let status = client.status(&job.id).await?;
+        let run = find_run(&status, Some(number))?;
+        let unread = output.print_new(run).await?;
+        let Some(outcome) = run.outcome else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        unread.iter().for_each(|problem| printer.warning(&problem.message));
+        if let Some(code) = exit_code(run).filter(|_| matches!(outcome, Outcome::Succeeded | Outcome::Failed))
+        {
+            return Ok(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)));
+        }
+        let end = run.attempts.last().and_then(|attempt| attempt.end.as_ref());
+        let cause = end.map(|end| format!(": {}", end.message)).unwrap_or_default();
+        let message = format!("run {number} of {} ended as {}{cause}", client.name_of(job), outcome.words());
+        return Err(ClientError::with(Exit::RunFailed, message));
+    }
+}
+
+/// Prints the output of the attempts of one run, from the sandboxes of their tasks.
+struct RunOutput {
+    reader: LogReader,
+    printer: Printer,
+    /// Number of attempts whose output is complete.
+    printed: usize,
+}
+
+impl RunOutput {
+    fn new(target: &Target, job: &JobStatus, printer: Printer) -> Self {
+        Self { reader: LogReader::new(target, job.framework_id.as_str()), printer, printed: 0 }
+    }
+
+    /// Prints what the run has written since the last call. Returns why output of a task that has started is missing.
+    async fn print_new(&mut self, run: &Run) -> Result<Option<ClientError>, ClientError> {
+        let mut unread = None;
+        for (index, attempt) in run.attempts.iter().enumerate().skip(self.printed) {
+            if let Some(task) = attempt.task.as_ref().filter(|task| task.started.is_some()) {
+                unread = self.print_task(task).await?.or(unread);
+            }
+            // A task that is being killed may still write, until its run goes on or ends.
+            let is_followed = index + 1 < run.attempts.len();
+            if let Some(end) = attempt.end.as_ref().filter(|_| is_followed) {
+                self.printer.note(&format!("attempt {}: {}; the next one follows", index + 1, end.message));
+                self.printed = index + 1;
+            }
+        }
+        Ok(unread)
+    }
+
+    async fn print_task(&mut self, task: &AttemptTask) -> Result<Option<ClientError>, ClientError> {
+        let mut unread = None;
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            loop {
+                let bytes = self.reader.read(&task.id, &task.agent_id, stream).await?;
+                match stream {
+                    _ if bytes.is_empty() => break,
+                    Stream::Stdout => self.printer.write(bytes).await?,
+                    Stream::Stderr => self.printer.write_error(bytes).await?,
+                }
+            }
+            unread = unread.or(self.reader.last_error(&task.id, stream));
+        }
+        Ok(unread.map(|error| match error {
+            ApiError::NotFound(_) => ClientError::with(
+                Exit::NotFound,
+                format!("{} no longer has the output of the run", task.host),
+            ),
+            error => ClientError::new(format!("the output on {} cannot be read: {error}", task.host)),
+        }))
+    }
+}

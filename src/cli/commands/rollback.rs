@@ -1,0 +1,67 @@
+//! `mesita rollback`: asks the cluster to return a project to an earlier release, and waits for its verdict.
+
+use clap::Args;
+use mesita_api::projects::{self, ProjectChange};
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::deployments::wait;
+use mesita_deploy::services::projects::ProjectClient;
+use mesita_deploy::{ClientError, Exit};
+use serde_json::json;
+
+use super::releases::change_text;
+use crate::interaction::signals::Interrupt;
+use crate::output::{Printer, Report, plain};
+
+/// Arguments of `rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct Rollback {
+    /// The release to return to. By default, the last one that succeeded before the current one.
+    #[arg(value_name = "NUMBER")]
+    number: Option<u64>,
+    /// Only show what would change.
+    #[arg(long, conflicts_with = "no_wait")]
+    dry_run: bool,
+    /// Do not wait until the services are healthy.
+    #[arg(long)]
+    no_wait: bool,
+}
+
+/// Runs `mesita rollback`.
+pub(crate) async fn rollback(
+    arguments: Rollback,
+    target: &Target,
+    printer: Printer,
+) -> Result<Exit, ClientError> {
+    let (project, client) = ProjectClient::of_target(target).await?;
+    let request = ProjectChange::Rollback(projects::Rollback { release: arguments.number });
+    let receipt = match arguments.dry_run {
+        true => client.dry_run(&request).await?,
+        false => client.change(&request).await?,
+    };
+    receipt.warnings.iter().for_each(|warning| printer.warning(warning));
+    let waits = !arguments.dry_run && !arguments.no_wait;
+    if waits {
+        let mut interrupt = Interrupt::install()?;
+        tokio::select! {
+            waited = Box::pin(wait::rolled_back(client.services(), project, &receipt, &printer)) => waited?,
+            () = interrupt.wait() => {
+                printer.note("the rollback goes on; `mesita releases` shows it");
+                return Ok(Exit::Command(130));
+            }
+        }
+    }
+    let verb = match (arguments.dry_run, waits) {
+        (true, _) => "would return",
+        (false, true) => "has returned",
+        (false, false) => "is returning",
+    };
+    let mut lines = vec![format!("{project} {verb} to release {}", receipt.restores.unwrap_or_default())];
+    lines.extend(
+        receipt.changes.iter().map(|(name, change)| format!("  {}", plain(&change_text(name, change)))),
+    );
+    let release = (!arguments.dry_run).then_some(receipt.release);
+    let json =
+        json!({ "schema": 1, "release": release, "restores": receipt.restores, "changes": receipt.changes });
+    let ids = release.iter().map(u64::to_string).collect();
+    printer.report(&Report { json, items: None, lines, ids }).map(|()| Exit::Ok)
+}

@@ -1,0 +1,108 @@
+//! What the record of a release says besides its goal: how it changes each service, and the definitions that a rollback restores.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::marathon::App;
+use mesita_api::projects::{Goal, ServiceAction, ServiceChange, Verdict};
+use mesita_definitions::{AppSpec, Operation, ReleaseRecord, shown_release};
+use serde_json::{Value, json};
+
+use super::containers::{is_one_off, name_of, scale_of};
+use super::planning::ReleaseDraft;
+
+/// Number of differences that the record names for one service. The rest is counted.
+const MAX_DIFFERENCES: usize = 8;
+
+/// The services that a release has recorded. Definitions that this version cannot read are errors.
+pub(super) fn recorded_services(release: &ReleaseRecord) -> Result<Vec<AppSpec>, serde_json::Error> {
+    release.definitions.iter().map(|definition| AppSpec::decode(definition)).collect()
+}
+
+impl ReleaseDraft<'_> {
+    /// What the release does with each service and one-off task that it does not leave alone.
+    pub(super) fn changes(&self) -> BTreeMap<String, ServiceChange> {
+        let mut changes = BTreeMap::new();
+        for (name, action) in &self.actions {
+            let after =
+                self.versions.keys().filter_map(|id| self.apps.get(id)).find(|app| name_of(app) == name);
+            let before = after.and_then(|app| self.before.get(app.id()));
+            let differences = before.zip(after).map(|(before, after)| differences(before, after));
+            let differences = differences.unwrap_or_default();
+            if *action != ServiceAction::Keep || !differences.is_empty() {
+                changes.insert(name.clone(), ServiceChange { action: *action, differences });
+            }
+        }
+        changes
+    }
+
+    /// The definitions of all services after the release. Empty unless a rollback should be able to return to it.
+    pub(super) fn restorable_definitions(&self) -> Vec<Vec<u8>> {
+        let is_deployment = matches!(self.order.operation, Operation::Apply | Operation::Rollback);
+        if !is_deployment || self.order.goal == Goal::Created {
+            return Vec::new();
+        }
+        let services = self.services();
+        let is_changed = |id: &String| {
+            let (before, after) = (self.before.get(id), self.apps.get(id));
+            match (before, after) {
+                (Some(before), Some(after)) if before.kept.is_some() => {
+                    !differences(before, after).is_empty()
+                }
+                _ => before.or(after).is_some_and(|app| !is_one_off(app)),
+            }
+        };
+        let last = self.state.projects().last_deployment(self.project);
+        // The same definitions may succeed at the second attempt, after the user has removed an outside cause.
+        let is_retry = last.is_none_or(|last| shown_release(last).verdict != Some(Verdict::Succeeded))
+            && services.iter().all(|app| self.order.started.contains(app.id()));
+        if !is_retry && !self.versions.keys().chain(&self.order.removed).any(is_changed) {
+            return Vec::new();
+        }
+        services.iter().map(|app| json!(app.definition).to_string().into_bytes()).collect()
+    }
+}
+
+/// How two definitions of a service differ, in a few words each. Values of variables and labels may be passwords, so only
+/// their names appear.
+pub(super) fn differences(before: &AppSpec, after: &AppSpec) -> Vec<String> {
+    let mut found = Vec::new();
+    let image = |app: &AppSpec| app.images().next().unwrap_or("none").to_owned();
+    let inputs = |app: &AppSpec| app.kept.as_ref().map(|kept| kept.inputs_hash.clone());
+    if image(before) != image(after) {
+        found.push(format!("image {} to {}", image(before), image(after)));
+    } else if inputs(before).zip(inputs(after)).is_some_and(|(before, after)| before != after) {
+        found.push("content of the image or of a file".to_owned());
+    }
+    if scale_of(before) != scale_of(after) {
+        found.push(format!("instances {} to {}", scale_of(before), scale_of(after)));
+    }
+    let (before, after) = (comparable(&before.definition), comparable(&after.definition));
+    for key in changed_keys(&before, &after) {
+        match key {
+            "env" | "labels" | "container" => {
+                found.extend(changed_keys(&before[key], &after[key]).map(|name| format!("{key}.{name}")));
+            }
+            _ => found.push(key.to_owned()),
+        }
+    }
+    if found.len() > MAX_DIFFERENCES {
+        let rest = found.split_off(MAX_DIFFERENCES - 1).len();
+        found.push(format!("{rest} more"));
+    }
+    found
+}
+
+/// A definition without what [`differences`] compares itself, and without what only the cluster sets.
+fn comparable(app: &App) -> Value {
+    let mut app = App { instances: 0, generated_ports: Vec::new(), ..app.clone() };
+    app.labels.remove(KEPT_CONTAINER);
+    app.container.iter_mut().flat_map(|container| &mut container.docker).for_each(|one| one.image.clear());
+    json!(app)
+}
+
+fn changed_keys<'a>(before: &'a Value, after: &'a Value) -> impl Iterator<Item = &'a str> {
+    let keys = [before, after].into_iter().filter_map(Value::as_object).flat_map(|members| members.keys());
+    let keys: BTreeSet<&str> = keys.map(String::as_str).collect();
+    keys.into_iter().filter(move |key| before[key] != after[key])
+}
