@@ -152,8 +152,8 @@ async fn slow_clients_and_slow_instances_get_their_timeouts() {
     assert_status(&read_to_end(&mut proxy.begin("GET / HTTP/1.1\r\nHost: sh").await).await, 408);
     let proxy = TestIngress::serving(&[port], |config, limits| {
         (config.response_timeout, limits.body_timeout, limits.requests_per_app) = (SHORT, SHORT, 1);
-    });
-    let proxy = proxy.await;
+    })
+    .await;
     assert_status(&proxy.send("GET /", "", "").await, 504);
     drop(accept(&listener).await);
     for method in ["PUT /", "POST /"] {
@@ -166,8 +166,9 @@ async fn a_client_that_does_not_read_is_cut_off_and_one_app_cannot_take_all_room
     let (listener, port) = scripted().await;
     let proxy = TestIngress::serving(&[port], |_, limits| {
         (limits.head_timeout, limits.idle_timeout, limits.requests_per_app) = (SHORT * 3, SHORT * 3, 1);
-    });
-    let (proxy, api) = (proxy.await, route("/api"));
+    })
+    .await;
+    let api = route("/api");
     proxy.apply(vec![put(task(&api, echo().await)), state(vec![route(""), api], |_| {})]).await;
     let _deaf = proxy.begin(GET).await;
     let (mut instance, _) = accept(&listener).await;
