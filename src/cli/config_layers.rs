@@ -70,6 +70,7 @@ pub(crate) fn add_files(cli: &Cli, layers: &mut Layers) -> Result<(), ClientErro
         | Command::Man(_)
         | Command::Version
         | Command::DemoWeb(_)
+        | Command::DataPlane { .. }
         | Command::Launcher { .. } => return Ok(()),
         _ => None,
     };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mesita_api::config::Executor;
 #[cfg(feature = "tls")]
 use mesita_api::config::PeerConfig;
-use mesita_api::interfaces::ServiceNetwork;
+use mesita_api::interfaces::{DirectorySource, ServiceNetwork};
 #[cfg(feature = "tls")]
 use mesita_base::address::host_port;
 use mesita_base::spawn::BackgroundJobs;
@@ -20,6 +20,7 @@ use super::error::StartError;
 #[cfg(feature = "tls")]
 use super::listen;
 use super::master::{Environment, RunningMaster};
+use super::traffic::Traffic;
 use super::wires::FaultyNetwork;
 #[cfg(feature = "tls")]
 use crate::membership::{ApiTokens, LeaderFromAgentNode, TokenSource};
@@ -49,19 +50,14 @@ pub(super) async fn connect(
     environment: &Environment,
     masters: &[Option<RunningMaster>],
     network: &FaultyNetwork,
-) -> Result<ClusterLink, StartError> {
-    let link = match masters.iter().flatten().next() {
-        Some(master) => {
-            environment.directory.follow(jobs, Arc::clone(&master.directory_source));
-            of_master(environment, master, network)
-        }
+) -> Result<(ClusterLink, Traffic), StartError> {
+    let (mut link, source) = match masters.iter().flatten().next() {
+        Some(master) => (of_master(environment, master, network), Arc::clone(&master.directory_source)),
         None => masters_elsewhere(jobs, environment).await?,
     };
-    if let Some(proxy) = &link.proxy {
-        environment.shared_parts.forwarded.get_or_init(|| proxy.connections());
-        proxy.start(jobs, Arc::new(environment.directory.clone()));
-    }
-    Ok(link)
+    let traffic = Traffic::start(jobs, environment, &mut link).await;
+    environment.directory.follow(jobs, source);
+    Ok((link, traffic))
 }
 
 fn of_master(environment: &Environment, master: &RunningMaster, network: &FaultyNetwork) -> ClusterLink {
@@ -93,34 +89,35 @@ fn of_master(environment: &Environment, master: &RunningMaster, network: &Faulty
     }
 }
 
-/// Connects a node without masters to those of its cluster.
+/// Connects a node without masters to those of its cluster. Also returns the source of its directory.
 async fn masters_elsewhere(
     jobs: &mut BackgroundJobs,
     environment: &Environment,
-) -> Result<ClusterLink, StartError> {
+) -> Result<(ClusterLink, Arc<dyn DirectorySource>), StartError> {
     #[cfg(feature = "tls")]
     if let Some(peers) = &environment.config.peers {
         let data = &environment.data;
         let clock = Arc::new(mesita_base::clock::SystemClock::new());
         let connector = LeaderFromAgentNode::start(jobs, peers, data.root(), &clock).await?;
-        environment.directory.follow(jobs, Arc::clone(&connector) as _);
         super::archives::of_agent_node(jobs, environment, &connector)?;
         let cluster_ip = connector.own_address().await;
+        environment.credentials.get_or_init(|| connector.credentials());
         let proxy = Proxy::new(connector.other_nodes());
         let listener = listen_for_nodes(peers, cluster_ip).await?;
         let peer = listen::address_of(&listener, "peer")?;
         connector.serve_tasks(jobs, listener, Arc::new(proxy.clone()))?;
         let host = listen::advertised(peers.advertise.as_ref(), peer);
         let tokens = ApiTokens::open(data.root(), TokenSource::Elsewhere(connector.requires_api_tokens()))?;
-        return Ok(ClusterLink {
-            master: MasterConnection::Direct(connector),
+        let link = ClusterLink {
+            master: MasterConnection::Direct(Arc::clone(&connector) as _),
             cluster_ip,
             access: Some(mesita_server::Access::Tokens(Arc::new(tokens))),
             peer: Some(peer),
             peer_address: Some(host_port(&host, peer.port())),
             services: Some(Arc::new(proxy.clone())),
             proxy: Some(proxy),
-        });
+        };
+        return Ok((link, connector));
     }
     let _ = (jobs, environment);
     Err(StartError::NoMasters)

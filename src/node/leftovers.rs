@@ -136,6 +136,8 @@ pub fn reap_processes(leftovers: &Leftovers, dry_run: bool) -> io::Result<Vec<St
             for launcher in parts_of(data_dir)?.into_iter().map(|part| part.join("notes/launcher")) {
                 end_launcher(&launcher)?;
             }
+            #[cfg(feature = "tls")]
+            crate::data_plane::end_all(data_dir)?;
         }
         found.extend(end_strays(is_meant)?);
     }

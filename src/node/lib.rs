@@ -13,6 +13,8 @@ mod cluster_link;
 mod containerizers;
 mod damage;
 mod data;
+#[cfg(feature = "tls")]
+pub mod data_plane;
 mod dns;
 mod error;
 mod fault_injector;
@@ -20,6 +22,8 @@ mod fault_table;
 mod faults;
 mod flags;
 mod in_process_leader;
+#[cfg(feature = "tls")]
+mod ingress_controller;
 mod injected_faults;
 mod journal;
 mod leftovers;
@@ -35,6 +39,9 @@ mod ports;
 mod renamed;
 pub mod settings;
 mod start;
+#[cfg(feature = "tls")]
+mod tls_api;
+mod traffic;
 mod wires;
 
 pub use error::StartError;

@@ -63,6 +63,9 @@ pub(super) struct Environment {
     pub(super) node_reports: NodeReports,
     /// The images and files that the masters keep for the agents. Unset if other machines cannot join the cluster.
     pub(super) archives: OnceLock<Arc<dyn ArchiveSource>>,
+    /// The identity of the node, if there are other nodes.
+    #[cfg(feature = "tls")]
+    pub(super) credentials: OnceLock<mesita_transport::Credentials>,
     /// What the listeners share if other machines cannot join the cluster.
     pub(super) own_cluster: Arc<mesita_server::OwnCluster>,
     /// The faults that tests inject over HTTP. `None` if other machines can join the cluster.
@@ -99,6 +102,8 @@ impl Environment {
             shared_parts: Arc::new(SharedParts::new(dns)),
             node_reports: NodeReports::default(),
             archives: OnceLock::new(),
+            #[cfg(feature = "tls")]
+            credentials: OnceLock::new(),
             config,
         })
     }
@@ -168,9 +173,6 @@ pub(super) struct RunningMaster {
     pub(super) access: Option<mesita_server::Access>,
     /// Forwards connections to services on other nodes. `None` if there are no other nodes.
     pub(super) proxy: Option<Proxy>,
-    /// The identity of the node. `None` if there are no other nodes.
-    #[cfg(feature = "tls")]
-    pub(super) credentials: Option<mesita_transport::Credentials>,
 }
 
 impl RunningMaster {
@@ -216,8 +218,6 @@ impl RunningMaster {
         let (master, diagnostics) = start_master(&mut jobs, config, &registry, clock, known_at.0, &root);
         let scheduler: Arc<dyn SchedulerApi> = Arc::clone(&master) as _;
         let proxy = peer_listener.proxy();
-        #[cfg(feature = "tls")]
-        let credentials = peer_listener.credentials();
         let (prober, keys) = (prober(config, proxy.as_ref()), environment.secret_keys.clone());
         let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, keys);
         #[cfg(feature = "tls")]
@@ -254,18 +254,7 @@ impl RunningMaster {
         if let Some(listeners) = listeners {
             serve_apis(&mut jobs, listeners, router, environment, access.clone());
         }
-        Ok(Self {
-            jobs,
-            registry,
-            leader_connector,
-            directory_source,
-            addresses,
-            peer,
-            access,
-            proxy,
-            #[cfg(feature = "tls")]
-            credentials,
-        })
+        Ok(Self { jobs, registry, leader_connector, directory_source, addresses, peer, access, proxy })
     }
 }
 

@@ -133,11 +133,20 @@ impl PeerListener {
                     node_reports: environment.node_reports.clone(),
                 };
                 let secret_keys = &environment.secret_keys;
+                let credentials = endpoint.credentials();
                 let leader = endpoint.serve(jobs, registry, local, answers, clock, secret_keys).await?;
                 warn_if_open(&registry.view());
                 let logins = mesita_server::PageLogins::new(tokens);
                 let router =
                     mesita_server::forwarding(router, Arc::clone(&leader) as _).merge(logins.router());
+                let router = super::tls_api::start(
+                    jobs,
+                    &environment.config,
+                    credentials,
+                    Arc::clone(&logins) as _,
+                    router,
+                )
+                .await?;
                 Ok(ApiSetup {
                     router,
                     leader_connector: Arc::clone(&leader) as _,
@@ -193,6 +202,7 @@ pub(crate) async fn registry_setup(
         let (root, clock) = (environment.data.root(), &environment.clocks[number]);
         let opened = PeerEndpoint::open(listener, &peers.begin, root, clock, entry).await?;
         let Opened { endpoint, registry_config, others } = opened;
+        environment.credentials.get_or_init(|| endpoint.credentials());
         let proxy = Proxy::new(endpoint.other_nodes());
         let peer_listener = PeerListener::Endpoint(Box::new(endpoint), proxy);
         let registry_config =

@@ -6,11 +6,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use mesita_api::interfaces::MetricsApi;
 use mesita_api::metrics::{Kind, Metrics, Timer, Writer};
-use mesita_base::connections::{ConnectionCounts, Connections};
 use mesita_base::id::NodeId;
 use mesita_registry::run::{Registry, Status};
 
 use super::dns::Dns;
+use super::traffic::TrafficMetrics;
 
 /// The metrics of several parts together.
 pub(super) struct JointMetrics(pub(super) Vec<Arc<dyn MetricsApi>>);
@@ -39,40 +39,28 @@ impl MetricsApi for JointMetrics {
 pub(super) struct SharedParts {
     /// The DNS server.
     names: Option<Arc<dyn MetricsApi>>,
-    /// The connections that the service proxy has accepted.
-    pub(super) forwarded: OnceLock<Arc<Connections>>,
+    /// The service proxy and the ingress.
+    pub(super) traffic: OnceLock<Arc<dyn MetricsApi>>,
 }
 
 impl SharedParts {
     pub(super) fn new(dns: &Dns) -> Self {
-        Self { names: dns.metrics(), forwarded: OnceLock::new() }
+        Self { names: dns.metrics(), traffic: OnceLock::new() }
     }
 }
 
 #[async_trait]
 impl MetricsApi for SharedParts {
     async fn metrics(&self, timeout: Option<Duration>) -> Box<dyn Metrics> {
-        // A node without a service proxy forwards no connections.
-        let forwarded = self.forwarded.get().map(|connections| connections.counts()).unwrap_or_default();
-        let mut parts: Vec<Box<dyn Metrics>> = vec![Box::new(ProxyMetrics(forwarded))];
+        let mut parts = vec![match self.traffic.get() {
+            Some(traffic) => traffic.metrics(timeout).await,
+            // A node without a service proxy forwards no connections.
+            None => Box::new(TrafficMetrics::default()),
+        }];
         if let Some(names) = &self.names {
             parts.push(names.metrics(timeout).await);
         }
         Box::new(Joint(parts))
-    }
-}
-
-/// The connections of the service proxy.
-struct ProxyMetrics(ConnectionCounts);
-
-impl Metrics for ProxyMetrics {
-    fn write(&self, out: &mut Writer) {
-        let help = "Connections to services that this node forwards";
-        out.own("forwarder_connections", Kind::Gauge, help, self.0.open);
-        let help = "Connections to services that this node has accepted";
-        out.own("forwarder_accepted_connections", Kind::Counter, help, self.0.admitted);
-        let help = "Connections to services that this node refused because it had too many";
-        out.own("forwarder_refused_connections", Kind::Counter, help, self.0.refused);
     }
 }
 
@@ -123,7 +111,7 @@ impl Metrics for LogState {
 #[cfg(test)]
 mod tests {
     use mesita_api::metrics::to_prometheus;
-    use mesita_base::connections::ConnectionLimits;
+    use mesita_base::connections::{ConnectionLimits, Connections};
     use mesita_consensus::core::Progress;
     use mesita_testing::metrics::parse_prometheus;
 
@@ -136,7 +124,7 @@ mod tests {
         let place = connections.admit(client);
         assert!(place.is_some() && connections.admit(client).is_none());
         let count = |name: &str| {
-            let text = to_prometheus(&ProxyMetrics(connections.counts()));
+            let text = to_prometheus(&TrafficMetrics::of_connections(connections.counts()));
             parse_prometheus(&text)[&format!("mesita_forwarder_{name}")]
         };
         assert_eq!((count("connections"), count("accepted_connections_total")), (1.0, 1.0));

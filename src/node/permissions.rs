@@ -49,6 +49,7 @@ fn is_ours(name: &str) -> bool {
         "snapshots",
         "archives",
         "ballast",
+        "data-plane",
     ];
     begins.iter().any(|begin| name.starts_with(begin)) || name.ends_with(".mesita")
 }

@@ -9,7 +9,6 @@ use mesita_api::config::NodeConfig;
 use mesita_api::interfaces::{AgentApi, DirectoryApi, MarathonApi, OperatorApi, SchedulerApi};
 use mesita_api::v1::master as api;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
-use mesita_network::proxy::run::Handle as Proxy;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
@@ -26,6 +25,7 @@ use super::listen::{self, Addresses, BoundListeners};
 use super::master::{self, RunningMaster};
 use super::master_links::MasterGroup;
 use super::ordered_stop::end_in_order;
+use super::traffic::Traffic;
 use super::wires::{FaultyNetwork, Part};
 
 /// Interval between checks that every agent has registered.
@@ -51,6 +51,7 @@ pub struct Node {
     masters: Vec<Option<RunningMaster>>,
     leading: InProcessLeader,
     agents: Arc<Agents>,
+    traffic: Traffic,
     network: FaultyNetwork,
     data: Data,
     addresses: Addresses,
@@ -102,7 +103,8 @@ impl Node {
         }
         let bound: Vec<_> = masters.iter().flatten().filter_map(|master| master.addresses).collect();
 
-        let link = cluster_link::connect(&mut jobs, &environment, &masters, &network).await?;
+        let (link, traffic) =
+            Box::pin(cluster_link::connect(&mut jobs, &environment, &masters, &network)).await?;
         let environment_of_agents = Environment {
             config,
             data: data.share(),
@@ -120,6 +122,7 @@ impl Node {
             archives: environment.archives.get().cloned(),
         };
         let agents = start_agents(&mut jobs, environment_of_agents, &environment).await?;
+        traffic.follow_recovery(&mut jobs, &agents);
         if masters.is_empty() {
             data.write_owner(outlives)?;
         }
@@ -127,7 +130,7 @@ impl Node {
             jobs.spawn("leftovers", end_orphaned_tasks(data.root().to_owned()));
         }
 
-        let dns = dns.start(&mut jobs, &environment.directory, link.proxy.as_ref().map(Proxy::names));
+        let dns = dns.start(&mut jobs, &environment.directory, traffic.names.clone());
         let advertise = environment.config.advertise.as_ref();
         let addresses = Addresses::new(advertise, &bound, agents.addresses(), link.peer, dns);
         Ok(Self {
@@ -139,6 +142,7 @@ impl Node {
             masters,
             leading,
             agents,
+            traffic,
             network,
             data,
             addresses,
@@ -198,7 +202,12 @@ impl Node {
     /// Returns a description of each problem. Failures of the node itself are reported by [`Node::wait_for_failure`]
     /// only.
     pub fn drain(&self) -> impl Future<Output = Vec<String>> + use<> {
-        self.agents.drain()
+        let (draining, end_traffic) = (self.agents.drain(), self.traffic.end_with_node());
+        async {
+            let problems = draining.await;
+            end_traffic();
+            problems
+        }
     }
 
     /// Ends a part as a crash would. Returns false if the part was not running, or did not end in time.
@@ -428,6 +437,7 @@ impl Node {
     /// # Errors
     /// A description of everything that still runs or could not be removed.
     pub async fn stop(self, skip_grace: impl Future<Output = ()>) -> Result<(), Vec<String>> {
+        self.traffic.prepare_stop(self.is_removed);
         // The cluster starts the tasks of a removed node elsewhere. End them before the agents stop and release them.
         let mut left = if self.is_removed { self.agents.end_tasks().await } else { Vec::new() };
         // Services may need their links to end in order.
@@ -463,6 +473,7 @@ impl Node {
         }
         left.extend(self.agents.close().await);
         drop(self.agents);
+        left.extend(self.traffic.close().await);
         self.leading.clear();
         let root = self.data.root().to_owned();
         if let Err(error) = self.data.close() {

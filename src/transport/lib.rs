@@ -17,6 +17,7 @@
 //!
 //! This crate makes no decisions about membership, tokens or leadership, and does not decode consensus messages.
 
+mod api_tls;
 mod ca;
 mod credentials;
 mod datagrams;
@@ -48,6 +49,7 @@ mod tests;
 mod token;
 mod verify;
 
+pub use api_tls::{ApiCertificate, connect_to_api};
 pub use ca::{Authority, CERTIFICATE_LIFE, CLOCK_SKEW, KeyRequest, key_request_digest};
 pub use credentials::Credentials;
 pub use dialler::{AgentCall, Dialler, JoinRequest, Joining, join};

@@ -145,7 +145,7 @@ impl Machine {
     }
 
     /// Runs `work` on this machine.
-    fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let namespace = File::open(format!("/run/netns/{}", self.namespace.0)).expect("a namespace");
         let enter = move || {
             // Only this thread moves to the machine.

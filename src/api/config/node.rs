@@ -128,6 +128,10 @@ pub struct NodeConfig {
     /// Additional full host names that clients may use for the APIs, for example behind a proxy. IP addresses,
     /// `localhost` and names without a dot are always allowed.
     pub hostnames: Vec<String>,
+    /// Where a master of a cluster with peers serves its APIs with TLS. `None`: nowhere.
+    pub tls_addr: Option<SocketAddr>,
+    /// A PEM file with the certificates and the key for `tls_addr`. `None`: the certificate of the node.
+    pub tls_certificate: Option<PathBuf>,
     /// How this host introduces itself to others. The default is the listen address, or the host's own name if it
     /// listens on all addresses.
     pub advertise: Option<Advertise>,
@@ -267,6 +271,8 @@ impl NodeConfig {
             }),
             name: None,
             hostnames: Vec::new(),
+            tls_addr: None,
+            tls_certificate: None,
             advertise: None,
             peers: None,
             ingress: IngressConfig::default(),

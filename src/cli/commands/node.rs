@@ -6,7 +6,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mesita_api::config::{Begin, DataDir, Listen, NodeConfig, PEER_PORT, PeerConfig};
@@ -81,6 +81,12 @@ pub(crate) async fn node(
         printer.error(&ClientError::not_cleaned_up(&left));
     }
     outcome.map(|()| Exit::Ok)
+}
+
+/// Runs the hidden command `data-plane`.
+pub(crate) async fn data_plane(directory: &Path) -> Result<Exit, ClientError> {
+    let ran = Box::pin(mesita_node::data_plane::run(directory)).await;
+    ran.map(|()| Exit::Ok).map_err(|error| ClientError::new(format!("the data plane failed: {error}")))
 }
 
 /// Waits for an interrupt, the end of a drain, or a failure of the node.

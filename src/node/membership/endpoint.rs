@@ -116,6 +116,11 @@ impl PeerEndpoint {
         Dialler::new(self.credentials.clone())
     }
 
+    /// The identity of this node.
+    pub(crate) fn credentials(&self) -> Credentials {
+        self.credentials.clone()
+    }
+
     /// Reaches the tasks of other nodes.
     pub(crate) fn other_nodes(&self) -> Arc<dyn OtherNodes> {
         Arc::new(TaskLinks::new(self.credentials.clone()))

@@ -153,6 +153,11 @@ impl LeaderFromAgentNode {
         Arc::new(TaskLinks::new(self.credentials.clone()))
     }
 
+    /// The identity of this node.
+    pub(crate) fn credentials(&self) -> Credentials {
+        self.credentials.clone()
+    }
+
     /// Lets other nodes reach the tasks of this one, in the background.
     pub(crate) fn serve_tasks(
         &self,

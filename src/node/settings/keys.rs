@@ -459,6 +459,26 @@ keys! {
         flag: None,
         commands: Commands::Node,
     };
+    /// Listen address of the APIs with TLS.
+    TLS_ADDR = Key {
+        name: "tls.addr",
+        kind: Kind::Listen,
+        default: KeyDefault::Described("none", "0.0.0.0:5443"),
+        meaning: "Address at which a master serves its APIs with TLS, to callers with a token",
+        variable: "MESITA_TLS_ADDR",
+        flag: Some("tls-addr"),
+        commands: Commands::Node,
+    };
+    /// The operator's certificate for that address.
+    TLS_CERTIFICATE = Key {
+        name: "tls.certificate",
+        kind: Kind::Path("a file"),
+        default: KeyDefault::Described("the certificate of the node", "/etc/mesita/api.pem"),
+        meaning: "File with the chain of certificates and the private key for tls.addr, in PEM",
+        variable: "MESITA_TLS_CERTIFICATE",
+        flag: None,
+        commands: Commands::Node,
+    };
     /// Interval between the snapshots that a master writes.
     SNAPSHOTS_EVERY = Key {
         name: "snapshots.every",

@@ -33,6 +33,8 @@ pub fn node_config(settings: &Settings) -> Result<NodeConfig, Problem> {
     config.dns = dns(settings)?;
     config.ingress = super::ingress::config(settings)?;
     config.name = parsed(settings, &keys::NAME, node_name)?;
+    config.tls_addr = settings.address(&keys::TLS_ADDR);
+    config.tls_certificate = settings.text(&keys::TLS_CERTIFICATE).map(PathBuf::from);
     config.hostnames = settings.list(&keys::HOSTNAMES);
     let data_dir = settings.text(&keys::DATA_DIR);
     config.data_dir = data_dir.map_or(DataDir::Ephemeral, |path| DataDir::At(PathBuf::from(path)));

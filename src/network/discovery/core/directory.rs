@@ -30,6 +30,8 @@ pub struct Directory {
     unreachable: Arc<[AgentId]>,
     ingress: Option<Arc<IngressState>>,
     readiness: Option<Readiness>,
+    /// Tasks that were ready before the node restarted, and that no leader has reported since.
+    ready_before: BTreeSet<TaskKey>,
     unconfirmed: Unconfirmed,
     /// Whether a leader has ever completed its list.
     is_complete: bool,
@@ -40,6 +42,12 @@ impl Directory {
     /// The reports of another leader begin. Its service framework has said nothing yet.
     pub fn begin_reports(&mut self) {
         self.readiness = None;
+    }
+
+    /// Notes which tasks were ready before the node restarted. If its master leads, they stay so until its service
+    /// framework knows better.
+    pub fn remember_ready(&mut self, tasks: BTreeSet<TaskKey>) {
+        self.ready_before = tasks;
     }
 
     /// Applies a report of the master of this node, which leads. A report about an agent has all of its tasks, so its
@@ -158,12 +166,12 @@ impl Directory {
     fn put_task(&mut self, mut endpoint: Arc<Endpoint>) {
         let key = endpoint.key();
         self.unconfirmed.tasks.remove(&key);
-        let before = self.tasks.get(&key);
+        let (was_ready, before) = (self.ready_before.remove(&key), self.tasks.get(&key));
         if let Some(readiness) = self.readiness.as_ref().filter(|known| known.framework_id == key.0) {
             let is_ready = match readiness.tasks.get(&key.1) {
                 Some(is_ready) => *is_ready,
                 // After a change of leader, what the previous one knew holds until the framework knows better.
-                None => before.is_some_and(|before| before.is_ready),
+                None => before.map_or(was_ready, |before| before.is_ready),
             };
             if endpoint.is_ready != is_ready && !endpoint.is_stopping {
                 Arc::make_mut(&mut endpoint).is_ready = is_ready;

@@ -7,12 +7,13 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
-use mesita_api::discovery::DirectoryChange;
+use mesita_api::discovery::{DirectoryChange, TaskKey};
 use mesita_api::interfaces::{DirectoryApi, DirectorySource, LeaderReports};
 use mesita_base::backoff::Backoff;
 use mesita_base::spawn::BackgroundJobs;
@@ -53,6 +54,11 @@ impl Handle {
     /// Applies changes that no master of this process reports.
     pub fn apply(&self, changes: Vec<DirectoryChange>) {
         self.update(|directory| changes.into_iter().for_each(|change| directory.apply(change)));
+    }
+
+    /// See [`Directory::remember_ready`].
+    pub fn remember_ready(&self, tasks: BTreeSet<TaskKey>) {
+        self.lock().remember_ready(tasks);
     }
 
     /// A complete list.

@@ -174,6 +174,12 @@ impl Proxy {
         self.nodes.liveness_of(node) == Liveness::Answers
     }
 
+    /// The other nodes whose heartbeats arrive.
+    #[must_use]
+    pub fn answering_nodes(&self) -> Vec<NodeId> {
+        self.nodes.liveness.keys().copied().filter(|node| self.answers(*node)).collect()
+    }
+
     /// The agents of this node do not reserve ports, so the engine publishes all of them.
     pub fn leave_ports_to_engine(&mut self) {
         self.may_publish = false;
@@ -186,13 +192,11 @@ impl Proxy {
         self.may_publish && self.nodes.are_several() && !self.nodes.share_machine()
     }
 
-    /// Whether a task of this node runs, or the node listens for a service. If not, the proxy carries no traffic.
+    /// Whether the node listens for a service, or some service or route leads to a task. If not, the proxy carries no traffic.
     #[must_use]
     pub fn has_routes(&self) -> bool {
-        let is_own = |task: &Arc<Endpoint>| self.nodes.of_task(task) == Some(self.nodes.own);
-        !self.addresses.is_empty()
-            || !self.published.is_empty()
-            || self.tasks.values().any(|task| is_own(task) || !task.ingress.routes.is_empty())
+        let is_served = |task: &Arc<Endpoint>| task.service.is_some() || !task.ingress.routes.is_empty();
+        !self.addresses.is_empty() || self.tasks.values().any(is_served)
     }
 
     /// The ports on which the containers of each node listen, as [`Proxy::set_ports`] takes them.

@@ -35,11 +35,6 @@ impl PublishedPorts {
         self.reserved.remove(&reservation);
     }
 
-    /// Whether the node listens on no port.
-    pub(super) fn is_empty(&self) -> bool {
-        self.open.is_empty()
-    }
-
     /// Whether the node listens on a port, at any address.
     pub(super) fn is_open(&self, port: Port) -> bool {
         self.open.keys().any(|(_, open)| *open == port)

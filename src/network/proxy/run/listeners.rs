@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use mesita_os::virtual_host::VirtualHost;
 use tokio::net::TcpListener;
 
 use super::connect::serve;
+use super::descriptors::OfferedDescriptor;
 use super::sockets::blocking;
 use super::{Shared, datagrams};
 use crate::proxy::core::ServicePort;
@@ -27,8 +29,8 @@ const SILENT_ATTEMPTS: u32 = 2;
 /// Where the node listens.
 #[derive(Clone)]
 pub(super) enum Place {
-    /// At an address of a virtual host.
-    VirtualHost(Arc<VirtualHost>),
+    /// At an address of a virtual host, with the name of its bridge. That of the virtual addresses has none.
+    VirtualHost(Arc<VirtualHost>, String),
     /// At an address of this machine.
     Machine,
 }
@@ -40,36 +42,54 @@ enum Listener {
 }
 
 impl Place {
-    async fn open(&self, address: SocketAddr, protocol: Protocol) -> io::Result<Listener> {
-        match (self, address, protocol) {
-            (Self::VirtualHost(host), SocketAddr::V4(address), Protocol::Tcp) => {
-                let host = Arc::clone(host);
-                let listener = blocking(move || host.listen(address)).await?;
-                TcpListener::from_std(listener).map(Listener::Tcp)
+    /// Opens a socket, or takes over that of the predecessor. It is offered to the successor.
+    async fn open(
+        &self,
+        shared: &Shared,
+        address: SocketAddr,
+        protocol: Protocol,
+    ) -> io::Result<(Listener, OfferedDescriptor)> {
+        let protocol_name = if protocol == Protocol::Tcp { "tcp" } else { "udp" };
+        let name = match self {
+            Self::VirtualHost(_, bridge) => format!("service {protocol_name} {address} {bridge}"),
+            Self::Machine => format!("published {protocol_name} {address}"),
+        };
+        let socket = match shared.descriptors.take_inherited(&name) {
+            Some(socket) => socket,
+            None => self.bind(address, protocol).await?,
+        };
+        let offered = shared.descriptors.offer(name, socket.try_clone()?);
+        let listener = match protocol {
+            Protocol::Tcp => Listener::Tcp(TcpListener::from_std(socket.into())?),
+            Protocol::Udp => Listener::Udp(ServerSocket::new(socket.into())?),
+        };
+        Ok((listener, offered))
+    }
+
+    async fn bind(&self, address: SocketAddr, protocol: Protocol) -> io::Result<OwnedFd> {
+        match (self.clone(), address, protocol) {
+            (Self::VirtualHost(host, _), SocketAddr::V4(address), Protocol::Tcp) => {
+                Ok(blocking(move || host.listen(address)).await?.into())
             }
-            (Self::VirtualHost(host), SocketAddr::V4(address), Protocol::Udp) => {
-                let host = Arc::clone(host);
-                let socket = blocking(move || host.bind_udp(address)).await?;
-                ServerSocket::new(socket).map(Listener::Udp)
+            (Self::VirtualHost(host, _), SocketAddr::V4(address), Protocol::Udp) => {
+                Ok(blocking(move || host.bind_udp(address)).await?.into())
             }
-            (Self::VirtualHost(_), SocketAddr::V6(_), _) => Err(io::ErrorKind::AddrNotAvailable.into()),
-            (Self::Machine, _, Protocol::Tcp) => bind_on_machine(address).await.map(Listener::Tcp),
-            (Self::Machine, _, Protocol::Udp) => {
-                std::net::UdpSocket::bind(address).and_then(ServerSocket::new).map(Listener::Udp)
-            }
+            (Self::VirtualHost(..), SocketAddr::V6(_), _) => Err(io::ErrorKind::AddrNotAvailable.into()),
+            (Self::Machine, _, Protocol::Tcp) => Ok(bind_on_machine(address).await?.into()),
+            (Self::Machine, _, Protocol::Udp) => Ok(std::net::UdpSocket::bind(address)?.into()),
         }
     }
 }
 
 /// Listens on a port of this machine. As with the engine, 0.0.0.0 includes the IPv6 addresses, if the machine has any.
-async fn bind_on_machine(address: SocketAddr) -> io::Result<TcpListener> {
+async fn bind_on_machine(address: SocketAddr) -> io::Result<std::net::TcpListener> {
     if address.ip() == Ipv4Addr::UNSPECIFIED {
         match mesita_os::listeners::bind_all_addresses(address.port()) {
-            Ok(listener) => return TcpListener::from_std(listener),
+            Ok(listener) => return Ok(listener),
             Err(error) => tracing::debug!(%error, %address, "a published port takes no IPv6 connections"),
         }
     }
-    TcpListener::bind(address).await
+    TcpListener::bind(address).await?.into_std()
 }
 
 /// Serves a port of a service at an address until the task is aborted. Connections that are open then go on.
@@ -77,8 +97,8 @@ pub(super) async fn listen(shared: Arc<Shared>, place: Place, address: IpAddr, p
     let (address, protocol) = (SocketAddr::new(address, port.1.number), port.1.protocol);
     let mut backoff = Backoff::new(LISTEN_RETRY_DELAYS.0, 2.0, LISTEN_RETRY_DELAYS.1);
     let mut attempts = 0;
-    let listener = loop {
-        match place.open(address, protocol).await {
+    let (listener, _offered) = loop {
+        match place.open(&shared, address, protocol).await {
             Ok(listener) => break listener,
             Err(error) => {
                 attempts += 1;

@@ -4,11 +4,14 @@
 //! `sockets` owns the addresses and the listeners, `listeners` accepts connections, `connect` passes them on, and
 //! `ports` watches the containers of this node. `datagrams` and `task_sockets` do the same for UDP. `health_checks`
 //! connects the service framework to tasks. In a cluster of one node, `single_node` takes the place of the others.
+//! `own_process` and `descriptors` let the proxy outlive its node.
 
 mod connect;
 mod datagrams;
+mod descriptors;
 mod health_checks;
 mod listeners;
+mod own_process;
 mod ports;
 mod single_node;
 mod sockets;
@@ -24,7 +27,9 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use async_trait::async_trait;
-use mesita_api::discovery::{EngineNetwork, ListeningPorts, ProjectService, Protocol, TaskKey, TaskPort};
+use mesita_api::discovery::{
+    DirectoryChange, EngineNetwork, ListeningPorts, ProjectService, Protocol, TaskKey, TaskPort,
+};
 use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, OwnTasks};
 use mesita_api::interfaces::{DirectoryApi, ServiceAddresses, ServiceGuard, ServiceNetwork};
 use mesita_api::service_names::NamesOfServices;
@@ -37,6 +42,8 @@ use mesita_os::host;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore, watch};
 
+pub use self::descriptors::{Descriptors, OfferedDescriptor};
+pub use self::own_process::Routes;
 use self::ports::PortWatcher;
 use self::single_node::SingleNode;
 use self::sockets::Sockets;
@@ -76,6 +83,7 @@ struct Shared {
     sockets: tokio::sync::Mutex<Sockets>,
     /// Wakes the background job, because there are effects.
     has_effects: Notify,
+    descriptors: Descriptors,
     ports: Arc<PortWatcher>,
     connections: Arc<Connections>,
     /// Limits the number of sockets for datagrams to tasks.
@@ -140,6 +148,7 @@ impl Handle {
             }),
             sockets: tokio::sync::Mutex::default(),
             has_effects: Notify::new(),
+            descriptors: Descriptors::default(),
             ports: Arc::default(),
             connections: Connections::new("forwarder", limits),
             task_sockets: Arc::new(Semaphore::new(task_sockets)),
@@ -148,11 +157,17 @@ impl Handle {
             data_port: AtomicU16::new(0),
             has_stopped: watch::Sender::new(false),
         };
+        // A reader of the names then forgets those of an earlier proxy.
+        shared.names.apply(vec![DirectoryChange::Complete]);
         Self { shared: Arc::new(shared) }
     }
 
     /// Follows the directory, and forwards connections in the background.
     pub fn start(&self, jobs: &mut BackgroundJobs, directory: Arc<dyn DirectoryApi>) {
+        self.start_jobs(jobs, Some(directory));
+    }
+
+    fn start_jobs(&self, jobs: &mut BackgroundJobs, directory: Option<Arc<dyn DirectoryApi>>) {
         let (shared, mut shutdown) = (Arc::clone(&self.shared), jobs.shutdown());
         jobs.spawn("forwarder", async move {
             tokio::select! {
@@ -199,7 +214,7 @@ impl Handle {
 }
 
 impl Shared {
-    async fn run(self: &Arc<Self>, directory: Arc<dyn DirectoryApi>) {
+    async fn run(self: &Arc<Self>, directory: Option<Arc<dyn DirectoryApi>>) {
         // No change waits for the effects of earlier ones: connections must not go to instances that have ended.
         tokio::select! {
             () = self.follow(directory) => {}
@@ -215,7 +230,8 @@ impl Shared {
         }
     }
 
-    async fn follow(&self, directory: Arc<dyn DirectoryApi>) {
+    async fn follow(&self, directory: Option<Arc<dyn DirectoryApi>>) {
+        let Some(directory) = directory else { return std::future::pending().await };
         let mut changes = directory.watch().await;
         while let Some(changes) = changes.recv().await {
             self.update(|core| changes.into_iter().for_each(|change| core.apply(change)));
@@ -260,12 +276,8 @@ impl Shared {
         network: EngineNetwork,
         services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
     ) -> Option<ServiceAddresses> {
-        let is_running = services.values().any(Option::is_some);
-        if !is_running && !self.has_other_nodes().await {
-            return None;
-        }
         let mut sockets = self.sockets.lock().await;
-        if !sockets.join_network(&network, self.nodes.own_id()).await {
+        if !sockets.join_network(&network, &self).await {
             return None;
         }
         let addresses = self.state().change(|core| core.join(&network, services));
@@ -366,13 +378,10 @@ impl ServiceNetwork for Handle {
         network: EngineNetwork,
         services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
     ) -> Option<ServiceAddresses> {
-        // The caller may drop this future when a launch is cancelled, but the effects must happen.
-        match tokio::spawn(Arc::clone(&self.shared).join(network, services)).await {
-            Ok(joined) => joined,
-            Err(error) => {
-                tracing::error!(%error, "a container gets no addresses of services");
-                None
-            }
+        if self.needs_addresses(&services).await {
+            self.give_addresses(network, services).await
+        } else {
+            None
         }
     }
 

@@ -10,10 +10,10 @@ use futures_util::StreamExt as _;
 use mesita_api::discovery::{EngineNetwork, NodeAddress, Port};
 use mesita_base::address::Subnet;
 use mesita_base::backoff::Backoff;
-use mesita_base::id::NodeId;
 use mesita_os::virtual_host::VirtualHost;
 use tokio::task::{AbortHandle, JoinHandle};
 
+use super::descriptors::OfferedDescriptor;
 use super::listeners::{self, Place};
 use super::{Shared, VIRTUAL_RANGE};
 use crate::proxy::core::{Effect, ServiceAddress, ServicePort};
@@ -26,6 +26,10 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration
 pub(super) struct Sockets {
     /// The hosts with the addresses in networks of the engine, by the bridges of these networks.
     hosts: BTreeMap<String, Arc<VirtualHost>>,
+    /// The hosts and their routes for a successor, by their names in `Descriptors`.
+    offered: BTreeMap<String, OfferedDescriptor>,
+    /// Whether another process listens in the place of this one.
+    is_passive: bool,
     virtual_host: VirtualAddresses,
     /// The virtual addresses outside of the usual range that this node has.
     own_addresses: BTreeSet<Ipv4Addr>,
@@ -55,9 +59,17 @@ enum VirtualAddresses {
 impl Sockets {
     pub(super) async fn perform(&mut self, effect: Effect, shared: &Arc<Shared>) {
         match effect {
+            Effect::FollowHeartbeats(nodes) => {
+                let start = |node| tokio::spawn(follow_heartbeats(Arc::clone(shared), node));
+                run_for_each(&mut self.heartbeats, nodes, start);
+            }
+            _ if self.is_passive => {}
             Effect::AddAddress(at) => self.add_address(at, shared).await,
             Effect::RemoveAddress(at) => self.remove_address(at).await,
-            Effect::LeaveNetwork(bridge) => drop(self.hosts.remove(&bridge)),
+            Effect::LeaveNetwork(bridge) => {
+                self.hosts.remove(&bridge);
+                self.offered.remove(&host_name(&bridge));
+            }
             Effect::Listen(at, port) => self.listen(at, port, shared),
             Effect::Close(at, port) => {
                 if let Some(listener) = self.listeners.remove(&(at, port)) {
@@ -73,10 +85,6 @@ impl Sockets {
                 run_for_each(&mut self.followed, nodes, |node| {
                     tokio::spawn(follow(Arc::clone(shared), node))
                 });
-            }
-            Effect::FollowHeartbeats(nodes) => {
-                let start = |node| tokio::spawn(follow_heartbeats(Arc::clone(shared), node));
-                run_for_each(&mut self.heartbeats, nodes, start);
             }
             Effect::Publish(address, port) => {
                 let at = (address, port.1);
@@ -108,13 +116,48 @@ impl Sockets {
         *self = Self::default();
     }
 
+    /// Closes all listeners, and opens no others. The hosts keep their addresses for the successor.
+    pub(super) async fn stop_listening(&mut self) {
+        let (heartbeats, published) =
+            (std::mem::take(&mut self.heartbeats), std::mem::take(&mut self.published));
+        self.close();
+        (self.heartbeats, self.is_passive) = (heartbeats, true);
+        for listener in published.into_values() {
+            listener.abort();
+            // The error says that it was aborted.
+            let _ = listener.await;
+        }
+    }
+
+    /// Takes over a host of the predecessor or creates one, and offers it to the successor.
+    async fn open_host(
+        &mut self,
+        name: String,
+        shared: &Shared,
+        create: impl FnOnce() -> io::Result<VirtualHost> + Send + 'static,
+    ) -> io::Result<VirtualHost> {
+        let host = match shared.descriptors.take_inherited(&name) {
+            Some(descriptor) => VirtualHost::from_descriptor(descriptor)?,
+            None => blocking(create).await?,
+        };
+        self.offer(name, &host, shared)?;
+        Ok(host)
+    }
+
+    fn offer(&mut self, name: String, host: &VirtualHost, shared: &Shared) -> io::Result<()> {
+        self.offered.insert(name.clone(), shared.descriptors.offer(name, host.descriptor()?));
+        Ok(())
+    }
+
     /// Creates a host for the addresses in a network. Returns false if that is not possible.
-    pub(super) async fn join_network(&mut self, network: &EngineNetwork, own: NodeId) -> bool {
+    pub(super) async fn join_network(&mut self, network: &EngineNetwork, shared: &Shared) -> bool {
         if self.hosts.contains_key(&network.bridge) {
             return true;
         }
         let (bridge, subnet) = (network.bridge.clone(), network.subnet);
-        match blocking(move || VirtualHost::in_bridge(&bridge, subnet, &own.to_string())).await {
+        let own = shared.nodes.own_id().to_string();
+        let create = move || VirtualHost::in_bridge(&bridge, subnet, &own);
+        match self.open_host(host_name(&network.bridge), shared, create).await {
             Ok(host) => {
                 self.hosts.insert(network.bridge.clone(), Arc::new(host));
                 true
@@ -133,11 +176,14 @@ impl Sockets {
 
     async fn add_address(&mut self, at: ServiceAddress, shared: &Shared) {
         let Some(bridge) = &at.bridge else {
-            self.add_virtual_host(shared.is_alone).await;
+            self.add_virtual_host(shared).await;
             return self.add_named_address(at.address, shared).await;
         };
         let (Some(host), address) = (self.hosts.get(bridge).cloned(), at.address) else { return };
-        if let Err(error) = blocking(move || host.add_address(address)).await {
+        // An inherited host has its addresses already.
+        if let Err(error) = blocking(move || host.add_address(address)).await
+            && error.kind() != io::ErrorKind::AlreadyExists
+        {
             tracing::warn!(%error, %address, %bridge, "cannot add the address of a service");
         }
     }
@@ -147,6 +193,7 @@ impl Sockets {
             && self.own_addresses.remove(&at.address)
         {
             let (host, address) = (Arc::clone(host), at.address);
+            self.offered.remove(&route_name(address));
             if let Err(error) = blocking(move || host.remove_route(address)).await {
                 tracing::warn!(%error, %address, "cannot remove the virtual address of an app");
             }
@@ -171,8 +218,12 @@ impl Sockets {
             tracing::warn!(%address, "a VIP label has no effect, because a machine of the cluster has this address; choose one that no machine has");
             return;
         }
-        let host = Arc::clone(host);
-        match blocking(move || host.add_route(address)).await {
+        let (host, name) = (Arc::clone(host), route_name(address));
+        let added = match (shared.descriptors.take_inherited(&name), Arc::clone(&host)) {
+            (Some(_), _) => Ok(()),
+            (None, host) => blocking(move || host.add_route(address)).await,
+        };
+        match added.and_then(|()| self.offer(name, &host, shared)) {
             Ok(()) => {
                 self.own_addresses.insert(address);
             }
@@ -182,13 +233,14 @@ impl Sockets {
         }
     }
 
-    async fn add_virtual_host(&mut self, is_alone: bool) {
+    async fn add_virtual_host(&mut self, shared: &Shared) {
         if !matches!(self.virtual_host, VirtualAddresses::Unused) {
             return;
         }
-        self.virtual_host = match blocking(|| VirtualHost::with_range(virtual_range())).await {
+        let create = || VirtualHost::with_range(virtual_range());
+        self.virtual_host = match self.open_host("virtual host".to_owned(), shared, create).await {
             Ok(host) => VirtualAddresses::Own(Arc::new(host)),
-            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && is_alone => {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && shared.is_alone => {
                 tracing::warn!(
                     "VIP labels have no effect: another cluster on this machine has the virtual addresses"
                 );
@@ -216,8 +268,9 @@ impl Sockets {
             (None, _) => None,
         };
         let Some(host) = host.cloned() else { return };
+        let place = Place::VirtualHost(host, at.bridge.clone().unwrap_or_default());
         let (address, at) = (at.address.into(), (at, port.1));
-        let listening = listeners::listen(Arc::clone(shared), Place::VirtualHost(host), address, port);
+        let listening = listeners::listen(Arc::clone(shared), place, address, port);
         self.listeners.insert(at, tokio::spawn(listening).abort_handle());
     }
 }
@@ -243,6 +296,16 @@ fn run_for_each(
 async fn follow_heartbeats(shared: Arc<Shared>, node: NodeAddress) {
     let report = |liveness| shared.update(|core| core.set_liveness(node.id, liveness));
     shared.nodes.follow_heartbeats(&node, &report).await;
+}
+
+/// The name of the host in a network, for a successor.
+fn host_name(bridge: &str) -> String {
+    format!("host {bridge}")
+}
+
+/// The name under which a successor learns that the virtual host has an address outside of its range.
+fn route_name(address: Ipv4Addr) -> String {
+    format!("route {address}")
 }
 
 fn virtual_range() -> Subnet {

@@ -1,0 +1,221 @@
+//! Starts the service proxy and the ingress of a node: in its own process, or in one that outlives it (`data_plane`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use mesita_api::interfaces::{DirectoryApi, MetricsApi};
+use mesita_api::metrics::{Kind, Metrics, Writer};
+use mesita_base::connections::ConnectionCounts;
+use mesita_base::spawn::BackgroundJobs;
+#[cfg(feature = "tls")]
+use mesita_ingress::{Ingress, IngressMetrics, NewListeners};
+use mesita_network::proxy::run::Handle as Proxy;
+use serde::{Deserialize, Serialize};
+
+use super::agents::Agents;
+use super::cluster_link::ClusterLink;
+#[cfg(feature = "tls")]
+use super::data_plane::{self, DataPlane, Location};
+use super::master::Environment;
+
+/// Interval between checks whether the agents have found their containers again.
+#[cfg(feature = "tls")]
+const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What forwards the connections of a node.
+#[derive(Default)]
+pub(super) struct Traffic {
+    /// The virtual addresses, for the DNS server.
+    pub(super) names: Option<Arc<dyn DirectoryApi>>,
+    #[cfg(feature = "tls")]
+    data_plane: Option<DataPlane>,
+}
+
+impl Traffic {
+    /// Starts to forward connections. Call this before the directory follows a leader.
+    pub(super) async fn start(
+        jobs: &mut BackgroundJobs,
+        environment: &Environment,
+        link: &mut ClusterLink,
+    ) -> Self {
+        let Some(proxy) = link.proxy.clone() else { return Self::default() };
+        let directory = Arc::new(environment.directory.clone());
+        #[cfg(feature = "tls")]
+        if let Some(data_plane) = start_data_plane(environment, link, &proxy).await {
+            proxy.start(jobs, directory);
+            environment.shared_parts.traffic.get_or_init(|| data_plane.metrics());
+            link.services = Some(data_plane.services());
+            return Self { names: Some(data_plane.names()), data_plane: Some(data_plane) };
+        }
+        proxy.start(jobs, directory);
+        let names = Some(proxy.names());
+        let in_process = InProcess {
+            #[cfg(feature = "tls")]
+            ingress: start_ingress(jobs, environment, &proxy),
+            proxy,
+        };
+        environment.shared_parts.traffic.get_or_init(|| Arc::new(in_process));
+        Self {
+            names,
+            #[cfg(feature = "tls")]
+            data_plane: None,
+        }
+    }
+}
+
+#[cfg(feature = "tls")]
+impl Traffic {
+    /// Tells the data plane when the agents have found their containers again.
+    pub(super) fn follow_recovery(&self, jobs: &mut BackgroundJobs, agents: &Arc<Agents>) {
+        let Some(data_plane) = &self.data_plane else { return };
+        let (agents, mut shutdown) = (Arc::clone(agents), jobs.shutdown());
+        let telling = data_plane.after_recovery(async move {
+            while !agents.have_recovered() {
+                tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
+            }
+        });
+        jobs.spawn("leases", async move {
+            tokio::select! {
+                () = shutdown.requested() => {}
+                () = telling => {}
+            }
+            Ok(())
+        });
+    }
+
+    /// Returns a function after whose call the data plane ends with the node.
+    pub(super) fn end_with_node(&self) -> impl FnOnce() + use<> {
+        let end = self.data_plane.as_ref().map(DataPlane::end_with_node);
+        || end.into_iter().for_each(|end| end())
+    }
+
+    /// Call this before the agents stop.
+    pub(super) fn prepare_stop(&self, is_removed: bool) {
+        self.data_plane.iter().for_each(DataPlane::keep_leases);
+        if is_removed {
+            self.end_with_node()();
+        }
+    }
+
+    /// Call this after the agents have stopped. Returns a description of what should have ended, but still runs.
+    pub(super) async fn close(self) -> Option<String> {
+        self.data_plane?.close().await.err().map(|error| format!("the data plane does not end: {error}"))
+    }
+}
+
+/// Without TLS, there are no other nodes, and no data plane outlives the node.
+#[cfg(not(feature = "tls"))]
+impl Traffic {
+    pub(super) fn follow_recovery(&self, _: &mut BackgroundJobs, _: &Arc<Agents>) {}
+
+    pub(super) fn end_with_node(&self) -> impl FnOnce() + use<> {
+        || {}
+    }
+
+    pub(super) fn prepare_stop(&self, _is_removed: bool) {}
+
+    pub(super) async fn close(self) -> Option<String> {
+        None
+    }
+}
+
+/// `None` if the tasks of the node end with it, or if no process can start.
+#[cfg(feature = "tls")]
+async fn start_data_plane(environment: &Environment, link: &ClusterLink, proxy: &Proxy) -> Option<DataPlane> {
+    use mesita_api::config::{DATA_PORT, PEER_PORT};
+
+    let Environment { config, data, directory, .. } = environment;
+    let program = config.launcher_path.clone().filter(|_| config.tasks_outlive && !data.is_ephemeral())?;
+    let (mut listen, credentials) = (link.peer?, environment.credentials.get()?.clone());
+    let default_port = if listen.port() == PEER_PORT { DATA_PORT } else { 0 };
+    listen.set_port(config.peers.as_ref()?.data_port.unwrap_or(default_port));
+    let starting = async {
+        // The process has another working directory.
+        let mut ingress = config.ingress.clone();
+        ingress.access_log = ingress.access_log.map(std::path::absolute).transpose()?;
+        // Only the node talks to the ACME server, so these settings must not replace the process.
+        ingress.acme = None;
+        let settings = data_plane::Settings { listen, ingress };
+        let location =
+            Location { program, directory: data.root().join(data_plane::DIRECTORY), settings, credentials };
+        DataPlane::start(location, proxy.clone(), directory.clone()).await
+    };
+    let warn = |error: &std::io::Error| {
+        tracing::warn!(%error, "the data plane does not start, so the node forwards connections itself, and they break when it stops");
+    };
+    Box::pin(starting).await.inspect_err(warn).ok()
+}
+
+#[cfg(feature = "tls")]
+fn start_ingress(jobs: &mut BackgroundJobs, environment: &Environment, proxy: &Proxy) -> Ingress {
+    let ingress = Ingress::new(environment.config.ingress.clone(), Arc::new(proxy.clone()));
+    let (running, view, mut shutdown) = (ingress.clone(), proxy.view(), jobs.shutdown());
+    jobs.spawn("ingress", async move {
+        let view = view.watch().await;
+        tokio::select! {
+            () = Box::pin(running.run(view, Arc::new(NewListeners), std::future::pending())) => {}
+            () = shutdown.requested() => {}
+        }
+        Ok(())
+    });
+    ingress
+}
+
+/// The proxy and the ingress in the process of the node.
+struct InProcess {
+    proxy: Proxy,
+    #[cfg(feature = "tls")]
+    ingress: Ingress,
+}
+
+#[async_trait]
+impl MetricsApi for InProcess {
+    async fn metrics(&self, _timeout: Option<Duration>) -> Box<dyn Metrics> {
+        #[cfg(feature = "tls")]
+        return Box::new(TrafficMetrics::of(&self.proxy, &self.ingress));
+        #[cfg(not(feature = "tls"))]
+        Box::new(TrafficMetrics::of_connections(self.proxy.connections().counts()))
+    }
+}
+
+/// The connections of the service proxy, and the requests of the ingress.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TrafficMetrics {
+    open: usize,
+    admitted: u64,
+    refused: u64,
+    #[cfg(feature = "tls")]
+    ingress: IngressMetrics,
+}
+
+impl TrafficMetrics {
+    pub(super) fn of_connections(ConnectionCounts { open, admitted, refused }: ConnectionCounts) -> Self {
+        Self {
+            open,
+            admitted,
+            refused,
+            #[cfg(feature = "tls")]
+            ingress: IngressMetrics::default(),
+        }
+    }
+
+    #[cfg(feature = "tls")]
+    pub(super) fn of(proxy: &Proxy, ingress: &Ingress) -> Self {
+        Self { ingress: ingress.metrics(), ..Self::of_connections(proxy.connections().counts()) }
+    }
+}
+
+impl Metrics for TrafficMetrics {
+    fn write(&self, out: &mut Writer) {
+        let help = "Connections to services that this node forwards";
+        out.own("forwarder_connections", Kind::Gauge, help, self.open);
+        let help = "Connections to services that this node has accepted";
+        out.own("forwarder_accepted_connections", Kind::Counter, help, self.admitted);
+        let help = "Connections to services that this node refused because it had too many";
+        out.own("forwarder_refused_connections", Kind::Counter, help, self.refused);
+        #[cfg(feature = "tls")]
+        self.ingress.write(out);
+    }
+}
