@@ -4,9 +4,23 @@ use std::collections::BTreeSet;
 
 use mesita_base::address::host_port;
 
+use super::deploy_policy::node_attributes;
 use super::v1;
 
-/// Names each agent after its host, and adds the port of its API if other agents have the same host name.
+/// The name of the node among the attributes of its agent. Agents of `mesita dev` and of earlier versions have none.
+#[must_use]
+pub fn node_name(attributes: &[v1::Attribute]) -> Option<&str> {
+    let attribute = attributes.iter().find(|attribute| attribute.name == node_attributes::NAME)?;
+    attribute.text.as_ref().map(|text| text.value.as_str())
+}
+
+/// The name of the machine of an agent: that of its node, or else its host name or address.
+#[must_use]
+pub fn machine_name(agent: &v1::AgentInfo) -> &str {
+    node_name(&agent.attributes).unwrap_or(&agent.hostname)
+}
+
+/// Names each agent after its machine, and adds the port of its API if other agents have the same name.
 #[derive(Clone, Debug, Default)]
 pub struct AgentNames<'a> {
     shared_hosts: BTreeSet<&'a str>,
@@ -18,7 +32,7 @@ impl<'a> AgentNames<'a> {
     pub fn of(agents: impl IntoIterator<Item = &'a v1::AgentInfo>) -> Self {
         let (mut hosts, mut shared_hosts) = (BTreeSet::new(), BTreeSet::new());
         for agent in agents {
-            let host = agent.hostname.as_str();
+            let host = machine_name(agent);
             if !hosts.insert(host) {
                 shared_hosts.insert(host);
             }
@@ -29,11 +43,8 @@ impl<'a> AgentNames<'a> {
     /// The name of an agent: `node-1`, or `127.0.0.1:5051`.
     #[must_use]
     pub fn name(&self, agent: &v1::AgentInfo) -> String {
-        if self.shared_hosts.contains(agent.hostname.as_str()) {
-            host_port(&agent.hostname, agent.port())
-        } else {
-            agent.hostname.clone()
-        }
+        let name = machine_name(agent);
+        if self.shared_hosts.contains(name) { host_port(name, agent.port()) } else { name.to_owned() }
     }
 }
 

@@ -177,6 +177,12 @@ fn normal(path: &str) -> PathBuf {
 /// Warns if a definition allows an upgrade that may destroy data.
 #[must_use]
 pub fn overlap_warning(app: &AppSpec) -> Option<String> {
+    if let Some(path) = commonly_used_data(app, app).filter(|_| app.overlaps_on_data()) {
+        return Some(format!(
+            "its order start-first starts new instances beside old ones that write to {path}; leave the order out to end \
+             the old one first"
+        ));
+    }
     let path = shared_data(app, app).filter(|_| !app.has_default_strategy())?;
     let strategy = app.definition.upgrade_strategy;
     // If the two capacities leave no room for any change, Marathon starts one additional instance.

@@ -1,7 +1,8 @@
-//! Placement constraints: `[field, OPERATOR]` or `[field, OPERATOR, value]`.
+//! Placement constraints: `[field, OPERATOR]` or `[field, OPERATOR, value]`, and those of a [`DeployPolicy`].
 
 use std::num::NonZeroUsize;
 
+use mesita_api::deploy_policy::{DeployPolicy, NodeConstraint, NodeProperty, node_attributes};
 use mesita_api::marathon::App;
 use mesita_api::resources::Scalar;
 
@@ -30,6 +31,12 @@ pub enum Field {
     Zone,
     /// The attribute with this name.
     Attribute(String),
+    /// Like [`Field::Attribute`], but agents without the attribute have an empty value.
+    Label(String),
+    /// The name of its node.
+    NodeName,
+    /// Its id.
+    Agent,
 }
 
 /// The comparison of a constraint.
@@ -49,7 +56,13 @@ pub enum Operator {
     Like(Pattern),
     /// A value that does not match, or none.
     Unlike(Pattern),
-    /// No agent fulfils the constraint. Only data of earlier versions can hold an invalid one.
+    /// A value that is this one, whatever its case (`==`).
+    Equals(String),
+    /// A value that is not this one, whatever its case (`!=`).
+    Differs(String),
+    /// Any value, but those with the fewest instances are preferred.
+    Spread,
+    /// No agent fulfils the constraint. Only a [`DeployPolicy`] or data of earlier versions can hold an invalid one.
     Invalid,
 }
 
@@ -80,6 +93,36 @@ impl Constraint {
             operator: Operator::Invalid,
             text: parts.join(" "),
         })
+    }
+
+    /// The constraints and preferences of a policy.
+    pub(super) fn of_policy(policy: &DeployPolicy) -> Vec<Self> {
+        let field = |property: NodeProperty| match property {
+            NodeProperty::Name => Field::NodeName,
+            NodeProperty::Attribute(name) => Field::Label(name),
+        };
+        let mut constraints = Vec::new();
+        for text in &policy.constraints {
+            let (field, operator) = match NodeConstraint::parse(text) {
+                Some(one) if one.must_equal => (field(one.property), Operator::Equals(one.value)),
+                Some(one) => (field(one.property), Operator::Differs(one.value)),
+                None => (Field::Host, Operator::Invalid),
+            };
+            constraints.push(Self { field, operator, text: text.clone() });
+        }
+        let most = policy.instances_per_node().map(|most| {
+            let text = if policy.global {
+                "mode: global".to_owned()
+            } else {
+                format!("max_replicas_per_node: {most}")
+            };
+            Self { field: Field::Agent, operator: Operator::MaxPer(most), text }
+        });
+        let spread = policy.spread.iter().filter_map(|text| {
+            let field = field(NodeProperty::parse(text)?);
+            Some(Self { field, operator: Operator::Spread, text: format!("spread: {text}") })
+        });
+        constraints.into_iter().chain(most).chain(spread).collect()
     }
 
     /// Parses and checks a constraint. The error says why it is not valid.
@@ -161,15 +204,16 @@ impl Field {
         }
     }
 
-    /// The name under which the registry records the property with each instance. `None` for the host, which is a
-    /// member of its own.
+    /// The name under which the registry records the property with each instance. `None` for the host and the agent,
+    /// which are members of their own.
     #[must_use]
     pub fn recorded_name(&self) -> Option<&str> {
         match self {
-            Self::Host => None,
+            Self::Host | Self::Agent => None,
+            Self::NodeName => Some(node_attributes::NAME),
             Self::Region => Some("@region"),
             Self::Zone => Some("@zone"),
-            Self::Attribute(name) => Some(name),
+            Self::Attribute(name) | Self::Label(name) => Some(name),
         }
     }
 
@@ -177,7 +221,9 @@ impl Field {
     /// launched when the app had no such constraint.
     #[must_use]
     pub fn value_at<'a>(&self, instance: &'a Instance) -> Option<&'a str> {
-        let Some(name) = self.recorded_name() else { return Some(&instance.host) };
+        let Some(name) = self.recorded_name() else {
+            return Some(if *self == Self::Agent { &instance.agent_id } else { &instance.host });
+        };
         let recorded = instance.attributes.iter().find(|attribute| attribute.name == name);
         recorded.map(|attribute| attribute.value.as_str())
     }
@@ -189,6 +235,18 @@ impl Operator {
     #[must_use]
     pub fn is(wanted: &str, wanted_number: Option<Scalar>, value: &str) -> bool {
         value == wanted || (wanted_number.is_some() && number(value) == wanted_number)
+    }
+
+    /// Whether a value is the one that `==` asks for. Agents have an attribute such as `1.0` as the number 1.
+    #[must_use]
+    pub fn equals(wanted: &str, value: &str) -> bool {
+        wanted.to_lowercase() == value.to_lowercase() || Self::is(wanted, number(wanted), value)
+    }
+
+    /// Whether instances are spread evenly over the values.
+    #[must_use]
+    pub fn spreads(&self) -> bool {
+        matches!(self, Self::GroupBy(_) | Self::Spread)
     }
 }
 

@@ -1,12 +1,14 @@
 //! App labels with the prefix `mesita/`. They tell the service framework what Marathon has no key for, so that every
 //! app stays a valid Marathon definition.
 
+use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy};
 use mesita_api::kept_container::{HOOKS, Hooks, KEPT_CONTAINER, KeptContainer};
 use mesita_api::marathon::App;
 use mesita_api::task_labels::{
     DEPENDS_ON, FORWARD_LOGS, HEALTH, HOST_IP, HealthSettings, NETWORKS, RESTART, SELINUX_LABELS,
     WITH_RESTART, forward_logs, health, host_address, networks, selinux_labels,
 };
+use mesita_api::{jobs, releases};
 
 use super::ids;
 
@@ -96,6 +98,11 @@ impl AppLabels {
     }
 }
 
+/// The policy in the labels of an app. Ignores a malformed one, which only a later version can have stored.
+pub(super) fn deploy_policy(app: &App) -> DeployPolicy {
+    app.labels.get(DEPLOY_POLICY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
 /// Reports each label with a malformed value, with its path.
 pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
     let value = |name: &str| app.labels.get(name);
@@ -106,10 +113,18 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
         (NETWORKS, value(NETWORKS).and_then(|text| networks(text).err())),
         (SELINUX_LABELS, value(SELINUX_LABELS).and_then(|text| selinux_labels(text).err())),
         (KEPT_CONTAINER, value(KEPT_CONTAINER).and_then(|text| json_problem::<KeptContainer>(text))),
+        (DEPLOY_POLICY, value(DEPLOY_POLICY).and_then(|text| json_problem::<DeployPolicy>(text))),
         (HOOKS, value(HOOKS).and_then(|text| json_problem::<Hooks>(text))),
         (FORWARD_LOGS, value(FORWARD_LOGS).and_then(|text| forward_logs(text).err())),
     ] {
         if let Some(problem) = problem {
+            wrong(&format!("/labels/{name}"), problem);
+        }
+    }
+    for (name, text) in &app.labels {
+        if let Some(problem) =
+            releases::check_label(name, text).or_else(|| jobs::check_label(name, text, app))
+        {
             wrong(&format!("/labels/{name}"), problem);
         }
     }

@@ -18,6 +18,7 @@ mod health_checks;
 pub mod ids;
 mod images;
 mod instance_volumes;
+pub mod jobs;
 mod labels;
 mod legacy;
 mod merge;

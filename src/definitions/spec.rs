@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesita_api::deploy_policy::{DeployPolicy, UpdateOrder, UpdatePolicy};
 use mesita_api::docker::Parameter;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, UpgradeStrategy};
@@ -11,7 +12,7 @@ use mesita_base::id::Role;
 use super::coexist::{self, DataMount, FixedAddress};
 use super::constraints::Constraint;
 use super::health_checks::HealthCheckSpec;
-use super::labels::{AppLabels, Dependency, RestartPolicy};
+use super::labels::{self, AppLabels, Dependency, RestartPolicy};
 use super::persistent::PersistentVolumeSpec;
 use super::pods::PodSpec;
 use super::ports::{self, HostPort, PortSpec, UsedPort};
@@ -46,6 +47,10 @@ pub struct AppSpec {
     published: Vec<UsedPort>,
     /// Placement constraints.
     pub constraints: Vec<Constraint>,
+    /// Where the instances run and how they are replaced. Its constraints count only after [`AppSpec::placed`].
+    pub deploy: DeployPolicy,
+    /// Whether each node runs one instance. Only [`AppSpec::placed`] sets this.
+    pub is_global: bool,
     /// Health checks.
     pub health_checks: Vec<HealthCheckSpec>,
     /// The check that tells during a deployment whether a task is ready.
@@ -150,6 +155,8 @@ impl AppSpec {
             ports: ports::of_app(&app),
             published: ports::published(valid()),
             constraints: app.constraints.iter().map(|constraint| Constraint::new(constraint)).collect(),
+            deploy: labels::deploy_policy(&app),
+            is_global: false,
             health_checks: app
                 .health_checks
                 .iter()
@@ -178,6 +185,35 @@ impl AppSpec {
     /// The data is damaged, or a later version of mesita wrote it.
     pub fn decode(definition: &[u8]) -> Result<Self, serde_json::Error> {
         serde_json::from_slice(definition).map(Self::new)
+    }
+
+    /// The definition for a cluster of nodes, in which the placement of its [`DeployPolicy`] counts. A cluster on a
+    /// developer's machine ignores that, as Docker Compose does.
+    #[must_use]
+    pub fn placed(&self) -> Self {
+        let mut placed = Self { is_global: self.deploy.global, ..self.clone() };
+        placed.constraints.extend(Constraint::of_policy(&self.deploy));
+        placed
+    }
+
+    /// Whether the definition has constraints from [`AppSpec::placed`].
+    #[must_use]
+    pub fn is_placed(&self) -> bool {
+        self.constraints.len() > self.definition.constraints.len()
+    }
+
+    /// The pace at which instances of this definition replace others, if the user has chosen one.
+    #[must_use]
+    pub fn update_policy(&self) -> Option<UpdatePolicy> {
+        let is_rollback = self.kept.as_ref().is_some_and(|kept| kept.is_rollback);
+        self.deploy.rollback.filter(|_| is_rollback).or(self.deploy.update)
+    }
+
+    /// Whether the user wants new instances to start first, even beside old ones that write to the same data.
+    #[must_use]
+    pub fn overlaps_on_data(&self) -> bool {
+        let order = self.update_policy().and_then(|policy| policy.order);
+        order == Some(UpdateOrder::StartFirst) && !self.has_exclusive_volume()
     }
 
     /// The app id.

@@ -9,12 +9,14 @@ use mesita_agent::containerizer::{self, ContainerError, Containerizer};
 use mesita_agent::core::container::Kind;
 use mesita_agent::log_shipping::run::{FileRotation, LogShipper, ShipperSettings};
 use mesita_api::config::{Executor, Listen, NodeConfig};
+use mesita_api::deploy_policy::node_attributes;
 use mesita_api::faults::NumberedAgent;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{
     AgentApi, ContainerDns, Diagnostics, MasterConnector, MetricsApi, NamesApi, ServiceNetwork,
 };
 use mesita_api::resources::Resources;
+use mesita_api::v1;
 use mesita_base::clock::SystemClock;
 use mesita_base::id::AgentId;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
@@ -224,7 +226,7 @@ impl Agents {
             listen::advertised(config.advertise.as_ref(), SocketAddr::new(host, told.port()));
         agent_config.ip_address = if host.is_unspecified() { mesita_os::host::address() } else { host };
         agent_config.peer_address.clone_from(&self.environment.peer_address);
-        agent_config.attributes.clone_from(&config.agent_attributes);
+        agent_config.attributes = attributes(config);
         agent_config.domain.clone_from(&config.agent_fault_domain);
         agent_config.retention.delay = config.gc_delay;
         agent_config.is_whole_node = config.masters == 0 && config.agents == 1;
@@ -368,6 +370,13 @@ impl Agents {
         self.slots.iter().filter_map(AgentSlot::handle).map(|handle| handle as _)
     }
 
+    /// Whether every agent that runs has found its containers again.
+    #[cfg(feature = "tls")]
+    pub(super) fn have_recovered(&self) -> bool {
+        let mut handles = self.slots.iter().filter_map(AgentSlot::handle);
+        handles.all(|handle| mesita_api::interfaces::ExecutorApi::is_ready(&*handle).is_ok())
+    }
+
     /// The number of agents, running or killed.
     pub(super) fn count(&self) -> usize {
         self.slots.len()
@@ -445,6 +454,26 @@ fn share_of_host(
         source: std::io::Error::other(error.to_string()),
     })?;
     Ok((resources, Some(block)))
+}
+
+/// The attributes of an agent: those of the operator, and the properties of its node if others can join the cluster.
+fn attributes(config: &NodeConfig) -> Vec<v1::Attribute> {
+    let mut attributes = config.agent_attributes.clone();
+    if config.peers.is_none() {
+        return attributes;
+    }
+    let role = if config.masters > 0 { "manager" } else { "worker" };
+    for (name, value) in [
+        (node_attributes::NAME, config.name.clone().unwrap_or_else(mesita_os::host::name)),
+        (node_attributes::ROLE, role.to_owned()),
+        (node_attributes::OS, std::env::consts::OS.to_owned()),
+        (node_attributes::ARCH, std::env::consts::ARCH.to_owned()),
+    ] {
+        attributes.retain(|attribute| attribute.name != name);
+        let (kind, text) = (v1::value::Type::Text.into(), Some(v1::value::Text { value }));
+        attributes.push(v1::Attribute { name: name.to_owned(), r#type: kind, text, ..Default::default() });
+    }
+    attributes
 }
 
 /// Describes the problems of a drain.

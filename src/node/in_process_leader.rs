@@ -10,7 +10,8 @@ use mesita_api::ApiError;
 use mesita_api::documents::Document;
 use mesita_api::history::ClusterHistory;
 use mesita_api::interfaces::cluster::{
-    ApiTokenRequest, ApiTokenStatus, ClusterApi, ClusterStatus, CreatedToken, JoinTokenRequest, NodeSelection,
+    ApiTokenRequest, ApiTokenStatus, ClusterApi, ClusterStatus, CreatedToken, DrainRequest, DrainStatus,
+    JoinTokenRequest, NodeSelection,
 };
 use mesita_api::interfaces::{
     AgentLink, DirectorySource, EventStream, HistoryApi, LeaderReports, MarathonApi, MasterConnector,
@@ -253,5 +254,9 @@ impl ClusterApi for InProcessLeader {
 
     async fn remove_node(&self, id: String) -> Result<(), ApiError> {
         self.leader()?.1.cluster.remove_node(id).await
+    }
+
+    async fn drain_node(&self, id: String, request: DrainRequest) -> Result<DrainStatus, ApiError> {
+        self.leader()?.1.cluster.drain_node(id, request).await
     }
 }

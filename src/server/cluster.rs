@@ -8,7 +8,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, Response, StatusCode, header};
 use axum::routing::{delete, get, post, put};
 use mesita_api::ApiError;
-use mesita_api::interfaces::cluster::{ClusterApi, JoinTokenRequest, NodeSelection, PATH};
+use mesita_api::interfaces::cluster::{ClusterApi, DrainRequest, JoinTokenRequest, NodeSelection, PATH};
 
 use super::body::read_body;
 use super::error::{refusal, text};
@@ -21,6 +21,7 @@ pub(super) fn router(api: Arc<dyn ClusterApi>) -> Router {
         .route(&format!("{PATH}/join-tokens"), post(join_token))
         .route(&format!("{PATH}/snapshot"), get(snapshot))
         .route(&format!("{PATH}/nodes/{{id}}"), delete(remove))
+        .route(&format!("{PATH}/nodes/{{id}}/drain"), get(show_drain).put(begin_drain).delete(reactivate))
         .route(&format!("{PATH}/api-tokens"), get(api_tokens).post(create_api_token))
         .route(&format!("{PATH}/api-tokens/{{name}}"), delete(revoke_api_token))
         .route(&format!("{PATH}/authentication"), put(require_api_tokens))
@@ -105,6 +106,25 @@ async fn remove(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) 
         Ok(()) => Response::new(Body::empty()),
         Err(error) => refusal(&error, PATH),
     }
+}
+
+async fn show_drain(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Response<Body> {
+    answer(api.drain_node(id, DrainRequest::Show).await, PATH)
+}
+
+async fn begin_drain(
+    State(api): State<Arc<dyn ClusterApi>>,
+    Path(id): Path<String>,
+    request: Request,
+) -> Response<Body> {
+    match read_json(request).await {
+        Ok(settings) => answer(api.drain_node(id, DrainRequest::Begin(settings)).await, PATH),
+        Err(response) => *response,
+    }
+}
+
+async fn reactivate(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Response<Body> {
+    answer(api.drain_node(id, DrainRequest::Reactivate).await, PATH)
 }
 
 /// Answers with a JSON document, or says why there is none.

@@ -1,1 +1,86 @@
 //! Placement of compose services, and planned moves of their instances.
+
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::nodes::{Node, agent_node, cli, token};
+use crate::support::{signal_process, wait_for};
+
+/// The nodes that run instances of a service, in order.
+fn nodes_of(asked: &Node, service: &str) -> Vec<String> {
+    let listed: Value = serde_json::from_str(&cli(asked, &["ps", service, "--json"]).1).unwrap_or_default();
+    let instances = listed["instances"].as_array().into_iter().flatten();
+    let running = instances.filter(|instance| instance["state"] == "TASK_RUNNING");
+    let mut names: Vec<String> = running.filter_map(|one| Some(one["node"].as_str()?.to_owned())).collect();
+    names.sort();
+    names
+}
+
+#[test]
+fn services_follow_their_placement_and_leave_a_drained_node_after_their_replacement_is_healthy() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let first = Node::start(&folder.path().join("one"), &["--bootstrap", "--name", "one"]);
+    let (peer, token) = (first.peer(), token(&first.data, "agent"));
+    let arguments =
+        ["--join", &peer, "--token-file", &token, "--name", "two", "--agent-attributes", "disk:ssd"];
+    let mut second = agent_node(&folder.path().join("two"), &arguments);
+    let says = |arguments: &[&str]| {
+        let (has_succeeded, said) = cli(&first, arguments);
+        assert!(has_succeeded, "{arguments:?}: {said}");
+        said
+    };
+    wait_for("both agents", || (says(&["cluster", "status"]).matches(" active").count() == 2).then_some(()));
+    // New instances of `web` are healthy only while this file exists.
+    let gate = folder.path().join("gate");
+    let app = |id: &str, deploy: Value| {
+        let check =
+            json!({ "protocol": "COMMAND", "command": { "value": "test -e up" }, "intervalSeconds": 1 });
+        json!({
+            "id": id, "cpus": 0.01, "mem": 1, "labels": { "mesita/deploy": deploy.to_string() },
+            "cmd": format!("until test -e '{}'; do sleep 0.1; done; touch up; exec sleep 1000", gate.display()),
+            "healthChecks": if id == "web" { json!([check]) } else { json!([]) },
+        })
+    };
+    let file = folder.path().join("apps.json");
+    let deploy = |apps: Value| {
+        std::fs::write(&file, apps.to_string()).expect("written");
+        says(&["deploy", &file.display().to_string()]);
+    };
+    std::fs::write(&gate, "").expect("written");
+    deploy(json!([
+        app("all", json!({ "global": true })),
+        app("pinned", json!({ "constraints": ["node.labels.disk == ssd", "node.role == worker"] })),
+    ]));
+    assert_eq!([nodes_of(&first, "all"), nodes_of(&first, "pinned")], [vec!["one", "two"], vec!["two"]]);
+
+    assert!(says(&["cluster", "drain", "one", "--wait"]).starts_with("one is drained"));
+    deploy(json!([app("web", json!({}))]));
+    assert_eq!([nodes_of(&first, "all"), nodes_of(&first, "web")], [["two"], ["two"]]);
+    says(&["cluster", "reactivate", "one"]);
+    wait_for("the global service", || (nodes_of(&first, "all").len() == 2).then_some(()));
+
+    std::fs::remove_file(&gate).expect("removed");
+    signal_process(second.child.id(), "USR1");
+    wait_for("the replacement beside the old instance", || {
+        (nodes_of(&first, "web").len() == 2).then_some(())
+    });
+    assert!(says(&["explain", "web"]).contains("is on two, which is being drained"));
+    let (has_succeeded, said) = cli(&first, &["cluster", "drain", "two", "--wait", "--timeout", "1s"]);
+    assert!(!has_succeeded && said.contains("it still runs /pinned, /web"), "{said}");
+    std::fs::write(&gate, "").expect("written");
+    assert_eq!(
+        wait_for("the end of the node", || second.child.try_wait().expect("its state")).code(),
+        Some(0)
+    );
+    assert!(!cli(&first, &["cluster", "drain", "three"]).0);
+}
+
+#[test]
+fn a_production_file_starts_on_a_laptop() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let placement = json!({ "constraints": ["node.hostname == db-1"], "max_replicas_per_node": 1 });
+    let deploy = json!({ "deploy": { "replicas": 2, "placement": placement } });
+    shop.save(&json!({ "services": { "db": shop.service("exec sleep 1000", deploy) } }));
+    shop.says(&["compose", "up", "-d"]);
+    assert_eq!(shop.containers("db").len(), 2);
+}

@@ -1,11 +1,13 @@
 //! Pausing offers while the disk is short of space, and draining, which makes the agent leave its cluster.
 //!
-//! A drain has four steps: the master stops offering the agent's resources; the agent kills its tasks; the frameworks
-//! acknowledge the terminal updates; the agent unregisters. Each step has a deadline, so a drain always finishes.
+//! A drain has five steps: the master stops offering the agent's resources; the service framework replaces its
+//! instances; the agent kills the remaining tasks; the frameworks acknowledge the terminal updates; the agent
+//! unregisters. Each step has a deadline, so a drain always finishes.
 
 use std::time::Duration;
 
 use mesita_api::agent_protocol::{self, from_agent};
+use mesita_api::interfaces::cluster::DEFAULT_DRAIN_DEADLINE_SECONDS;
 use mesita_api::v1;
 use mesita_base::time::{Mono, Now};
 
@@ -13,6 +15,8 @@ use super::containers::{Container, KillCause};
 use super::io::Effect;
 use super::state::Agent;
 
+/// How long the service framework may take to replace its instances.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(DEFAULT_DRAIN_DEADLINE_SECONDS);
 /// How long the tasks may take to end after the last grace period has passed.
 const TASK_END_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the frameworks may take to acknowledge the terminal updates.
@@ -26,6 +30,8 @@ const MAX_UNREGISTER_ATTEMPTS: u8 = 2;
 /// Progress of a drain.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Drain {
+    /// The tasks run on until the master orders their end, at most until the deadline.
+    Moving(Mono),
     /// The agent kills its tasks, and gives up on those that still run at the deadline.
     Ending(Mono),
     /// The agent waits until the frameworks acknowledge the terminal updates, at most until the deadline.
@@ -72,23 +78,41 @@ impl Agent {
         if self.drain.is_some() {
             return;
         }
-        self.drain = Some(Drain::Ending(now.mono));
-        self.send_draining(effects);
+        let waits =
+            self.master_moves_services && self.link.is_registered() && self.containers.count_live() > 0;
+        self.drain =
+            Some(if waits { Drain::Moving(now.mono.after(MOVE_TIMEOUT)) } else { Drain::Ending(now.mono) });
+        self.send_draining(now, effects);
+        if !waits {
+            self.end_drained_tasks(now, effects);
+        }
+    }
+
+    fn end_drained_tasks(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.kill_all(KillCause::Draining, now, effects);
         let graces = self.containers.iter().filter_map(Container::grace_ends_at);
         self.drain = Some(Drain::Ending(graces.max().unwrap_or(now.mono).after(TASK_END_TIMEOUT)));
     }
 
-    pub(super) fn send_draining(&self, effects: &mut Vec<Effect>) {
+    pub(super) fn send_draining(&self, now: Now, effects: &mut Vec<Effect>) {
+        let waits_ms = match self.drain {
+            Some(Drain::Moving(until)) => u64::try_from(until.since(now.mono).as_millis()).ok(),
+            _ => None,
+        };
         if self.drain.is_some() && self.link.is_registered() {
             effects.push(Effect::SendToMaster(Box::new(from_agent::Message::Draining(
-                agent_protocol::Draining {},
+                agent_protocol::Draining { waits_ms },
             ))));
         }
     }
 
     /// Takes the steps of a drain that are due. Called after each input.
     pub(super) fn continue_drain(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        if let Some(Drain::Moving(until)) = self.drain
+            && (self.operator_drain.is_some() || !self.master_moves_services || until <= now.mono)
+        {
+            self.end_drained_tasks(now, effects);
+        }
         if let Some(Drain::Ending(until)) = self.drain
             && (self.containers.count_live() == 0 || until <= now.mono)
         {
@@ -144,7 +168,10 @@ impl Agent {
 
     pub(super) fn drain_deadline(&self) -> Option<Mono> {
         match self.drain? {
-            Drain::Ending(until) | Drain::Ended(until) | Drain::Leaving { until, .. } => Some(until),
+            Drain::Moving(until)
+            | Drain::Ending(until)
+            | Drain::Ended(until)
+            | Drain::Leaving { until, .. } => Some(until),
             Drain::Over => None,
         }
     }

@@ -203,7 +203,8 @@ impl Agent {
         }
         // If an operator still drains the agent, the master says so next.
         self.operator_drain = None;
-        self.send_draining(effects);
+        self.master_moves_services = registered.moves_services();
+        self.send_draining(now, effects);
         self.send_disk_space(effects);
         for key in self.tasks.keys() {
             self.send_head(&key, now, effects);

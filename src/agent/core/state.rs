@@ -42,6 +42,8 @@ pub struct Agent {
     pub(super) drain: Option<Drain>,
     /// The order of an operator to drain the agent, which stays in its cluster.
     pub(super) operator_drain: Option<agent_protocol::Drain>,
+    /// The master that has last admitted the agent moves services away before a drain ends their tasks.
+    pub(super) master_moves_services: bool,
     /// The disk has too little space for more tasks.
     pub(super) is_short: bool,
 }
@@ -67,6 +69,7 @@ impl Agent {
             stopping: false,
             drain: None,
             operator_drain: None,
+            master_moves_services: false,
             is_short: false,
         }
     }

@@ -49,6 +49,12 @@ pub struct ClusterStatus {
 pub struct MasterStatus {
     /// Its id.
     pub id: String,
+    /// The name of its node. Empty if the node has no agent, and from earlier versions.
+    #[serde(default)]
+    pub name: String,
+    /// Whether the node takes tasks. `None` if it has no agent, and from earlier versions.
+    #[serde(default)]
+    pub availability: Option<Availability>,
     /// `leader`, `voter` or `learner`.
     pub role: String,
     /// Whether the leader heard from the master within an election timeout. Without a leader, the master that answers
@@ -77,9 +83,12 @@ pub struct AgentNodeStatus {
     pub agent_id: String,
     /// Host name of the agent.
     pub hostname: String,
-    /// The host name, with the port of the agent if others have the same host name. Earlier versions do not tell it.
+    /// The name of the node, with the port of the agent if others have the same name. Earlier versions do not tell it.
     #[serde(default)]
     pub name: String,
+    /// Whether the node takes tasks. Earlier versions do not tell it.
+    #[serde(default)]
+    pub availability: Option<Availability>,
     /// Whether the agent is connected to the leader. `None` without a leader.
     pub is_alive: Option<bool>,
     /// Version of Mesos that the agent implements. Empty while it is not connected.
@@ -87,6 +96,68 @@ pub struct AgentNodeStatus {
     /// The disk and the certificate of the node.
     #[serde(flatten)]
     pub health: NodeHealth,
+}
+
+/// Whether a node takes tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Availability {
+    /// It takes new tasks.
+    Active,
+    /// It keeps its tasks, and takes no new ones (DEACTIVATE_AGENT).
+    Paused,
+    /// Its tasks move away or end.
+    Draining,
+    /// It has no tasks, and takes none.
+    Drained,
+}
+
+/// How long a drain waits for the replacements of services, in seconds, unless the operator says otherwise.
+pub const DEFAULT_DRAIN_DEADLINE_SECONDS: u64 = 300;
+
+/// What a client wants of the drain of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DrainRequest {
+    /// Begin to drain the node.
+    Begin(DrainSettings),
+    /// Change nothing.
+    Show,
+    /// Let the node take tasks again.
+    Reactivate,
+}
+
+/// The settings of a drain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DrainSettings {
+    /// Seconds after which instances end even if they have no healthy replacement.
+    pub deadline_seconds: Option<u64>,
+}
+
+/// How far the drain of a node has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainStatus {
+    /// Whether the node takes tasks.
+    pub availability: Availability,
+    /// Whether the node is in contact with the cluster. A drain ends only while it is.
+    pub is_reachable: bool,
+    /// The ids of the apps that have instances on the node.
+    pub apps: Vec<String>,
+    /// Those of them whose data is on the node, so that they cannot start elsewhere.
+    pub apps_with_data: Vec<String>,
+}
+
+impl Availability {
+    /// The word that the API uses.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Active => "active",
+            Self::Paused => "paused",
+            Self::Draining => "draining",
+            Self::Drained => "drained",
+        }
+    }
 }
 
 /// The part of [`ClusterStatus::agent_nodes`] that a client wants. A large cluster has thousands of them.
@@ -213,6 +284,9 @@ pub trait ClusterApi: Send + Sync {
 
     /// Removes a node for ever, whatever its roles, and marks its agents as gone.
     async fn remove_node(&self, id: String) -> Result<(), ApiError>;
+
+    /// Begins, shows or ends the drain of a node.
+    async fn drain_node(&self, id: String, request: DrainRequest) -> Result<DrainStatus, ApiError>;
 }
 
 #[deprecated(note = "renamed to `JoinTokenRequest`")]

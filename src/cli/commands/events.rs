@@ -11,6 +11,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::logs::reader::LogReader;
+use mesita_deploy::services::agent_names::NamesOfAgents;
 use mesita_deploy::services::change_signal::ChangeSignal;
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::followed_cluster::FollowedCluster;
@@ -60,14 +61,19 @@ async fn watch(
     let mut cluster = FollowedCluster::connect(services).await;
     let mut before: Option<Snapshot> = None;
     let mut changes = ChangeSignal::default();
+    let mut nodes = NodeNames::default();
     loop {
         match Snapshot::take(cluster.services(), only).await {
             Ok(mut after) => {
+                nodes.complete(&after, cluster.services().target()).await;
                 if let Some(before) = &before {
                     after.complete_from(before);
                     let now = clock.now().wall;
-                    let shown =
-                        |event: Event| if printer.is_json() { event.json(now) } else { event.line(now) };
+                    let shown = |event: Event| {
+                        let agent_id = after.agents.get(&event.id).or_else(|| before.agents.get(&event.id));
+                        let node = agent_id.and_then(|id| nodes.names.node(id));
+                        if printer.is_json() { event.json(node, now) } else { event.line(node, now) }
+                    };
                     let lines: Vec<String> = before.changes(&after).into_iter().map(shown).collect();
                     printer.write_lines(&lines).await?;
                 }
@@ -83,6 +89,25 @@ async fn watch(
     }
 }
 
+/// The names of the nodes that have run tasks.
+#[derive(Default)]
+struct NodeNames {
+    names: NamesOfAgents,
+    /// The agents whose names were asked for.
+    asked: BTreeSet<String>,
+}
+
+impl NodeNames {
+    /// Reads the names again if a task runs on a new agent.
+    async fn complete(&mut self, snapshot: &Snapshot, target: &Target) {
+        let known = self.asked.len();
+        self.asked.extend(snapshot.agents.values().cloned());
+        if self.asked.len() > known {
+            self.names = NamesOfAgents::read(target).await;
+        }
+    }
+}
+
 /// The state of the services at one time.
 #[derive(Clone, Debug, Default)]
 struct Snapshot {
@@ -92,6 +117,8 @@ struct Snapshot {
     deployments: BTreeMap<String, Vec<String>>,
     /// Service and health of the running tasks.
     running: BTreeMap<String, (String, Health)>,
+    /// The agent of each task that has not ended.
+    agents: BTreeMap<String, String>,
     /// The tasks that ran in an earlier state, and whose end is not listed yet.
     started: BTreeSet<String>,
     /// Service and exit of the ended tasks that the master remembers.
@@ -132,6 +159,9 @@ impl Snapshot {
                 None => project.is_none() || service.is_in(project),
             };
             if is_shown {
+                snapshot
+                    .agents
+                    .extend(instances.iter().map(|task| (task.task_id.clone(), task.agent_id.clone())));
                 let running = instances.into_iter().filter(|instance| instance.is_running());
                 let running = running.map(|task| (task.task_id, (service.id.clone(), task.health)));
                 snapshot.running.extend(running);
@@ -212,7 +242,7 @@ impl Snapshot {
 }
 
 impl Event {
-    fn line(&self, now: Timestamp) -> String {
+    fn line(&self, node: Option<&str>, now: Timestamp) -> String {
         let (id, text) = match self.kind {
             Kind::DeploymentStarted => (self.id.as_str(), "deployment started".to_owned()),
             Kind::DeploymentEnded => (self.id.as_str(), "deployment ended".to_owned()),
@@ -224,10 +254,11 @@ impl Event {
         };
         // The beginning of a deployment's ID is enough to tell it from others.
         let id = id.get(..8).unwrap_or(id);
-        plain(&format!("{now} {} {id} {text}", self.names))
+        let place = node.map(|node| format!(" on {node}")).unwrap_or_default();
+        plain(&format!("{now} {} {id} {text}{place}", self.names))
     }
 
-    fn json(&self, now: Timestamp) -> String {
+    fn json(&self, node: Option<&str>, now: Timestamp) -> String {
         let (kind, key) = match self.kind {
             Kind::DeploymentStarted => ("deployment_started", "deployment"),
             Kind::DeploymentEnded => ("deployment_ended", "deployment"),
@@ -241,6 +272,9 @@ impl Event {
         json[key] = Value::from(self.id.as_str());
         if let Kind::Ended(code) = self.kind {
             json["exit_code"] = json!(code);
+        }
+        if let Some(node) = node {
+            json["node"] = json!(node);
         }
         json.to_string()
     }
@@ -287,7 +321,8 @@ mod tests {
         let mut unchecked = deploying;
         unchecked.complete_from(&sick);
         assert_eq!(kinds(&sick, &unchecked), [Kind::DeploymentStarted]);
-        let line = sick.changes(&ended)[0].line(Timestamp::from_nanos(0));
-        assert_eq!(line, "1970-01-01T00:00:00.000Z web 0b6fa3f8 ended with exit code 3");
+        let line = |node| sick.changes(&ended)[0].line(node, Timestamp::from_nanos(0));
+        assert_eq!(line(None), "1970-01-01T00:00:00.000Z web 0b6fa3f8 ended with exit code 3");
+        assert!(line(Some("db-1")).ends_with("exit code 3 on db-1"));
     }
 }

@@ -1,13 +1,12 @@
 //! `mesita ps`: lists services or their instances.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use clap::{Args, ValueEnum};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::agent_names::NamesOfAgents;
+use mesita_deploy::services::agent_names::{NamesOfAgents, is_loopback};
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::faults;
 use mesita_deploy::services::lookup::{self, Purpose};
@@ -124,7 +123,11 @@ impl Ps {
             return Report { json, items: Some("services"), lines: names.clone(), ids: names };
         }
         if !has_instances {
-            return overview(&list, project, paint, fits);
+            // Services without ports show their machines.
+            let shown = list.iter().flat_map(|(_, instances)| instances);
+            let shown = shown.filter(|one| one.addresses().is_empty() && !is_loopback(&one.host));
+            let agents = NamesOfAgents::for_table(target, shown).await;
+            return overview(&list, project, paint, agents.as_ref(), fits);
         }
         for (service, instances) in &mut list {
             instances.retain(|instance| self.shows_instance(instance));
@@ -255,11 +258,11 @@ pub(crate) async fn watch(
 
 /// The addresses of a service's running instances ([`MAX_SHOWN_ADDRESSES`]). A host that follows itself is not
 /// repeated: `127.0.0.1:31047,31072`. Without ports, these are the machines.
-fn places(instances: &[Instance]) -> String {
+fn places(instances: &[Instance], agents: Option<&NamesOfAgents>) -> String {
     let running = instances.iter().filter(|instance| instance.is_running());
     let all: Vec<String> = running.flat_map(Instance::addresses).collect();
     if all.is_empty() {
-        return machines(instances);
+        return machines(instances, agents);
     }
     let mut places = String::new();
     let mut last_host = "";
@@ -279,11 +282,11 @@ fn places(instances: &[Instance]) -> String {
 }
 
 /// The machines of a service's running instances. `-` if there is only this one.
-fn machines(instances: &[Instance]) -> String {
-    let is_local = |host: &str| host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+fn machines(instances: &[Instance], agents: Option<&NamesOfAgents>) -> String {
     let running = instances.iter().filter(|instance| instance.is_running());
+    let remote = running.filter(|instance| !is_loopback(&instance.host));
     let hosts: BTreeSet<&str> =
-        running.map(|instance| instance.host.as_str()).filter(|host| !is_local(host)).collect();
+        remote.map(|one| agents.and_then(|agents| agents.node(&one.agent_id)).unwrap_or(&one.host)).collect();
     let hosts: Vec<&str> = hosts.into_iter().collect();
     match hosts.as_slice() {
         [] => "-".to_owned(),
@@ -292,7 +295,13 @@ fn machines(instances: &[Instance]) -> String {
     }
 }
 
-fn overview(list: &[(Service, Vec<Instance>)], project: Option<&str>, paint: Paint, fits: bool) -> Report {
+fn overview(
+    list: &[(Service, Vec<Instance>)],
+    project: Option<&str>,
+    paint: Paint,
+    agents: Option<&NamesOfAgents>,
+    fits: bool,
+) -> Report {
     let mut table = Table::new(&["SERVICE", "INSTANCES", "HEALTHY", "RESTARTS", "STATUS", "ADDRESS"]);
     let mut rows = Vec::new();
     for (service, instances) in list {
@@ -308,7 +317,7 @@ fn overview(list: &[(Service, Vec<Instance>)], project: Option<&str>, paint: Pai
             healthy,
             service.restarts(instances).to_string(),
             paint.text(tint, service.status()),
-            places(instances),
+            places(instances, agents),
         ]);
         rows.push(json!({
             "id": service.id,
@@ -339,17 +348,20 @@ fn instances(
 ) -> Report {
     let now = SystemClock::new().now().wall;
     let mut headings = vec!["INSTANCE", "SERVICE", "STATE", "HEALTH", "RESTARTS", "ADDRESS", "SINCE"];
-    if agents.is_some() {
-        headings.insert(AGENT_COLUMN, "AGENT");
+    if let Some(agents) = agents {
+        headings.insert(AGENT_COLUMN, agents.heading());
     }
     let mut table = Table::new(&headings);
     let (mut rows, mut ids) = (Vec::new(), Vec::new());
     for (service, instances) in list {
         let name = service.short_name(project);
         for instance in instances {
-            let (mut cells, row) = running(instance, service, name, paint, now);
+            let (mut cells, mut row) = running(instance, service, name, paint, now);
             if let Some(agents) = agents {
                 cells.insert(AGENT_COLUMN, agents.of(instance).to_owned());
+            }
+            if let Some(node) = agents.and_then(|agents| agents.node(&instance.agent_id)) {
+                row["node"] = json!(node);
             }
             table.row(cells);
             rows.push(row);
@@ -393,7 +405,7 @@ fn running(
         paint.text(tint, instance.state_name()),
         paint.text(health_tint, instance.health.name()),
         restarts.to_string(),
-        places(std::slice::from_ref(instance)),
+        places(std::slice::from_ref(instance), None),
         ago(instance.since(), now),
     ];
     let row = json!({
@@ -448,7 +460,7 @@ mod tests {
     #[test]
     fn addresses_are_short() {
         let task = |ports: &[u64]| json!({ "id": "t", "host": "127.0.0.1", "ports": ports, "state": "TASK_RUNNING" });
-        let shown = |tasks: Value| places(&Instance::of_app(&json!({ "id": "/a", "tasks": tasks })).1);
+        let shown = |tasks: Value| places(&Instance::of_app(&json!({ "id": "/a", "tasks": tasks })).1, None);
         assert_eq!(shown(json!([])), "-");
         assert_eq!(shown(json!([task(&[1, 2])])), "127.0.0.1:1,2");
         assert_eq!(shown(json!([task(&[1]), task(&[2, 3, 4])])), "127.0.0.1:1,+3");
@@ -481,7 +493,7 @@ mod tests {
         );
         for project in [None, Some("shop")] {
             for report in
-                [overview(&list, project, paint, true), instances(&list, project, paint, None, true)]
+                [overview(&list, project, paint, None, true), instances(&list, project, paint, None, true)]
             {
                 for line in report.lines {
                     assert!(line.chars().count() <= 80, "{line}");

@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use mesita_deploy::cluster::target::Target;
+use mesita_deploy::services::agent_names::NamesOfAgents;
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::names::with_short_names;
 use mesita_deploy::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
@@ -38,7 +39,9 @@ pub(crate) async fn volume(
 ) -> Result<Exit, ClientError> {
     let services = MarathonClient::new(target)?;
     let report = match command {
-        VolumeCommand::Ls => list(&services.get(VOLUMES_PATH).await?, services.project()),
+        VolumeCommand::Ls => {
+            list(&services.get(VOLUMES_PATH).await?, services.project(), &NamesOfAgents::read(target).await)
+        }
         VolumeCommand::Rm { names, yes } => {
             if !yes && data_loss::can_ask() {
                 confirm(&names, &services.get(VOLUMES_PATH).await?, printer)?;
@@ -86,14 +89,14 @@ async fn remove(
     Ok(())
 }
 
-fn list(volumes: &Value, project: Option<&str>) -> Report {
+fn list(volumes: &Value, project: Option<&str>, agents: &NamesOfAgents) -> Report {
     let mut table = Table::new(&["NAME", "HOST", "USED BY"]);
     let (mut rows, mut names) = (Vec::new(), Vec::new());
     for volume in volumes["volumes"].as_array().into_iter().flatten() {
         let text = |key: &str| volume[key].as_str().unwrap_or_default();
         table.row(vec![
             text("name").to_owned(),
-            text("host").to_owned(),
+            agents.node(text("slaveId")).unwrap_or_else(|| text("host")).to_owned(),
             with_short_names(text("taskId"), project),
         ]);
         names.push(text("name").to_owned());
@@ -115,7 +118,7 @@ mod tests {
     fn volumes_are_listed_with_their_users() {
         let name = "notes_db#data#0b6fa3f8";
         let volume = json!({ "name": name, "host": "one", "slaveId": "S1", "taskId": null });
-        let report = list(&json!({ "volumes": [volume] }), None);
+        let report = list(&json!({ "volumes": [volume] }), None, &NamesOfAgents::default());
         assert_eq!(report.ids, [name]);
         assert_eq!(report.json["volumes"][0]["agent"], "S1");
         assert!(report.lines[1].contains(name) && report.lines[1].contains("one"), "{:?}", report.lines);

@@ -20,12 +20,16 @@ mod draft;
 mod extras;
 mod health;
 mod image;
+mod ingress;
+#[cfg(test)]
+mod ingress_tests;
 mod mounts;
 mod names;
 mod networks;
 mod ports;
 mod program;
 mod resources;
+mod rollout;
 mod security;
 mod service;
 mod several_machines;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::docker::Parameter;
+use mesita_api::jobs::SCHEDULE;
 use mesita_api::marathon::App;
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, PROJECT, RESTART, SERVICE, WITH_RESTART};
 use serde_json::{Value, json};
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use super::draft::Draft;
 use super::names::{app_id, service_segment};
 use super::networks::Connection;
-use super::{health, mounts, networks, ports, program, resources, security};
+use super::{health, ingress, mounts, networks, ports, program, resources, rollout, security};
 use crate::reader::model::{Condition, Restart};
 use crate::reader::{ProblemKind, WarningKind};
 
@@ -41,6 +42,9 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
     mounts::add(&mut draft);
     let reservation = resources::add(&mut draft);
     security::add(&mut draft);
+    rollout::add(&mut draft);
+    ingress::add(&mut draft);
+    draft.labels.extend(service.schedule.as_ref().map(|schedule| (SCHEDULE.to_owned(), schedule.to_label())));
     let check = health::check(&mut draft);
     let environment = service.process.environment.iter();
     let environment: BTreeMap<&String, &String> =
@@ -56,7 +60,7 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
         "env": environment,
         "secrets": draft.secrets,
         "labels": draft.labels,
-        "instances": service.replicas,
+        "instances": if service.schedule.is_some() { 0 } else { service.replicas },
         "cpus": reservation.cpus,
         "mem": reservation.memory_mib,
         "container": {

@@ -23,8 +23,8 @@ const fn unless(path: &'static str, harmless: &'static [&'static str], reason: &
 
 const WINDOWS: &str = "it is for containers on Windows";
 const SWARM: &str = "it is for Docker Swarm, and docker compose ignores it too";
-const UPDATES: &str =
-    "mesita decides how a service is updated: without downtime wherever two instances can coexist";
+const FAILURE_RATIO: &str = "a release fails as soon as one of its services cannot start";
+const FAILED_ROLLBACK: &str = "a rollback that fails stays as it is";
 const ONLY_CONTENT: &str = "mesita uses only the content of secrets and configs";
 
 /// For a `pull_policy` such as `daily`.
@@ -38,6 +38,9 @@ pub(super) const EXTERNAL: &str = "the network is external, so mesita does not c
 pub(super) const SECOND_SUBNET: &str = "mesita uses the first subnet for IPv4, and the first one for IPv6";
 /// For the gateway and the part of a subnet that the file does not name.
 pub(super) const NO_SUBNET: &str = "the engine chooses the addresses of a network without a subnet";
+/// For the modes `replicated-job` and `global-job`.
+pub(super) const JOB_MODE: &str =
+    "the service has `replicas` containers; with `restart: on-failure`, they run until they succeed";
 /// For the log driver `none`.
 pub(super) const NO_LOG: &str = "mesita needs the engine's log to read the output";
 /// For `use_api_socket`.
@@ -68,11 +71,12 @@ pub(crate) const REFUSED_SERVICE_KEYS: [(&str, &str); 2] = [
 ];
 
 /// Keys of which only some uses have no effect: the path, the use, and the reason.
-const IGNORED_USES: [(&str, &str, &str); 9] = [
+const IGNORED_USES: [(&str, &str, &str); 10] = [
     ("networks.*", "other keys than `name` beside `external`", EXTERNAL),
     ("networks.*.ipam.config", "a second subnet of the same kind", SECOND_SUBNET),
     ("networks.*.ipam.config", "without `subnet`", NO_SUBNET),
     ("services.*.configs", "`uid`, `gid` and `mode` for a `file`", FILE_OWNER),
+    ("services.*.deploy.mode", "`replicated-job`, `global-job`", JOB_MODE),
     ("services.*.logging.driver", "`none`", NO_LOG),
     (
         "services.*.ports",
@@ -102,13 +106,11 @@ const KEYS: &[Key] = &[
     key("services.*.credential_spec", WINDOWS),
     unless("services.*.deploy.endpoint_mode", &["dnsrr"], SWARM),
     key("services.*.deploy.labels", "they belong to a Swarm service; `labels` are those of the containers"),
-    unless("services.*.deploy.mode", &["replicated"], "set the number of instances with `scale`"),
-    key("services.*.deploy.placement", SWARM),
     key("services.*.deploy.resources.reservations.generic_resources", SWARM),
-    key("services.*.deploy.restart_policy.delay", "the time between two attempts grows by itself"),
-    key("services.*.deploy.restart_policy.window", "an attempt counts as soon as the container exits"),
-    key("services.*.deploy.rollback_config", UPDATES),
-    key("services.*.deploy.update_config", UPDATES),
+    unless("services.*.deploy.rollback_config.failure_action", &["pause"], FAILED_ROLLBACK),
+    unless("services.*.deploy.rollback_config.max_failure_ratio", &["0", "0.0"], FAILURE_RATIO),
+    key("services.*.deploy.rollback_config.monitor", FAILED_ROLLBACK),
+    unless("services.*.deploy.update_config.max_failure_ratio", &["0", "0.0"], FAILURE_RATIO),
     unless("services.*.isolation", &["default"], WINDOWS),
     key("services.*.ports.app_protocol", "nothing in mesita needs to know it"),
     key("services.*.pull_refresh_after", "with `refresh` the image is pulled for each deployment"),

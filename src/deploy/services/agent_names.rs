@@ -1,8 +1,9 @@
-//! Tells the agents of one machine apart in tables of instances.
+//! Names the nodes in tables of instances, and tells the agents of one machine apart.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
-use mesita_api::agent_names::AgentNames;
+use mesita_api::agent_names::{AgentNames, node_name};
 use mesita_api::interfaces::OperatorApi as _;
 use mesita_api::v1::master;
 
@@ -12,27 +13,37 @@ use crate::cluster::target::Target;
 
 /// The names of agents for people, by agent ID.
 #[derive(Clone, Debug, Default)]
-pub struct NamesOfAgents(BTreeMap<String, String>);
+pub struct NamesOfAgents {
+    names: BTreeMap<String, String>,
+    /// Whether the agents belong to nodes with names.
+    has_nodes: bool,
+}
 
 impl NamesOfAgents {
-    /// Asks for the names of the agents if a table needs them, because some of the instances are on the same machine and
-    /// have different agents.
+    /// Asks for the names of the agents if a table needs them: some of the instances are on the same machine and have
+    /// different agents, or they are on other machines whose nodes have names.
     pub async fn for_table<'a>(
         target: &Target,
         instances: impl Iterator<Item = &'a Instance>,
     ) -> Option<Self> {
-        if !has_shared_machine(instances) {
+        let instances: Vec<&Instance> = instances.collect();
+        let is_shared = has_shared_machine(instances.iter().copied());
+        if !is_shared && instances.iter().all(|instance| is_loopback(&instance.host)) {
             return None;
         }
-        let names = Self::read(target).await.unwrap_or_else(|error| {
+        Some(Self::read(target).await).filter(|names| is_shared || names.has_nodes)
+    }
+
+    /// Asks for the names of the agents. There are none if the cluster does not tell them.
+    pub async fn read(target: &Target) -> Self {
+        Self::ask(target).await.unwrap_or_else(|error| {
             // Apache Marathon does not know its agents. Their IDs tell them apart, too.
             tracing::debug!(%error, "the names of the agents are unknown");
             Self::default()
-        });
-        Some(names)
+        })
     }
 
-    async fn read(target: &Target) -> Result<Self, ClientError> {
+    async fn ask(target: &Target) -> Result<Self, ClientError> {
         let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
         let response = target.operator()?.call(call, None).await?;
         let agents = response.and_then(|response| response.get_agents).unwrap_or_default().agents;
@@ -41,13 +52,39 @@ impl NamesOfAgents {
             let id = agent.agent_info.id.as_ref()?;
             Some((id.value.clone(), names.name(&agent.agent_info)))
         });
-        Ok(Self(by_id.collect()))
+        let has_nodes = agents.iter().any(|agent| node_name(&agent.agent_info.attributes).is_some());
+        Ok(Self { names: by_id.collect(), has_nodes })
+    }
+
+    /// Whether the agents belong to nodes with names.
+    #[must_use]
+    pub fn has_nodes(&self) -> bool {
+        self.has_nodes
+    }
+
+    /// The name of the node of an agent. `None` on a developer's machine, and if the agent is not connected.
+    #[must_use]
+    pub fn node(&self, agent_id: &str) -> Option<&str> {
+        self.names.get(agent_id).filter(|_| self.has_nodes).map(String::as_str)
     }
 
     /// The name of the agent that runs an instance.
     pub fn of<'a>(&'a self, instance: &'a Instance) -> &'a str {
-        self.0.get(&instance.agent_id).unwrap_or(&instance.agent_id)
+        let unnamed = if self.has_nodes { &instance.host } else { &instance.agent_id };
+        self.names.get(&instance.agent_id).unwrap_or(unnamed)
     }
+
+    /// The heading of a column with these names.
+    #[must_use]
+    pub fn heading(&self) -> &'static str {
+        if self.has_nodes { "NODE" } else { "AGENT" }
+    }
+}
+
+/// Whether a host is an address of the machine that uses it.
+#[must_use]
+pub fn is_loopback(host: &str) -> bool {
+    host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 /// Whether some of the instances have the same host and different agents.

@@ -212,6 +212,8 @@ mod tests {
     #[test]
     fn masters_are_asked_only_at_addresses_that_lead_to_them() {
         let master = |peer: &str, api: &str| MasterStatus {
+            name: String::new(),
+            availability: None,
             id: String::new(),
             role: "voter".to_owned(),
             is_alive: None,

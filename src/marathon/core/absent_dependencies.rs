@@ -1,23 +1,63 @@
 //! Apps that wait for others before they start again.
 //!
-//! After its first start, an app does not care whether its dependencies are healthy: short failures of a database must
-//! not keep the services that use it down. But it does not start while a dependency has no running instance at all, for
-//! example because the machine with its data is lost. The instances that run already stay, also during an upgrade.
+//! `depends_on` orders the first start of each configuration ([`super::dependencies`]). After that, a dependency never
+//! keeps an app down. If both have ended together, as in a restart of their machine, the dependency only gets a head
+//! start of at most [`HEAD_START`].
+
+use std::time::Duration;
 
 use mesita_api::v1::TaskState;
+use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, Dependency, DependencyCondition};
 
 use super::instance_status::{Health, InstanceStatus};
 use super::state::Services;
 use super::unreachable::has_data_on_machine;
 
+/// Longest time from the end of the last instance of an app in which those that depend on it do not start again. Most
+/// databases are back by then.
+pub(super) const HEAD_START: Duration = Duration::from_secs(15);
+
+/// How long an app has been without an instance that serves others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Absence {
+    /// It had such an instance when the framework last looked.
+    #[default]
+    Present,
+    /// Others wait for it until this time.
+    AwaitedUntil(Mono),
+    /// Others no longer wait for it.
+    TooLong,
+}
+
 impl Services {
-    /// Whether new instances with this definition can start: their secrets exist, and their dependencies run.
+    /// Notes since when an app is absent. Returns when its head start ends.
+    pub(super) fn advance_head_start(&mut self, id: &str, now: Mono) -> Option<Mono> {
+        self.references.dependents(id).next()?;
+        let app = self.apps.get_mut(id)?;
+        let absence = match app.absence {
+            _ if app.statuses().any(|status| is_present(status, DependencyCondition::Healthy)) => {
+                Absence::Present
+            }
+            Absence::Present => Absence::AwaitedUntil(now.after(HEAD_START)),
+            Absence::AwaitedUntil(end) if end > now => Absence::AwaitedUntil(end),
+            Absence::AwaitedUntil(_) | Absence::TooLong => Absence::TooLong,
+        };
+        if std::mem::replace(&mut app.absence, absence) != absence {
+            let waits = |other: &&String| self.apps.get(*other).is_some_and(|app| app.awaits_dependencies);
+            // These may have been settled before this app.
+            let waiting: Vec<String> = self.references.dependents(id).filter(waits).cloned().collect();
+            self.dirty_apps.extend(waiting);
+        }
+        if let Absence::AwaitedUntil(end) = absence { Some(end) } else { None }
+    }
+
+    /// Whether new instances with this definition can start: their secrets exist, and no dependency has a head start.
     pub(super) fn may_launch(&self, app: &AppSpec) -> bool {
         !self.lacks_secret(app) && self.absent_dependencies(app).next().is_none()
     }
 
-    /// The dependencies of an app that have no running instance although they should.
+    /// The dependencies of an app that have no running instance, and may soon have one.
     fn absent_dependencies<'a>(&'a self, app: &'a AppSpec) -> impl Iterator<Item = &'a Dependency> {
         app.awaited_dependencies().filter(|dependency| self.is_absent(dependency))
     }
@@ -26,6 +66,8 @@ impl Services {
         let id = dependency.app_id.as_str();
         let is_needed = !dependency.is_optional
             && dependency.condition != DependencyCondition::Completed
+            && self.apps.get(id).is_some_and(|app| app.absence != Absence::TooLong)
+            && self.lost_machine(id).is_none()
             && self.definitions(id).is_some_and(|definitions| definitions.current.app.instances() > 0);
         is_needed && !self.instances_of(id).any(|(_, status)| is_present(status, dependency.condition))
     }
@@ -52,9 +94,7 @@ impl Services {
         let target = self.target_version(id).filter(|_| self.missing_ignoring_delay(id) > 0);
         let Some(target) = target else { return Vec::new() };
         let reason = |dependency: &Dependency| {
-            let absence = self.lost_machine(&dependency.app_id);
-            let absence = absence.unwrap_or_else(|| "which does not run".to_owned());
-            format!("it waits for {}, {absence}", dependency.app_id)
+            format!("it waits up to {} s for {}, which starts again", HEAD_START.as_secs(), dependency.app_id)
         };
         self.absent_dependencies(&target.app).map(reason).collect()
     }
@@ -66,7 +106,10 @@ impl Services {
         let (instance, since) = lost.next()?;
         let what =
             if has_data_on_machine(&self.state, instance) { "whose data is on" } else { "which ran on" };
-        Some(format!("{what} {}, which is down since {since}", instance.host))
+        Some(format!(
+            "{what} {}, which is down since {since}",
+            self.nodes.name_of(&instance.agent_id, &instance.host)
+        ))
     }
 }
 

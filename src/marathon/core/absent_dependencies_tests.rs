@@ -5,6 +5,7 @@ use mesita_api::v1::TaskState::{TaskFailed, TaskRunning, TaskUnreachable};
 use mesita_api::v1::scheduler::call;
 use serde_json::{Value, json};
 
+use super::absent_dependencies::HEAD_START;
 use super::script_tests::{Script, app, check, seconds};
 
 /// A database whose data is on the machine that first runs it.
@@ -41,7 +42,7 @@ fn lose(script: &mut Script, task: &str) {
 }
 
 #[test]
-fn an_app_does_not_start_again_while_its_database_is_on_a_lost_machine() {
+fn an_app_is_replaced_although_its_database_is_on_a_lost_machine() {
     let mut script = Script::new();
     script.put(&[database(), needing("/x/web", "db"), needing("/x/proxy", "web")]);
     script.subscribe();
@@ -52,23 +53,35 @@ fn an_app_does_not_start_again_while_its_database_is_on_a_lost_machine() {
     let (db, web) = (script.tasks_of("/x/db").remove(0), script.tasks_of("/x/web").remove(0));
     lose(&mut script, &db);
     lose(&mut script, &web);
-    script.run_for(seconds(600));
-    assert_eq!(run_on(&mut script, "one"), [""; 0]);
-    let text = reasons(&script, "/x/web");
-    assert!(text.contains("it waits for /x/db, whose data is on two, which is down since 20"), "{text}");
-    assert!(!text.contains("waiting for offers"), "{text}");
+    assert_eq!(run_on(&mut script, "one"), ["x_web"]);
     let text = reasons(&script, "/x/db");
     assert!(text.contains("is on two, which is down since") && text.contains("volume rm x_data"), "{text}");
     assert_eq!(script.tasks_of("/x/proxy").len(), 1, "what runs goes on");
     assert_eq!(script.take_kills(), [""; 0]);
+}
 
-    // The machine returns with the database, and an offer that the framework had declined fits now.
+#[test]
+fn a_dependency_that_does_not_come_back_delays_others_only_once() {
+    let mut script = Script::new();
+    script.put(&[database(), needing("/x/web", "db")]);
+    script.subscribe();
+    assert_eq!(run_on(&mut script, "two"), ["x_db"]);
+    assert_eq!(run_on(&mut script, "one"), ["x_web"]);
+    script.tasks().iter().for_each(|task| script.update(task, TaskFailed));
+    // The machine of the database makes no offer.
+    assert_eq!(run_on(&mut script, "one"), [""; 0]);
+    assert!(reasons(&script, "/x/web").contains("it waits up to 15 s for /x/db"));
     script.take_calls(call::Type::Revive);
-    script.update(&db, TaskRunning);
-    script.commit();
+    script.run_for(HEAD_START);
     assert_eq!(script.take_calls(call::Type::Revive).len(), 1);
     assert_eq!(run_on(&mut script, "one"), ["x_web"]);
-    assert_eq!(reasons(&script, "/x/web"), "");
+    script.update(&script.tasks_of("/x/web")[0], TaskFailed);
+    script.commit();
+    // The next leader finds no instance of the app.
+    script.new_term();
+    script.subscribe();
+    script.run_for(HEAD_START);
+    assert_eq!(run_on(&mut script, "one"), ["x_web"]);
 }
 
 #[test]

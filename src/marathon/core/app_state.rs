@@ -7,6 +7,7 @@ use std::time::Duration;
 use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, Instance};
 
+use super::absent_dependencies::Absence;
 use super::definitions::AppDefinitions;
 use super::delay::Delay;
 use super::in_place::{BlockingInstances, DataLocation};
@@ -57,6 +58,10 @@ pub(super) struct AppState {
     rejects: BTreeMap<String, Reject>,
     /// The app launches nothing now, because a dependency has no running instance.
     pub(super) awaits_dependencies: bool,
+    /// Whether the apps that depend on this one wait for it before they start again.
+    pub(super) absence: Absence,
+    /// An upgrade could not end an old instance to make room, because another replacement was in progress.
+    pub(super) awaits_replacement: bool,
 }
 
 impl AppState {
@@ -68,6 +73,13 @@ impl AppState {
     /// The parsed definitions. `None` if the app was removed, or if they are damaged.
     pub(super) fn definitions(&self) -> Option<&AppDefinitions> {
         match &self.definitions {
+            StoredDefinitions::Known(definitions) => Some(definitions),
+            StoredDefinitions::Removed | StoredDefinitions::Damaged(_) => None,
+        }
+    }
+
+    pub(super) fn definitions_mut(&mut self) -> Option<&mut AppDefinitions> {
+        match &mut self.definitions {
             StoredDefinitions::Known(definitions) => Some(definitions),
             StoredDefinitions::Removed | StoredDefinitions::Damaged(_) => None,
         }
@@ -138,8 +150,13 @@ impl AppState {
         self.newest_launched_ns >= config_ns
     }
 
+    /// Notes that an instance of this version was launched.
+    pub(super) fn note_launch(&mut self, version_ns: i64) {
+        self.newest_launched_ns = self.newest_launched_ns.max(version_ns);
+    }
+
     pub(super) fn put_status(&mut self, status: InstanceStatus) {
-        self.newest_launched_ns = self.newest_launched_ns.max(status.instance.version_ns);
+        self.note_launch(status.instance.version_ns);
         self.instances.insert(status.instance.instance_id.clone(), status);
     }
 

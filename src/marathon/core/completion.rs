@@ -5,6 +5,7 @@
 //! the end: until then, the agent keeps the status and repeats it to a new leader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
 use mesita_api::task_exit::{TaskExit, exceeded_memory};
@@ -13,7 +14,7 @@ use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
-use mesita_base::time::Now;
+use mesita_base::time::{Now, Timestamp};
 use mesita_definitions::{Command, Instance, InstanceEnd, RestartPolicy};
 
 use super::io::Effect;
@@ -107,14 +108,15 @@ impl Services {
         }
         let policy = status.app.as_ref().map(|app| app.restart).unwrap_or_default();
         let is_end = matches!(state, TaskState::TaskFinished | TaskState::TaskFailed);
-        if policy == RestartPolicy::Always || !self.has_extended_records || status.killing || !is_end {
+        let is_endless = policy == RestartPolicy::Always && self.max_restarts(instance).is_none();
+        if is_endless || !self.has_extended_records || status.killing || !is_end {
             return false;
         }
         if update.uuid.is_none() {
             // The master only repeats the state. The agent's own status, which follows, also says how the task ended.
             return true;
         }
-        if !self.is_final(instance, policy, state, update) {
+        if !self.is_final(instance, policy, state, update, now) {
             return false;
         }
         let exit = TaskExit::of(update);
@@ -151,21 +153,37 @@ impl Services {
         policy: RestartPolicy,
         state: TaskState,
         update: &v1::TaskStatus,
+        now: Now,
     ) -> bool {
         let target = self.target_version(&instance.app_id);
         // An upgrade replaces this instance.
         if target.is_none_or(|target| instance.version_ns < target.replace_before_ns) {
             return false;
         }
+        let is_used_up = self.max_restarts(instance).is_some_and(|most| instance.failures() >= most)
+            && !self.has_outlived_window(instance, now.wall);
         if state == TaskState::TaskFinished {
-            return true;
+            return policy != RestartPolicy::Always || is_used_up;
         }
-        failed_by_itself(state, update)
-            && match policy {
-                RestartPolicy::Always | RestartPolicy::OnFailure(None) => false,
-                RestartPolicy::OnFailure(Some(most)) => instance.failures() >= most,
-                RestartPolicy::Never => true,
-            }
+        failed_by_itself(state, update) && (policy == RestartPolicy::Never || is_used_up)
+    }
+
+    /// How often the framework starts an instance again, if there is a limit.
+    pub(super) fn max_restarts(&self, instance: &Instance) -> Option<u32> {
+        match self.status_of(instance)?.app.as_ref()?.restart {
+            RestartPolicy::Always => self.app(&instance.app_id)?.deploy.max_restarts,
+            RestartPolicy::OnFailure(most) => most,
+            RestartPolicy::Never => None,
+        }
+    }
+
+    /// Whether a task has run for the `window` of its restart policy, so that earlier attempts no longer count.
+    pub(super) fn has_outlived_window(&self, instance: &Instance, now: Timestamp) -> bool {
+        let window = self.app(&instance.app_id).and_then(|app| app.deploy.restart_window_ms);
+        let started = self.status_of(instance).and_then(|status| status.started);
+        window
+            .zip(started)
+            .is_some_and(|(window, started)| now.since(started) >= Duration::from_millis(window))
     }
 
     fn hold_acknowledgement(&mut self, instance: &Instance, update: &v1::TaskStatus) {
@@ -203,7 +221,7 @@ impl Services {
     /// Describes the tasks that ended and are not started again.
     pub(super) fn completion_reasons(&self, id: &str) -> Vec<String> {
         let shown = |ended: EndedInstance<'_>| {
-            let time = mesita_base::time::Timestamp::from_nanos(ended.end.time_ns);
+            let time = Timestamp::from_nanos(ended.end.time_ns);
             format!("{} {} at {time}", ended.instance.task_id, describe(ended.end))
         };
         self.ended(id).map(shown).collect()

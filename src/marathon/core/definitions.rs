@@ -17,6 +17,9 @@ pub(super) struct Version {
     pub(super) version_ns: i64,
     /// The first version with the same configuration.
     pub(super) config_ns: i64,
+    /// The definition as the user wrote it.
+    pub(super) stored: Arc<AppSpec>,
+    /// The definition on the present nodes ([`super::nodes::Nodes::placed`]).
     pub(super) app: Arc<AppSpec>,
 }
 
@@ -24,9 +27,9 @@ impl Version {
     /// Parses a stored version. The master validated it before it was proposed, so an error means that the data is
     /// damaged, or that a later version of mesita wrote it.
     fn read(stored: &AppVersion) -> Result<Self, serde_json::Error> {
-        let app = AppSpec::of_version(stored)?;
+        let app = Arc::new(AppSpec::of_version(stored)?);
         let config_ns = stored.last_config_change_ns;
-        Ok(Self { version_ns: stored.version_ns, config_ns, app: Arc::new(app) })
+        Ok(Self { version_ns: stored.version_ns, config_ns, stored: Arc::clone(&app), app })
     }
 }
 
@@ -43,6 +46,10 @@ pub(super) struct AppDefinitions {
 impl AppDefinitions {
     pub(super) fn versions(&self) -> impl Iterator<Item = &Version> {
         [Some(&self.current), self.before.as_ref()].into_iter().flatten()
+    }
+
+    pub(super) fn versions_mut(&mut self) -> impl Iterator<Item = &mut Version> {
+        [Some(&mut self.current), self.before.as_mut()].into_iter().flatten()
     }
 }
 
@@ -82,6 +89,7 @@ impl Services {
             self.instance_changed(id, before, after);
         }
         self.projects_changed(&old, &state);
+        self.jobs_changed(&old, &state);
         self.volumes_changed(&old, &state);
         for (_, before, after) in old.reservations().by_instance().changes(state.reservations().by_instance())
         {
@@ -173,19 +181,23 @@ impl Services {
         let version = |stored: &AppVersion| {
             let mut parsed = known.into_iter().flat_map(AppDefinitions::versions);
             let parsed = parsed.find(|version| version.version_ns == stored.version_ns).cloned();
-            parsed.map_or_else(|| Version::read(stored), Ok)
+            let placed =
+                |read: Version| Version { app: self.nodes.placed(&read.stored, self.has_one_node), ..read };
+            parsed.map_or_else(|| Version::read(stored).map(placed), Ok)
         };
         let config_ns = entry.current.last_config_change_ns;
         let before = entry.earlier.last().and_then(|stored| version(stored).ok());
         let definitions = version(&entry.current)
             .map(|current| AppDefinitions { current, before, config_ns })
             .map_err(|error| error.to_string());
-        let current = definitions.as_ref().ok().map(|definitions| Arc::clone(&definitions.current.app));
+        let current = definitions.as_ref().ok().map(|definitions| Arc::clone(&definitions.current.stored));
         let needed = current.iter().flat_map(|app| &app.depends_on);
         let needed: Vec<String> = needed.map(|dependency| dependency.app_id.clone()).collect();
         self.known_apps.put(id, entry.current.version_ns, current);
         let versions = definitions.iter().flat_map(AppDefinitions::versions);
         versions.for_each(|version| self.references.add(&version.app));
+        // Between two attempts of a crashing app, only its last failure shows that it has started before.
+        entry.last_failure.iter().for_each(|failure| app.note_launch(failure.version_ns));
         let was_damaged = app.damage().is_some();
         if app.redefine(config_ns, definitions) {
             self.unreported_damage.insert(id.to_owned());

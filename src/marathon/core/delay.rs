@@ -17,6 +17,9 @@ use super::state::Services;
 /// Longest delay between launches, whatever an app asks for.
 const MAX_DELAY: Duration = Duration::from_secs(24 * 3_600);
 
+/// Shortest `delay` of a restart policy. Without one, a task that cannot start would keep the registry busy.
+const MIN_CHOSEN_DELAY: Duration = Duration::from_millis(100);
+
 /// How long the framework avoids an agent that could not get an image. This is shorter than the filter of a declined
 /// offer, so that the framework can use the agent's next offer.
 const IMAGE_RETRY_DELAY: Duration = Duration::from_secs(110);
@@ -78,7 +81,7 @@ impl Delay {
     }
 
     fn forgotten_at(&self) -> Mono {
-        self.last_activity.after(self.longest)
+        self.last_activity.after(self.longest).max(self.until)
     }
 }
 
@@ -90,8 +93,10 @@ impl Services {
     /// Delays the next launch after a task failed. If its agent could not get the image, the framework also avoids this
     /// agent for a while, because others may have the image.
     pub(super) fn delay_relaunch(&mut self, instance: &Instance, update: &v1::TaskStatus, now: Mono) {
+        let chosen = self.app(&instance.app_id).and_then(|app| app.deploy.restart_delay_ms);
+        let chosen = chosen.map(|millis| Duration::from_millis(millis).clamp(MIN_CHOSEN_DELAY, MAX_DELAY));
         let Some(app) = self.apps.get_mut(&instance.app_id) else { return };
-        let fixed = has_label(update, ENGINE_ABSENT).then_some(ENGINE_RETRY_DELAY);
+        let fixed = has_label(update, ENGINE_ABSENT).then_some(ENGINE_RETRY_DELAY).or(chosen);
         app.delay_launches(instance, fixed, now);
         if has_label(update, IMAGE_MISSING)
             && let Some(delay) = app.delay_mut()

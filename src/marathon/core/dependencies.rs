@@ -1,7 +1,7 @@
 //! Apps that wait for others before their first start (`mesita/depends-on`), and that end before those that they need.
 //!
 //! An app waits until each dependency fulfils its condition. Once an instance of its present configuration was
-//! launched, only the complete absence of a dependency matters ([`super::absent_dependencies`]). While an app waits, its
+//! launched, a dependency only gets a short head start ([`super::absent_dependencies`]). While an app waits, its
 //! earlier version runs on.
 //!
 //! An app that another one needs completed, such as a migration, is a *one-shot* app. A deployment that starts it ends
@@ -82,7 +82,7 @@ impl Services {
             }
             DependencyCondition::Completed => status.instance.end.is_some(),
         };
-        let count = statuses.iter().filter(|status| is_met(status)).count();
+        let count = statuses.iter().filter(|status| is_met(status) && status.unreachable.is_none()).count();
         if count >= definitions.current.app.instances() { ConditionState::Met } else { ConditionState::Open }
     }
 

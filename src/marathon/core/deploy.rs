@@ -2,7 +2,7 @@
 //! ones, and advances deployments.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,11 +50,11 @@ struct InstanceGroups<'a> {
 
 /// Limits of an upgrade.
 #[derive(Clone, Copy, Debug)]
-struct UpgradeLimits {
+pub(super) struct UpgradeLimits {
     /// Instances that must stay healthy.
-    min_healthy: usize,
+    pub(super) min_healthy: usize,
     /// Instances that may run, old and new ones together.
-    max_running: usize,
+    pub(super) max_running: usize,
 }
 
 /// The version of an app that should run now.
@@ -109,6 +109,9 @@ impl Services {
             {
                 continue;
             }
+            if status.is_leaving() {
+                continue;
+            }
             #[cfg(planted)]
             if planted::has(Bug::RunAgain) && status.has_ended() {
                 continue;
@@ -135,7 +138,12 @@ impl Services {
     /// many instances are missing.
     pub(super) fn settle_app(&mut self, id: &str, now: Now, effects: &mut Vec<Effect>) {
         self.note_roles(id);
+        let head_start_end = self.advance_head_start(id, now.mono);
         self.note_absent_dependencies(id);
+        self.note_departures(id);
+        let pause_end = self.advance_pauses(id, now.mono);
+        self.follow_replacement(id);
+        self.skip_needless_rotation(id);
         self.release_unneeded(id, effects);
         self.acknowledge_recorded_ends(id, effects);
         self.check_timeouts(id, now, effects);
@@ -168,7 +176,7 @@ impl Services {
         let in_place_kill = self.in_place_kill_deadline(id, now.mono);
         let instance_deadlines = self.instances_of(id).filter_map(|(_, status)| status.deadline());
         let next = instance_deadlines.chain(delayed).chain(next_failure_check).chain(in_place_kill);
-        let next = next.chain(next_readiness_check).min();
+        let next = next.chain(next_readiness_check).chain(head_start_end).chain(pause_end).min();
         let next = next.map(|at| at.max(now.mono.after(MIN_TIMER_DELAY)));
         self.timers.set(&id.to_owned(), next);
     }
@@ -238,6 +246,9 @@ impl Services {
             })
             .map(|(instance, _)| Arc::clone(instance))
             .collect();
+        if !stays {
+            victims.extend(self.replaced_instances(id));
+        }
         if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
             let groups = self.group_instances(id, target.replace_before_ns);
             if !groups.has_unconfirmed && self.may_launch(&target.app) {
@@ -260,7 +271,11 @@ impl Services {
         if target.app.kept.as_ref().is_some_and(|kept| kept.stops_first) {
             return UpgradeLimits { min_healthy: 0, max_running: target.app.instances() };
         }
-        if self.replaces_in_place(id, target) || self.restarts_containers(target) {
+        let ends_first = self.replaces_in_place(id, target) || self.restarts_containers(target);
+        if let Some(policy) = target.app.update_policy() {
+            return self.paced_limits(target, policy, ends_first || target.app.has_persistent_volumes());
+        }
+        if ends_first {
             let max_running = target.app.instances();
             return UpgradeLimits { min_healthy: max_running.saturating_sub(1), max_running };
         }
@@ -293,6 +308,7 @@ impl Services {
         let is_replaced = groups.old.is_empty() || groups.new.iter().any(|(_, status)| has_failed(status));
         is_replaced
             && groups.replaced.is_empty()
+            && !self.instances_of(id).any(|(_, status)| status.must_move())
             && groups.ending == 0
             && groups.launching == 0
             && groups.new.len() == desired_instances
@@ -374,7 +390,9 @@ fn surplus(app: &AppSpec, limits: UpgradeLimits, groups: InstanceGroups<'_>) -> 
 /// then the least advanced ones, then those on the machine with the most instances, then by age as the app's
 /// `killSelection` says.
 fn sort_for_killing(app: &AppSpec, list: &mut [(&Arc<Instance>, &InstanceStatus)]) {
-    if list.len() > app.instances() && list.iter().all(|(instance, _)| instance.number.is_some()) {
+    // After a cancelled drain, an instance and its replacement have the same number.
+    let numbers: BTreeSet<u32> = list.iter().filter_map(|(instance, _)| instance.number).collect();
+    if list.len() > app.instances() && numbers.len() == list.len() {
         // As with Docker Compose, the containers with the highest numbers go.
         return list.sort_by_key(|(instance, _)| Reverse(instance.number));
     }

@@ -29,6 +29,11 @@ pub(super) struct DirectoryReports {
 }
 
 impl DirectoryReports {
+    /// Whether a directory reads the reports.
+    pub(super) fn is_read(&self) -> bool {
+        self.is_read
+    }
+
     /// Notes that something about the tasks of an app may have changed.
     pub(super) fn note(&mut self, app_id: &str) {
         if self.is_read {
@@ -84,7 +89,7 @@ impl Services {
 
 impl InstanceStatus {
     /// Whether clients may be sent to the task. `None` if it does not run, or if that is not known.
-    fn takes_clients(&self) -> Option<bool> {
+    pub(super) fn takes_clients(&self) -> Option<bool> {
         if self.state != TaskState::TaskRunning {
             return None;
         }

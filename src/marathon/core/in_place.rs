@@ -11,6 +11,9 @@
 //! - no offer has room beside the old instance, but one would have room without it: the old instance holds the host
 //!   port or the resources that the new one needs.
 //!
+//! To make room, the framework ends one healthy instance at a time, and only while all new ones are healthy. So a service
+//! with a published port keeps instances that serve.
+//!
 //! The framework follows any `upgradeStrategy` other than Marathon's default as it is written. An instance that
 //! writes to its machine also returns to that machine, because its data is there.
 
@@ -32,6 +35,7 @@ use mesita_definitions::{
 use super::deploy::TargetVersion;
 use super::instance_status::InstanceStatus;
 use super::matcher::{self, PortUse, Reject, RejectReason};
+use super::nodes::KnownAgent;
 use super::state::Services;
 use super::unreachable::is_bound_by_volumes;
 
@@ -112,6 +116,7 @@ impl OldInstances {
     fn note_data(&mut self, instance: &Instance, old: &AppSpec, new: &AppSpec) {
         let has_records = !instance.volumes.is_empty();
         let path = if has_records { commonly_used_data(old, new) } else { shared_data(old, new) };
+        let path = path.filter(|_| !new.overlaps_on_data());
         self.note_use(instance, path.or_else(|| shared_address(old, new)));
     }
 
@@ -195,8 +200,7 @@ impl Services {
             // The new instance may start on another machine than the old one if only its volume must be free.
             let is_sure = |old: &Arc<AppSpec>| {
                 let is_needed = || self.is_known_by_address(&target.app);
-                (shared_data(old, &target.app).or_else(|| shared_address(old, &target.app)).is_some()
-                    || is_needed())
+                (shared_by_both(old, &target.app).is_some() || is_needed())
                     && (target.app.has_exclusive_volume() || target.app.fits_in_place_of(old))
             };
             makes_room(instance, status) || status.app.as_ref().is_some_and(is_sure)
@@ -241,7 +245,7 @@ impl Services {
             if !target.app.fits_in_place_of(old) && self.is_known_by_address(&target.app) {
                 found.note_use(instance, Some("the address of the service"));
             }
-            if !status.killing && status.unreachable.is_none() {
+            if !status.killing && status.unreachable.is_none() && !status.is_leaving() {
                 let is_managed = |port: &u32| self.offered_ports.has(&instance.agent_id, *port);
                 let held = old.resources_with(instance.ports.iter().copied().filter(is_managed));
                 found.replaceable.push((Arc::clone(instance), held));
@@ -267,6 +271,40 @@ impl Services {
         self.mark_dirty(id);
     }
 
+    /// Drops the plan to end healthy instances while another replacement is in progress. When that is complete, asks for
+    /// offers again, which may lead to a new plan.
+    pub(super) fn follow_replacement(&mut self, id: &str) {
+        let awaits = self.apps.get(id).is_some_and(|app| app.awaits_replacement);
+        let planned = self.blocking(id).map(|blocking| &blocking.instances);
+        let Some(target) = self.target_version(id).filter(|_| awaits || planned.is_some()) else { return };
+        let is_planned =
+            |status: &InstanceStatus| planned.is_some_and(|ids| ids.contains(&status.instance.instance_id));
+        let ends_healthy = self.instances_of(id).any(|(_, status)| is_planned(status) && status.is_healthy());
+        let has_begun = self.instances_of(id).any(|(_, status)| is_planned(status) && status.killing);
+        let is_replacing = self.is_replacing(&target);
+        let Some(app) = self.apps.get_mut(id) else { return };
+        if is_replacing && ends_healthy && !has_begun {
+            app.set_blocking_instances(None);
+            app.awaits_replacement = true;
+        } else if awaits && !is_replacing {
+            app.awaits_replacement = false;
+            self.demand.on_relaxed_requirements();
+        }
+    }
+
+    /// Whether an old instance of an upgrade is ending, a new one is not healthy yet, or the upgrade pauses.
+    fn is_replacing(&self, target: &TargetVersion) -> bool {
+        let id = target.app.id();
+        let is_changing = |status: &InstanceStatus| {
+            let is_new = status.instance.version_ns >= target.replace_before_ns;
+            let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
+            status.killing || is_new && !is_lost && !(status.is_ready() && status.has_passed_readiness())
+        };
+        self.unrecorded(id).next().is_some()
+            || self.instances_of(id).any(|(_, status)| is_changing(status))
+            || self.is_update_paused(target)
+    }
+
     /// Old instances that must end now to make room.
     pub(super) fn instances_to_end_first(
         &self,
@@ -284,10 +322,8 @@ impl Services {
     /// Why old instances of an app end before new ones start, if they do.
     pub(super) fn replacement_reason(&self, id: &str) -> Option<String> {
         let target = self.target_version(id).filter(|target| self.replaces_in_place(id, target))?;
-        let shared = |status: &InstanceStatus| {
-            let old = status.app.as_ref()?;
-            shared_data(old, &target.app).or_else(|| shared_address(old, &target.app)).map(str::to_owned)
-        };
+        let shared =
+            |status: &InstanceStatus| shared_by_both(status.app.as_ref()?, &target.app).map(str::to_owned);
         let path = self.old_instances(id, target.replace_before_ns).find_map(|(_, status)| shared(status));
         let why = match path {
             Some(path) => format!("both use {path}"),
@@ -320,10 +356,11 @@ impl Services {
         missing: u32,
         now: Mono,
     ) -> Option<Reject> {
-        let state = self.apps.get(app.id())?;
+        let state = self.apps.get(app.id()).filter(|_| !app.is_global)?;
         let holds = |data_location: &&DataLocation| {
             let constraints = data_location.app.as_ref().map(|app| &app.constraints);
             data_location.until > now
+                && self.nodes.get(&data_location.instance.agent_id).is_none_or(KnownAgent::keeps_instances)
                 && constraints == Some(&app.constraints)
                 && !data_location.is_given_up(&self.state)
         };
@@ -334,10 +371,15 @@ impl Services {
         let data_location = data_locations.first().filter(|_| is_elsewhere)?;
         let details = format!(
             "its data is on {}; another host is used after a minute without room",
-            data_location.instance.host
+            self.nodes.name(&data_location.instance.host)
         );
         Some(RejectReason::UnfulfilledConstraint.because(details))
     }
+}
+
+/// The data or the address that keeps an old and a new instance from running on one machine.
+fn shared_by_both<'a>(old: &AppSpec, new: &'a AppSpec) -> Option<&'a str> {
+    shared_data(old, new).filter(|_| !new.overlaps_on_data()).or_else(|| shared_address(old, new))
 }
 
 /// Whether the framework may end old instances of an app before it starts new ones.

@@ -8,6 +8,8 @@ use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::{AppSpec, HealthCheckSpec, Instance};
 
 use super::completion::UnrecordedEnd;
+use super::departures::Departure;
+use super::pace::UpdatePause;
 use super::pod_tasks::PodTasks;
 use super::readiness::ReadinessStatus;
 use super::unreachable::UnreachableDeadlines;
@@ -66,6 +68,11 @@ pub(super) struct InstanceStatus {
     pub(super) killing: bool,
     /// The task was healthy when the framework decided to kill it.
     pub(super) was_healthy: bool,
+    /// When the first KILL is due, while the task leaves the rotation.
+    pub(super) signal_at: Option<Mono>,
+    /// Set if the instance should not stay on its agent.
+    pub(super) departure: Option<Departure>,
+    pub(super) update_pause: UpdatePause,
     /// When the framework last sent a KILL.
     pub(super) kill_sent: Option<Mono>,
     pub(super) checks: Vec<CheckStatus>,
@@ -114,6 +121,9 @@ impl InstanceStatus {
             unreachable: None,
             killing: false,
             was_healthy: false,
+            signal_at: None,
+            departure: None,
+            update_pause: UpdatePause::default(),
             kill_sent: None,
             checks,
             readiness: ReadinessStatus::default(),
@@ -204,7 +214,13 @@ impl InstanceStatus {
             .filter(|unreachable| !unreachable.inactive)
             .and_then(|unreachable| unreachable.inactive_at);
         let expunged = self.unreachable.and_then(|unreachable| unreachable.expunge_at);
-        probes.chain(kill).chain(self.overdue_at()).chain(inactive).chain(expunged).min()
+        probes
+            .chain(kill)
+            .chain(self.signal_at)
+            .chain(self.overdue_at())
+            .chain(inactive)
+            .chain(expunged)
+            .min()
     }
 
     /// When the launch times out.

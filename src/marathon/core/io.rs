@@ -199,6 +199,11 @@ pub enum Effect {
         /// What stays and what goes.
         request: Box<Prune>,
     },
+    /// Have the master drain an agent from which all instances have moved away (DRAIN_AGENT).
+    DrainAgent {
+        /// The agent.
+        agent_id: String,
+    },
     /// Tell the operator that the stored definition of an app cannot be read.
     ReportDamage {
         /// The app id.

@@ -262,7 +262,7 @@ impl Services {
             Err(mismatch) => mismatch,
         };
         old.find_blocking(&app, offer, &usable, others, ports, &mut self.rng);
-        let reject = explain(mismatch, host, port_users);
+        let reject = explain(mismatch, host, self.nodes.name(host), port_users);
         if let Some(state) = self.apps.get_mut(app.id()) {
             state.note_reject(host, reject);
         }
@@ -271,10 +271,11 @@ impl Services {
 
     /// The instances that the constraints of an app take into account: those of the current configuration on machines
     /// that are reachable.
-    fn constrained_by(&self, id: &str, config_ns: i64) -> Vec<Instance> {
+    pub(super) fn constrained_by(&self, id: &str, config_ns: i64) -> Vec<Instance> {
         let is_current = |(instance, status): &(&Arc<Instance>, &InstanceStatus)| {
             instance.version_ns >= config_ns
                 && !status.has_ended()
+                && !status.is_leaving()
                 && !status.unreachable.is_some_and(|unreachable| unreachable.inactive)
         };
         let placed = self.instances_of(id).filter(is_current).map(|(instance, _)| instance.as_ref());
@@ -304,7 +305,7 @@ impl Services {
         }
         for (instance, status) in self.instances_of(id) {
             let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
-            let is_ending = status.killing || status.is_over();
+            let is_ending = status.killing || status.is_over() || status.is_leaving();
             if instance.version_ns >= config_ns && !is_ending && !is_lost {
                 counts.add(&instance.host, &instance.agent_id, 1);
             }

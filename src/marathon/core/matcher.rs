@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::agent_names::node_name;
 use mesita_api::resources::{Ranges, Resources, Scalar};
 use mesita_api::v1;
 use mesita_base::rng::Rng;
@@ -172,14 +173,15 @@ pub(super) fn fits(
     Ok(Match { ports, resources, disks: Vec::new() })
 }
 
-/// Says in words why an offer does not fit. `users` are the instances that use ports of their hosts.
-pub(super) fn explain(mismatch: Mismatch, host: &str, users: &PortUsers) -> Reject {
+/// Says in words why an offer does not fit. `name` is that of the host for people, and `users` are the instances that use
+/// ports of their hosts.
+pub(super) fn explain(mismatch: Mismatch, host: &str, name: &str, users: &PortUsers) -> Reject {
     let port = match mismatch {
         Mismatch::Port(port) => port,
         Mismatch::Other(reject) => return reject,
     };
     let user = users.find(host, &port, &BTreeSet::new()).unwrap_or("another framework");
-    RejectReason::InsufficientPorts.because(format!("port {} on {host} is used by {user}", port.number))
+    RejectReason::InsufficientPorts.because(format!("port {} on {name} is used by {user}", port.number))
 }
 
 /// Chooses the host ports of an instance: the numbers in the definition, and free ports for the rest.
@@ -264,6 +266,9 @@ pub(super) fn satisfies(
         Operator::Is(wanted, number) => Operator::is(wanted, *number, &own),
         Operator::Like(pattern) => pattern.matches(&own),
         Operator::Unlike(pattern) => !pattern.matches(&own),
+        Operator::Equals(wanted) => Operator::equals(wanted, &own),
+        Operator::Differs(unwanted) => !Operator::equals(unwanted, &own),
+        Operator::Spread => true,
         Operator::Invalid => false,
     }
 }
@@ -302,6 +307,9 @@ pub(super) fn value_in(field: &Field, offer: &v1::Offer) -> Option<String> {
         Field::Region => domain().map(|domain| domain.region.name.clone()),
         Field::Zone => domain().map(|domain| domain.zone.name.clone()),
         Field::Attribute(name) => attribute(offer, name),
+        Field::Label(name) => Some(attribute(offer, name).unwrap_or_default()),
+        Field::NodeName => Some(node_name(&offer.attributes).unwrap_or(&offer.hostname).to_owned()),
+        Field::Agent => Some(offer.agent_id.value.clone()),
     }
 }
 

@@ -19,6 +19,9 @@ mod damage_tests;
 mod definitions;
 mod delay;
 mod demand;
+mod departures;
+#[cfg(test)]
+mod departures_tests;
 mod dependencies;
 #[cfg(test)]
 mod dependencies_tests;
@@ -42,6 +45,7 @@ mod in_place;
 mod in_place_tests;
 mod instance_status;
 mod io;
+mod jobs;
 mod known_apps;
 mod launch;
 #[cfg(test)]
@@ -51,9 +55,13 @@ mod link;
 mod link_tests;
 mod matcher;
 mod metrics;
+mod nodes;
 mod offer_sample;
 #[cfg(test)]
 mod offer_sample_tests;
+mod pace;
+#[cfg(test)]
+mod pace_tests;
 mod pending_launches;
 mod placement_failure;
 #[cfg(test)]
@@ -79,6 +87,7 @@ mod restart_tests;
 mod roles;
 #[cfg(test)]
 mod roles_tests;
+mod rotation;
 #[cfg(test)]
 mod script_tests;
 mod secrets;
@@ -112,6 +121,7 @@ pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};
 pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};
 pub use matcher::{Reject, RejectReason};
 pub use metrics::ServiceCounters;
+pub use nodes::{AgentAvailability, KnownAgent};
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
 pub use plan::plan;
 pub use pod_tasks::ContainerTask;

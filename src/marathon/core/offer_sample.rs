@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use mesita_api::offer_sample;
 use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
-use mesita_definitions::{Operator, writes_to_host};
+use mesita_definitions::writes_to_host;
 
 use super::io::Effect;
 use super::state::Services;
@@ -32,7 +32,7 @@ impl Services {
         let target = self.target_version(id)?;
         let app = &target.app;
         // A sample may lack a group, or the machine with the data.
-        let is_grouped = app.constraints.iter().any(|one| matches!(one.operator, Operator::GroupBy(_)));
+        let is_grouped = app.constraints.iter().any(|one| one.operator.spreads());
         let has_data = writes_to_host(app) || app.has_persistent_volumes();
         // An upgrade ends old instances first if no offer has room beside them.
         let is_upgrading = self.old_instances(id, target.new_instances_config_ns).next().is_some();

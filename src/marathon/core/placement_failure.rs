@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use mesita_api::agent_names::{machine_name, node_name};
 use mesita_api::resources::{Resources, Scalar};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Now, Timestamp};
@@ -61,7 +62,7 @@ impl Services {
         now: Now,
     ) -> Option<PlacementFailure> {
         let target = self.target_version(id).filter(|target| !target.waits)?;
-        if let Some(failure) = self.secret_failure(id) {
+        if let Some(failure) = self.secret_failure(id).or_else(|| self.misplacement(id)) {
             return Some(failure);
         }
         let has_refused_offers = !self.apps.get(id)?.rejects().is_empty();
@@ -76,8 +77,31 @@ impl Services {
         let own = self.lasting_instances(id);
         let own: Vec<Instance> = own.iter().map(|status| Instance::clone(&status.instance)).collect();
         let port_users = self.lasting_port_users(app);
-        let refusals = agents.iter().map(|agent| refusal(app, agent.info, &own, &port_users));
+        let refusals = agents.iter().map(|agent| {
+            refusal(app, agent.info, &own, &port_users).or_else(|| self.volume_refusal(app, agent.info))
+        });
         summary(refusals.collect::<Option<Vec<PlacementFailure>>>()?)
+    }
+
+    /// Why an agent that fulfils the `placement` of a service cannot run it: the data is on another machine.
+    fn volume_refusal(&self, app: &AppSpec, agent: &v1::AgentInfo) -> Option<PlacementFailure> {
+        let reason = self.only_volume_elsewhere(app, &agent.hostname).filter(|_| app.is_placed())?;
+        Some(PlacementFailure { reason, remedy: "give the data up with `mesita volume rm`".to_owned() })
+    }
+
+    /// Whether an app has all the healthy instances that it can get on the agents that take tasks, and still misses some.
+    pub(super) fn has_no_other_place(&self, id: &str) -> bool {
+        let Some(target) = self.target_version(id) else { return true };
+        let is_starting =
+            |status: &InstanceStatus| !status.is_leaving() && !status.is_over() && !status.is_ready();
+        if self.unrecorded(id).next().is_some()
+            || self.instances_of(id).any(|(_, status)| is_starting(status))
+        {
+            return false;
+        }
+        let (own, port_users) =
+            (self.constrained_by(id, target.replace_before_ns), self.lasting_port_users(&target.app));
+        self.nodes.active().all(|agent| refusal(&target.app, &agent.info, &own, &port_users).is_some())
     }
 
     /// The instances that keep ports until a user acts, of all apps that use a fixed port of this one. If tasks of
@@ -99,7 +123,11 @@ impl Services {
         };
         let statuses = self.instances_of(id).map(|(_, status)| status);
         let current: Vec<&InstanceStatus> = statuses
-            .filter(|status| status.instance.version_ns >= definitions.config_ns && !status.is_over())
+            .filter(|status| {
+                status.instance.version_ns >= definitions.config_ns
+                    && !status.is_over()
+                    && !status.is_leaving()
+            })
             .collect();
         if current.len() > definitions.current.app.instances() {
             return Vec::new();
@@ -114,7 +142,7 @@ impl Services {
     }
 
     /// Whether another app waits until this one has completed. Then its tasks end by themselves.
-    fn is_awaited_to_complete(&self, id: &str) -> bool {
+    pub(super) fn is_awaited_to_complete(&self, id: &str) -> bool {
         let dependents = self.references.dependents(id).filter_map(|dependent| self.app(dependent));
         let mut dependencies = dependents.flat_map(|app| &app.depends_on);
         dependencies.any(|dependency| {
@@ -126,6 +154,9 @@ impl Services {
 /// Why the agents could not run all instances of an app even if no other app ran. `None` also if there are no agents.
 #[must_use]
 pub fn placement_failure_alone(app: &AppSpec, agents: &[&v1::AgentInfo]) -> Option<PlacementFailure> {
+    let has_nodes = agents.iter().any(|agent| node_name(&agent.attributes).is_some());
+    let on_nodes = (has_nodes && app.deploy.places() && !app.is_placed()).then(|| app.placed());
+    let app = on_nodes.as_ref().unwrap_or(app);
     let mut placed: Vec<Instance> = Vec::new();
     while placed.len() < app.instances().min(MAX_PLACED) {
         let mut refusals = Vec::new();
@@ -161,7 +192,7 @@ pub fn placement_failure_alone(app: &AppSpec, agents: &[&v1::AgentInfo]) -> Opti
 }
 
 /// An offer of an agent, without its resources.
-fn offer_of(agent: &v1::AgentInfo) -> v1::Offer {
+pub(super) fn offer_of(agent: &v1::AgentInfo) -> v1::Offer {
     v1::Offer {
         agent_id: agent.id.clone().unwrap_or_default(),
         hostname: agent.hostname.clone(),
@@ -179,7 +210,7 @@ fn refusal(
     own: &[Instance],
     port_users: &[&InstanceStatus],
 ) -> Option<PlacementFailure> {
-    let host = agent.hostname.as_str();
+    let host = machine_name(agent);
     // If the resources cannot be read, the agent may have enough.
     let total = app.usable_resources(&Resources::from_wire(&agent.resources).ok()?);
     for (name, unit) in
@@ -212,13 +243,18 @@ fn refusal(
             remedy: "change the constraint".to_owned(),
         });
     }
-    port_refusal(app, host, port_users)
+    port_refusal(app, agent, port_users)
 }
 
 /// Why a host has no free port for an instance of an app until a user acts.
-fn port_refusal(app: &AppSpec, host: &str, port_users: &[&InstanceStatus]) -> Option<PlacementFailure> {
+fn port_refusal(
+    app: &AppSpec,
+    agent: &v1::AgentInfo,
+    port_users: &[&InstanceStatus],
+) -> Option<PlacementFailure> {
+    let host = machine_name(agent);
     let uses = |status: &InstanceStatus, port: &UsedPort| {
-        let launched_from = status.app.as_ref().filter(|_| status.instance.host == host);
+        let launched_from = status.app.as_ref().filter(|_| status.instance.host == agent.hostname);
         launched_from
             .is_some_and(|app| app.used_ports(&status.instance.ports).any(|used| used.collides(port)))
     };

@@ -178,7 +178,10 @@ impl Services {
         now: Now,
     ) -> Result<Instance, Reject> {
         let elsewhere = || {
-            let details = format!("its volumes are on {}, which has not offered them", reservation.host);
+            let details = format!(
+                "its volumes are on {}, which has not offered them",
+                self.nodes.name(&reservation.host)
+            );
             RejectReason::MissingReservation.because(details)
         };
         let volumes = reservation.local_volumes.volumes.len();
@@ -193,7 +196,9 @@ impl Services {
         // Constraints only decide where the volumes of new instances are created.
         let found = match matcher::fits(&target.app, offer, &plain, ports, &mut self.rng) {
             Ok(found) => found,
-            Err(mismatch) => return Err(explain(mismatch, &offer.hostname, port_users)),
+            Err(mismatch) => {
+                return Err(explain(mismatch, &offer.hostname, self.nodes.name(&offer.hostname), port_users));
+            }
         };
         let instance = self.instance(target, offer, found.ports.clone(), 1, Some(reservation), now);
         *left = left.without(&held);

@@ -301,12 +301,17 @@ impl Script {
         self.send_offers(vec![offer]);
     }
 
-    fn send_offers(&mut self, offers: Vec<v1::Offer>) {
+    pub(super) fn send_offers(&mut self, offers: Vec<v1::Offer>) {
         let offers = Some(event::Offers { offers });
         self.event(Event { r#type: Some(event::Type::Offers.into()), offers, ..Default::default() });
     }
 
-    fn make_offer(&mut self, host: &str, resources: &str, attributes: &[(&str, &str)]) -> v1::Offer {
+    pub(super) fn make_offer(
+        &mut self,
+        host: &str,
+        resources: &str,
+        attributes: &[(&str, &str)],
+    ) -> v1::Offer {
         self.offers += 1;
         let resources = Resources::parse(resources).expect("resources");
         let attributes = attributes.iter().map(|(name, value)| v1::Attribute {

@@ -1,10 +1,11 @@
-//! Spreads the instances of an app evenly over groups of machines, such as racks (the constraint `GROUP_BY`).
+//! Spreads the instances of an app evenly over groups of machines, such as racks (the constraint `GROUP_BY`, and
+//! the preference `spread`).
 
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 
 use mesita_api::v1;
-use mesita_definitions::{AppSpec, Field, Instance, Operator};
+use mesita_definitions::{AppSpec, Field, Instance};
 
 use super::matcher;
 
@@ -29,7 +30,7 @@ pub(super) fn may_grow(
     own < share || (own == share && larger < rest)
 }
 
-/// The number of instances in each group, for each constraint `GROUP_BY` of an app.
+/// The number of instances in each group, for each constraint of an app that spreads them.
 #[derive(Debug, Default)]
 pub(super) struct GroupCounts {
     by_field: Vec<(Field, BTreeMap<String, usize>)>,
@@ -38,8 +39,7 @@ pub(super) struct GroupCounts {
 impl GroupCounts {
     /// Creates the counts of an app without instances.
     pub(super) fn new(app: &AppSpec) -> Self {
-        let grouped =
-            app.constraints.iter().filter(|constraint| matches!(constraint.operator, Operator::GroupBy(_)));
+        let grouped = app.constraints.iter().filter(|constraint| constraint.operator.spreads());
         Self { by_field: grouped.map(|constraint| (constraint.field.clone(), BTreeMap::new())).collect() }
     }
 

@@ -13,13 +13,16 @@ use mesita_definitions::{Command, Reply, State};
 use super::app_state::AppState;
 use super::definitions::AppDefinitions;
 use super::demand::OfferDemand;
+use super::departures::Drains;
 use super::directory_reports::DirectoryReports;
 use super::events::EventOutbox;
 use super::host_ports::{OfferedPorts, PortIndex};
 use super::instance_status::InstanceStatus;
 use super::io::{Effect, Input};
+use super::jobs::JobProgress;
 use super::known_apps::KnownApps;
 use super::link::MasterLink;
+use super::nodes::Nodes;
 use super::pending_launches::PendingLaunches;
 use super::projects::ProjectProgress;
 use super::references::References;
@@ -53,10 +56,13 @@ pub struct Services {
     /// When the framework looks at each app again if no event arrives.
     pub(super) timers: Deadlines<String>,
     pub(super) link: MasterLink,
+    pub(super) nodes: Nodes,
+    pub(super) drains: Drains,
     pub(super) demand: OfferDemand,
     pub(super) roles_in_use: RolesInUse,
     pub(super) progress: DeploymentProgress,
     pub(super) projects: ProjectProgress,
+    pub(super) jobs: JobProgress,
     pub(super) launches: PendingLaunches,
     /// Tasks of this framework that run although the registry has no record of them, with their agent ids. The
     /// framework kills them.
@@ -94,10 +100,13 @@ impl Services {
             dirty_apps: BTreeSet::new(),
             timers: Deadlines::default(),
             link: MasterLink::new(state.framework_id()),
+            nodes: Nodes::default(),
+            drains: Drains::default(),
             demand: OfferDemand::default(),
             roles_in_use: RolesInUse::default(),
             progress: DeploymentProgress::default(),
             projects: ProjectProgress::default(),
+            jobs: JobProgress::default(),
             launches: PendingLaunches::default(),
             unknown_tasks: BTreeMap::new(),
             references: References::default(),
@@ -157,19 +166,32 @@ impl Services {
             for app_id in self.timers.take_passed(now.mono) {
                 self.mark_dirty(&app_id);
             }
-            // A kill marks its app dirty again, because each ending instance changes how many others may end.
-            while let Some(app_id) = self.dirty_apps.pop_first() {
-                self.settle_app(&app_id, now, effects);
-                self.directory_reports.note(&app_id);
-            }
+            self.settle_dirty_apps(now, effects);
             self.update_roles(effects);
             self.ask_for_offers(effects);
+        } else {
+            self.advance_drains(now, effects);
         }
         if self.progress.take_check() {
             self.advance_deployments(effects);
         }
         self.advance_projects(now, effects);
+        self.advance_jobs(now, effects);
         self.release_events(effects);
+    }
+
+    /// A kill marks its app dirty again, because each ending instance changes how many others may end.
+    fn settle_dirty_apps(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        loop {
+            while let Some(app_id) = self.dirty_apps.pop_first() {
+                self.settle_app(&app_id, now, effects);
+                self.directory_reports.note(&app_id);
+            }
+            self.advance_drains(now, effects);
+            if self.dirty_apps.is_empty() {
+                return;
+            }
+        }
     }
 
     /// When the run loop must call [`Services::settle`] again even if no input arrives. Always later than the last
@@ -180,6 +202,8 @@ impl Services {
         of_apps
             .into_iter()
             .chain(self.projects.next_deadline())
+            .chain(self.jobs.next_deadline())
+            .chain(self.drains.next_deadline())
             .chain(self.link.next_deadline(self.is_needed()))
             .min()
     }
@@ -257,7 +281,7 @@ impl Services {
         assert!(versions.all(|version| self.references.has(&version.app)), "the index of what apps need");
         let known = &self.known_apps.apps;
         let is_known = |app: &AppDefinitions| {
-            let own = &app.current.app;
+            let own = &app.current.stored;
             known.get(own.id()).is_some_and(|known| Arc::ptr_eq(known, own))
         };
         assert!(definitions().all(is_known), "requests know the definition of each app");

@@ -129,7 +129,8 @@ impl Services {
                 Some(_) => ", and soon starts elsewhere without its data".to_owned(),
                 None => String::new(),
             };
-            let (task_id, host, since) = (&instance.task_id, &instance.host, unreachable.since);
+            let (task_id, since) = (&instance.task_id, unreachable.since);
+            let host = self.nodes.name_of(&instance.agent_id, &instance.host);
             format!("{task_id} is on {host}, which is down since {since}{end}")
         })
         .collect()

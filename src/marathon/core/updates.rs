@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesita_api::v1::scheduler::{Event, call, event};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::Now;
-use mesita_definitions::{Command, Failure, Instance, RestartPolicy};
+use mesita_definitions::{Command, Failure, Instance};
 
 use super::app_state::FreeInstanceId;
 use super::completion::{UnrecordedEnd, failed_by_itself};
@@ -168,13 +168,13 @@ impl Services {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        let has_extended_records = self.has_extended_records;
         let killed = self.status_of(instance).is_some_and(|status| status.killing);
+        let is_attempt = !killed && (state == TaskState::TaskFinished || failed_by_itself(state, update));
+        let is_counted = self.has_extended_records && is_attempt && self.max_restarts(instance).is_some();
+        let has_succeeded = is_counted && self.has_outlived_window(instance, now.wall);
         if let Some(status) = self.status_mut(instance) {
             status.state = state;
-            let policy = status.app.as_ref().map(|app| app.restart).unwrap_or_default();
-            let is_counted = has_extended_records && matches!(policy, RestartPolicy::OnFailure(Some(_)));
-            status.failures += u32::from(is_counted && !killed && failed_by_itself(state, update));
+            status.failures = if has_succeeded { 1 } else { status.failures + u32::from(is_counted) };
         }
         // The app is not to blame if its agent is being drained, or if the offer was no longer valid.
         let is_because = |reason: v1::task_status::Reason| update.reason == Some(reason.into());
@@ -244,6 +244,7 @@ impl Services {
     /// reuse its id, so the number at the end of a task id tells how often the instance was launched. An upgrade reuses
     /// only the ids of instances with data on a machine.
     pub(super) fn propose_removal(&mut self, instance: &Instance, effects: &mut Vec<Effect>) {
+        self.note_run_removal(instance, effects);
         let Some(status) = self.status_mut(instance).filter(|status| !status.removal_proposed) else {
             return;
         };
@@ -294,7 +295,7 @@ impl Services {
 
     /// Kills the task of an instance, and repeats the KILL until the task has ended. Cancels the launch instead if
     /// the task is not launched yet. Without a subscription, the framework sends the KILL after it has subscribed
-    /// again.
+    /// again. A task that gets traffic first leaves the rotation ([`super::rotation`]).
     pub(super) fn kill(&mut self, instance: &Instance, now: Now, effects: &mut Vec<Effect>) {
         if self.launches.withdraw(instance) {
             self.propose_removal(instance, effects);
@@ -313,8 +314,10 @@ impl Services {
             self.propose_removal(instance, effects);
             return;
         }
+        let signal_at = self.status_of(instance).and_then(|status| self.signal_time(status, now.mono));
         let Some(status) = self.status_mut(instance) else { return };
         if !status.killing {
+            status.signal_at = signal_at;
             status.was_healthy = status.is_healthy();
             status.killing = true;
             self.mark_dirty(&instance.app_id);
@@ -323,8 +326,10 @@ impl Services {
         let timeout = self.projects.stop_timeout_seconds(&instance.app_id);
         let kill_policy = timeout.map(|seconds| super::task::kill_policy(seconds.into()));
         let Some(status) = self.status_mut(instance) else { return };
+        status.signal_at.take_if(|at| *at <= now.mono);
         if !is_on
             || is_unreachable
+            || status.signal_at.is_some()
             || status.kill_sent.is_some_and(|at| at.after(KILL_RETRY_INTERVAL) > now.mono)
         {
             return;

@@ -240,6 +240,8 @@ impl Services {
         reasons.extend(self.ending_reason(id));
         reasons.extend(self.completion_reasons(id));
         reasons.extend(self.replacement_reason(id));
+        reasons.extend(self.pause_reason(id));
+        reasons.extend(self.departure_reasons(id));
         reasons.extend(self.app(id).and_then(overlap_warning));
         let unknown = self.of_app(id).filter(|(_, status)| !status.confirmed).count();
         if unknown > 0 {
@@ -296,7 +298,7 @@ impl Services {
         } else {
             format!("{count} to launch, but no offer fits:")
         };
-        let of_hosts = rejects.iter().map(|(host, reject)| format!("{host}: {reject}"));
+        let of_hosts = rejects.iter().map(|(host, reject)| format!("{}: {reject}", self.nodes.name(host)));
         std::iter::once(first).chain(of_hosts).collect()
     }
 
@@ -312,7 +314,11 @@ impl Services {
         let starting = self.of_app(id).filter(|(_, status)| status.state == TaskState::TaskStarting);
         starting.filter_map(|(instance, status)| {
             let progress = status.launch_progress.as_ref()?;
-            Some(format!("{} starts on {}: {progress}", instance.task_id, instance.host))
+            Some(format!(
+                "{} starts on {}: {progress}",
+                instance.task_id,
+                self.nodes.name_of(&instance.agent_id, &instance.host)
+            ))
         })
     }
 
@@ -335,10 +341,10 @@ impl Services {
     #[must_use]
     pub fn definition(&self, id: &str, version_ns: i64) -> Option<Arc<AppSpec>> {
         let current = self.definitions(id).map(|definitions| &definitions.current);
-        current.filter(|current| current.version_ns == version_ns).map(|current| Arc::clone(&current.app))
+        current.filter(|current| current.version_ns == version_ns).map(|current| Arc::clone(&current.stored))
     }
 
-    /// An app's parsed definition.
+    /// An app's parsed definition, as it applies on the present nodes: a global service has an instance for each.
     #[must_use]
     pub fn app(&self, id: &str) -> Option<&AppSpec> {
         self.definitions(id).map(|definitions| definitions.current.app.as_ref())

@@ -1,6 +1,8 @@
 //! Named volumes. Their data is on the machine whose engine created them, so all instances that use a volume run
 //! there. The registry records which machine that is.
 //!
+//! The instances of a global service each use the volumes of their own machine, so the registry records none.
+//!
 //! Of some volumes, each instance has one of its own. These instances are numbered ([`Services::volume_number`]).
 
 use std::collections::BTreeMap;
@@ -14,7 +16,11 @@ use super::state::Services;
 impl Services {
     /// The volumes to record with a new instance. Masters of earlier versions would not keep them.
     pub(super) fn recorded_volumes(&self, app: &AppSpec, number: u32) -> Vec<String> {
-        if self.has_extended_records { app.volumes_of_instance(number).collect() } else { Vec::new() }
+        if self.has_extended_records && !app.is_global {
+            app.volumes_of_instance(number).collect()
+        } else {
+            Vec::new()
+        }
     }
 
     /// Chooses the volumes of a new instance on a host: returns the number that their names have. It is the lowest one
@@ -48,7 +54,7 @@ impl Services {
     }
 
     fn highest_volume_number(&self, app: &AppSpec) -> u32 {
-        if !self.has_extended_records || app.own_volumes_of_instance(1).next().is_none() {
+        if !self.has_extended_records || app.is_global || app.own_volumes_of_instance(1).next().is_none() {
             return 1;
         }
         let instances = app.definition.instances.max(1);
@@ -64,12 +70,17 @@ impl Services {
         host: &str,
         new: impl Iterator<Item = &'a Instance> + Clone,
     ) -> Option<String> {
-        app.volumes_of_instance(number).find_map(|volume| {
+        app.volumes_of_instance(number).filter(|_| !app.is_global).find_map(|volume| {
             let recorded = self.state.volumes().get(&volume).map(|location| location.host.as_str());
             let uses = |instance: &&Instance| instance.volumes.contains(&volume);
             let home = recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()))?;
-            (home != host).then(|| format!("its volume {volume} is on {home}"))
+            (home != host).then(|| format!("its volume {volume} is on {}", self.nodes.name(home)))
         })
+    }
+
+    /// Names a volume that keeps the only instance of an app from starting on a host.
+    pub(super) fn only_volume_elsewhere(&self, app: &AppSpec, host: &str) -> Option<String> {
+        self.volume_elsewhere(app, 1, host, std::iter::empty()).filter(|_| app.instances() == 1)
     }
 
     /// The volumes that an app's instances use now, with the ids of their tasks. Empty if the instances share all
@@ -101,12 +112,15 @@ impl Services {
 
     /// Names the machines that have volumes of an app, if instances are missing.
     pub(super) fn volume_reasons(&self, id: &str) -> Vec<String> {
-        let app = self.app(id).filter(|_| self.missing_ignoring_delay(id) > 0);
+        let app = self.app(id).filter(|app| !app.is_global && self.missing_ignoring_delay(id) > 0);
         let volumes = app.into_iter().flat_map(AppSpec::volumes);
         let located = volumes.filter_map(|volume| Some((volume, self.state.volumes().get(volume)?)));
         located
             .map(|(volume, location)| {
-                format!("its volume {volume} is on {}, so it starts only there", location.host)
+                format!(
+                    "its volume {volume} is on {}, so it starts only there",
+                    self.nodes.name(&location.host)
+                )
             })
             .collect()
     }

@@ -1,6 +1,7 @@
 //! Runs the service framework on the leading node: feeds requests, events from the master and results of health
 //! checks to the core, and carries out its effects.
 
+mod agents;
 mod event_readers;
 mod observers;
 
@@ -16,11 +17,12 @@ use mesita_api::metrics::MarathonMetrics;
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
-use mesita_base::id::NodeId;
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
-use mesita_registry::core::{COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, Reply, Standing};
+use mesita_registry::core::{
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_PROJECTS, Reply, Standing,
+};
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use tokio::sync::{mpsc, oneshot};
 
@@ -112,6 +114,8 @@ pub(super) struct ServiceLoop {
 /// The state of the framework during one term of leadership.
 struct Term {
     core: Services,
+    /// The state of the registry whose agents the core knows.
+    seen: Arc<mesita_registry::core::State>,
     stream: Option<SubscriptionStream<scheduler::Event>>,
     events: mpsc::UnboundedSender<LoopEvent>,
     /// Calls to the master. A background task sends them one after another, because their order matters.
@@ -245,12 +249,14 @@ impl ServiceLoop {
         let mut core = Services::new(Arc::clone(view.service()), rand::random());
         core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         core.set_complete_records(view.version() >= COMPLETES_SERVICES);
-        core.set_nodes(nodes_of_agents(&view));
+        core.set_job_records(view.version() >= RECORDS_PROJECTS);
+        agents::refresh(&mut core, &mesita_registry::core::State::default(), &view);
         let unchecked = core.checked_tasks().map(str::to_owned).collect();
         let (changes, observers) = (ChangeQueue::default(), Observers::new(now.mono));
         let waiting_requests = WaitingRequests::new(view.service(), unchecked, now);
         Term {
             core,
+            seen: view,
             stream: None,
             events,
             calls,
@@ -305,7 +311,9 @@ impl ServiceLoop {
         let view = self.registry.view();
         term.core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         term.core.set_complete_records(view.version() >= COMPLETES_SERVICES);
-        term.core.set_nodes(nodes_of_agents(&view));
+        term.core.set_job_records(view.version() >= RECORDS_PROJECTS);
+        agents::refresh(&mut term.core, &term.seen, &view);
+        term.seen = Arc::clone(&view);
         let state = Arc::clone(view.service());
         let tasks = term.changes.take_recorded_kills(&state);
         term.waiting_requests.refresh(&state);
@@ -446,6 +454,7 @@ impl ServiceLoop {
                     let _ = term.proposals.send((seq, Command { time: self.clock.now().wall, change }));
                 }
                 Effect::Prune { round, agent_id, request } => self.prune(term, round, agent_id, *request),
+                Effect::DrainAgent { agent_id } => self.drain_agent(agent_id),
                 Effect::ReportDamage { app_id, problem } => {
                     tracing::error!(
                         app = %app_id, %problem,
@@ -488,7 +497,7 @@ impl ServiceLoop {
         let view = self.registry.view();
         let lost =
             view.agent(&agent_id.clone().into()).filter(|agent| agent.standing == Standing::Unreachable);
-        let lost = lost.map(|agent| agent.info.hostname.clone());
+        let lost = lost.map(|agent| mesita_api::agent_names::machine_name(&agent.info).to_owned());
         tokio::spawn(async move {
             let result = match lost {
                 // The user need not wait for a machine that is known to be down.
@@ -560,9 +569,4 @@ async fn next_event(stream: &mut Option<SubscriptionStream<scheduler::Event>>) -
         Some(stream) => stream.events.recv().await,
         None => std::future::pending().await,
     }
-}
-
-/// The node of each agent that may still run tasks.
-fn nodes_of_agents(view: &mesita_registry::core::State) -> impl Iterator<Item = Option<NodeId>> {
-    view.agents().filter(|(_, agent)| agent.standing != Standing::Gone).map(|(_, agent)| agent.node)
 }

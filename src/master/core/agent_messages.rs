@@ -1,5 +1,7 @@
 //! The messages of agents, and how agents that drain or pause affect offers.
 
+use std::time::Duration;
+
 use mesita_api::ApiError;
 use mesita_api::agent_protocol::from_agent;
 use mesita_base::id::AgentId;
@@ -23,7 +25,9 @@ impl Master {
         match message {
             from_agent::Message::Register(register) => self.register(link, register.into(), now, effects),
             from_agent::Message::Reregister(register) => self.reregister(link, register.into(), now, effects),
-            from_agent::Message::Draining(_) => self.agent_drains(link, now, effects),
+            from_agent::Message::Draining(draining) => {
+                self.agent_drains(link, draining.waits_ms, now, effects)
+            }
             from_agent::Message::Pausing(pausing) => {
                 self.agent_pauses(link, pausing.is_paused, now, effects);
             }
@@ -47,12 +51,16 @@ impl Master {
         agent.link.ok_or_else(|| ApiError::Unavailable(format!("the agent {id} is not connected")))
     }
 
-    /// The agent drains: it ends its tasks itself. The master rescinds its offers and makes no new ones.
-    fn agent_drains(&mut self, link: LinkId, now: Now, effects: &mut Vec<Effect>) {
+    /// The agent drains: it ends its tasks itself. The master rescinds its offers and makes no new ones. If the agent
+    /// waits with that for `waits_ms`, services move away first.
+    fn agent_drains(&mut self, link: LinkId, waits_ms: Option<u64>, now: Now, effects: &mut Vec<Effect>) {
         let Some(id) = self.connections.agent_of(link).cloned() else { return };
         let Some(agent) = self.agents.get_mut(&id) else { return };
         agent.draining = true;
         self.update_activation(&id, now, effects);
+        if let Some(waits_ms) = waits_ms {
+            self.move_services(id, now.wall.after(Duration::from_millis(waits_ms)), effects);
+        }
     }
 
     /// The agent stops or resumes accepting tasks, for example because its disk is nearly full.

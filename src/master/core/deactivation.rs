@@ -4,6 +4,9 @@
 //! order to the agent, which kills its tasks. When the frameworks have acknowledged the last updates, `finish_drains`
 //! records that the agent is drained, or marks it as gone. A later leader goes on with what the registry has recorded,
 //! and an agent that was absent gets the order when it returns.
+//!
+//! `mesita cluster drain` and SIGUSR1 put a step before that: the registry records [`Deactivation::MovesServices`], and
+//! the service framework calls DRAIN_AGENT when it has replaced its instances.
 
 use std::time::Duration;
 
@@ -12,7 +15,9 @@ use mesita_api::v1::master::call;
 use mesita_api::{ApiError, v1};
 use mesita_base::id::AgentId;
 use mesita_base::time::{Now, Timestamp};
-use mesita_registry::core::{Change, DEACTIVATES_AGENTS, Deactivation, DeactivationChange, Drain};
+use mesita_registry::core::{
+    Change, DEACTIVATES_AGENTS, Deactivation, DeactivationChange, Drain, MOVES_SERVICES,
+};
 
 use super::agents::Agent;
 use super::calls::Answer;
@@ -107,6 +112,13 @@ impl Master {
         }
         self.propose_deactivation(agent_id, change, Some(reply), effects);
         Ok(Answer::WhenRecorded)
+    }
+
+    /// Has the service framework move its instances away from an agent that wants to leave the cluster.
+    pub(super) fn move_services(&mut self, agent_id: AgentId, until: Timestamp, effects: &mut Vec<Effect>) {
+        if self.command_version >= MOVES_SERVICES {
+            self.propose_deactivation(agent_id, DeactivationChange::MoveServices { until }, None, effects);
+        }
     }
 
     fn propose_deactivation(

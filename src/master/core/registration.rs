@@ -9,7 +9,7 @@ use mesita_base::id::AgentId;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::Now;
-use mesita_registry::core::Change;
+use mesita_registry::core::{Change, MOVES_SERVICES};
 
 use super::agents::Absence;
 use super::io::{Effect, LinkId};
@@ -229,6 +229,7 @@ impl Master {
             agent_id: wire::agent_id(id),
             master_timeout_ms: u64::try_from(timeout).unwrap_or(u64::MAX),
             master_hostname: Some(self.config.hostname.clone()),
+            moves_services: Some(self.command_version >= MOVES_SERVICES),
         };
         let message = Box::new(to_agent::Message::Registered(registered));
         effects.push(Effect::SendToAgent { link, message });

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use mesita_api::agent_names::AgentNames;
+use mesita_api::agent_names::{AgentNames, machine_name};
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::interfaces::cluster::{
-    AgentNodeStatus, ApiTokenRequest, ApiTokenStatus, ClusterApi, ClusterStatus, CreatedToken,
-    JoinTokenRequest, MasterStatus, NodeSelection,
+    AgentNodeStatus, ApiTokenRequest, ApiTokenStatus, ClusterApi, ClusterStatus, CreatedToken, DrainRequest,
+    DrainStatus, JoinTokenRequest, MasterStatus, NodeSelection,
 };
 use mesita_api::node_health::NodeHealth;
 use mesita_api::v1::master as api;
@@ -23,9 +23,9 @@ use mesita_registry::core::AccessChange;
 use mesita_registry::core::{AgentEntry, Change, KNOWS_NODES, Standing, State};
 use mesita_registry::run::{Leadership, ProposeError, RecordError, Registry};
 
-use super::NodeReports;
 #[cfg(feature = "tls")]
 use super::api_tokens;
+use super::{NodeReports, drains};
 
 /// Maximum number of used join tokens that the registry keeps.
 #[cfg(feature = "tls")]
@@ -112,6 +112,7 @@ impl ClusterOperations {
                 agent_id: agent_id.to_string(),
                 hostname: entry.info.hostname.clone(),
                 name: names.name(&entry.info),
+                availability: Some(drains::availability(entry)),
                 is_alive: is_leader.then(|| known.is_some_and(|agent| agent.active)),
                 version: known.map(|agent| agent.version.clone()).unwrap_or_default(),
                 health: self.reports.health(*node, now),
@@ -397,6 +398,24 @@ impl ClusterApi for ClusterOperations {
     async fn remove_node(&self, id: String) -> Result<(), ApiError> {
         self.remove(&id).await
     }
+
+    async fn drain_node(&self, id: String, request: DrainRequest) -> Result<DrainStatus, ApiError> {
+        self.check_leads()?;
+        let (master, state) = (self.master.as_ref(), self.registry.view());
+        match request {
+            DrainRequest::Begin(settings) => {
+                for change in drains::begin(master, &state, &id, settings, self.clock.now().wall).await? {
+                    self.record(change).await?;
+                }
+                // The answer names the instances that the drain found, even if they have ended meanwhile.
+                let availability = drains::status(&self.registry.view(), &id)?.availability;
+                return Ok(DrainStatus { availability, ..drains::status(&state, &id)? });
+            }
+            DrainRequest::Reactivate => drains::reactivate(master, &state, &id).await?,
+            DrainRequest::Show => {}
+        }
+        drains::status(&self.registry.view(), &id)
+    }
 }
 
 /// The warning while the authority is being replaced.
@@ -426,7 +445,11 @@ fn master_status(
         (false, false) => "learner",
     };
     let behind = if id == Some(own) { 0 } else { status.last.saturating_sub(member.matched) };
+    let agents = id.and_then(|id| drains::agents_of_node(state, &id.to_string()).ok()).unwrap_or_default();
+    let agent = agents.first().map(|(_, entry)| *entry);
     MasterStatus {
+        name: agent.map(|agent| machine_name(&agent.info).to_owned()).unwrap_or_default(),
+        availability: agent.map(drains::availability),
         id: id.map(|id| id.to_string()).unwrap_or_default(),
         role: role.to_owned(),
         is_alive: (leads || id == Some(own)).then_some(member.is_active),
@@ -439,14 +462,14 @@ fn master_status(
     }
 }
 
-/// The names of all nodes for people: the addresses of the masters, and the host names of the others.
+/// The names of all nodes for people. A master without an agent is known by its address.
 fn node_names(status: &Status, state: &State) -> BTreeMap<NodeId, String> {
-    let agents = agents_of(state).map(|(node, _, entry)| (node, entry.info.hostname.clone()));
+    let agents = agents_of(state).map(|(node, _, entry)| (node, machine_name(&entry.info).to_owned()));
     let mut names: BTreeMap<NodeId, String> = agents.collect();
     for id in status.members.iter().filter_map(|member| NodeId::new(member.id)) {
         let address = state.master(id).map(|entry| entry.master_address.clone());
         let address = address.filter(|address| !address.is_empty());
-        names.insert(id, address.unwrap_or_else(|| id.to_string()));
+        names.entry(id).or_insert_with(|| address.unwrap_or_else(|| id.to_string()));
     }
     names
 }
@@ -496,7 +519,7 @@ fn gone_agent_warnings(state: &State) -> Vec<String> {
     lost.map(|(id, entry)| {
         format!(
             "the node of the agent {id} on {} runs no tasks any more, because the agent was marked as gone: to use the node again, stop it, remove `agent-*` from its data directory, and start it",
-            entry.info.hostname
+            machine_name(&entry.info)
         )
     })
     .collect()
@@ -508,7 +531,7 @@ pub(super) fn even_count_warning(count: usize) -> String {
 }
 
 /// Agents that are not gone, with the nodes that they belong to.
-fn agents_of(state: &State) -> impl Iterator<Item = (NodeId, &AgentId, &AgentEntry)> {
+pub(super) fn agents_of(state: &State) -> impl Iterator<Item = (NodeId, &AgentId, &AgentEntry)> {
     let present = state.agents().filter(|(_, entry)| entry.standing != Standing::Gone);
     present.filter_map(|(id, entry)| Some((entry.node?, id, entry)))
 }

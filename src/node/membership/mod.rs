@@ -23,6 +23,7 @@ mod authority;
 mod certificate_renewal;
 mod cluster_api;
 #[cfg(feature = "tls")]
+mod drains;
 mod endpoint;
 mod error;
 #[cfg(feature = "tls")]

@@ -181,7 +181,12 @@ impl ::prost::Name for Reregister {
 /// The agent is ending its tasks and will leave the cluster, so the master must stop offering it. The agent repeats
 /// this message after each registration.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Draining {}
+pub struct Draining {
+    /// Set if the tasks still run: for how many milliseconds the agent waits for a Drain message before it ends them.
+    /// Meanwhile, the service framework can start replacements.
+    #[prost(uint64, optional, tag = "1")]
+    pub waits_ms: ::core::option::Option<u64>,
+}
 impl ::prost::Name for Draining {
     const NAME: &'static str = "Draining";
     const PACKAGE: &'static str = "mesita.peer";
@@ -334,6 +339,9 @@ pub struct Registered {
     /// Host name of the master.
     #[prost(string, optional, tag = "3")]
     pub master_hostname: ::core::option::Option<::prost::alloc::string::String>,
+    /// Whether the master answers `Draining.waits_ms`.
+    #[prost(bool, optional, tag = "4")]
+    pub moves_services: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Registered {
     const NAME: &'static str = "Registered";

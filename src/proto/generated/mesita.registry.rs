@@ -219,6 +219,9 @@ pub struct ChangeDeactivation {
     pub max_grace_period_ns: ::core::option::Option<i64>,
     #[prost(bool, optional, tag = "4")]
     pub mark_gone: ::core::option::Option<bool>,
+    /// Only for MOVE_SERVICES, and as in Deactivation.
+    #[prost(int64, optional, tag = "5")]
+    pub moves_services_until_ns: ::core::option::Option<i64>,
 }
 /// Nested message and enum types in `ChangeDeactivation`.
 pub mod change_deactivation {
@@ -243,6 +246,8 @@ pub mod change_deactivation {
         FinishDrain = 2,
         /// The master offers the agent again.
         Reactivate = 3,
+        /// The master stops offering the agent, and the service framework moves its instances away.
+        MoveServices = 4,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -255,6 +260,7 @@ pub mod change_deactivation {
                 Self::Drain => "DRAIN",
                 Self::FinishDrain => "FINISH_DRAIN",
                 Self::Reactivate => "REACTIVATE",
+                Self::MoveServices => "MOVE_SERVICES",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -264,6 +270,7 @@ pub mod change_deactivation {
                 "DRAIN" => Some(Self::Drain),
                 "FINISH_DRAIN" => Some(Self::FinishDrain),
                 "REACTIVATE" => Some(Self::Reactivate),
+                "MOVE_SERVICES" => Some(Self::MoveServices),
                 _ => None,
             }
         }
@@ -840,6 +847,9 @@ pub struct Deactivation {
     /// Absent if the tasks of the agent go on.
     #[prost(message, optional, tag = "1")]
     pub drain: ::core::option::Option<Drain>,
+    /// Set while the service framework moves its instances away: when it ends those that have no replacement yet.
+    #[prost(int64, optional, tag = "2")]
+    pub moves_services_until_ns: ::core::option::Option<i64>,
 }
 impl ::prost::Name for Deactivation {
     const NAME: &'static str = "Deactivation";

@@ -14,6 +14,11 @@ use super::command::{Change, DecodeError};
 pub enum Deactivation {
     /// The tasks of the agent go on (Mesos operator API, DEACTIVATE_AGENT).
     TasksContinue,
+    /// The service framework replaces its instances on the agent, and then orders a [`Deactivation::Drain`].
+    MovesServices {
+        /// When the framework ends the instances that have no replacement yet.
+        until: Timestamp,
+    },
     /// The agent ends its tasks (DRAIN_AGENT).
     Drain(Drain),
 }
@@ -36,6 +41,11 @@ pub struct Drain {
 pub enum DeactivationChange {
     /// The master stops offering the agent. A drain goes on.
     Deactivate,
+    /// Services begin to move away, or get another deadline. A drain goes on.
+    MoveServices {
+        /// As in [`Deactivation::MovesServices`].
+        until: Timestamp,
+    },
     /// A drain begins. It replaces an earlier one.
     Drain {
         /// As in [`Drain`].
@@ -60,7 +70,7 @@ impl Drain {
 impl Deactivation {
     pub(super) fn to_wire(self) -> wire::Deactivation {
         let drain = match self {
-            Self::TasksContinue => None,
+            Self::TasksContinue | Self::MovesServices { .. } => None,
             Self::Drain(drain) => Some(wire::Drain {
                 max_grace_period_ns: drain.max_grace_nanos(),
                 mark_gone: drain.mark_gone,
@@ -68,11 +78,14 @@ impl Deactivation {
                 is_finished: drain.is_finished,
             }),
         };
-        wire::Deactivation { drain }
+        let until = if let Self::MovesServices { until } = self { Some(until.nanos()) } else { None };
+        wire::Deactivation { drain, moves_services_until_ns: until }
     }
 
     pub(super) fn from_wire(message: wire::Deactivation) -> Self {
-        message.drain.map_or(Self::TasksContinue, |drain| {
+        let until = message.moves_services_until_ns.map(Timestamp::from_nanos);
+        let without_drain = until.map_or(Self::TasksContinue, |until| Self::MovesServices { until });
+        message.drain.map_or(without_drain, |drain| {
             Self::Drain(Drain {
                 max_grace_period: drain.max_grace_period_ns.map(duration),
                 mark_gone: drain.mark_gone,
@@ -95,6 +108,8 @@ impl DeactivationChange {
     ) -> Result<Option<Deactivation>, &'static str> {
         match (self, present) {
             (Self::Deactivate, present) => Ok(present.or(Some(Deactivation::TasksContinue))),
+            (Self::MoveServices { .. }, Some(Deactivation::Drain(_))) => Ok(present),
+            (Self::MoveServices { until }, _) => Ok(Some(Deactivation::MovesServices { until })),
             (Self::Drain { max_grace_period, mark_gone }, _) => {
                 let drain = Drain { max_grace_period, mark_gone, since: time, is_finished: false };
                 Ok(Some(Deactivation::Drain(drain)))
@@ -115,14 +130,17 @@ impl DeactivationChange {
         let (kind, max_grace_period, mark_gone) = match self {
             Self::Deactivate => (Kind::Deactivate, None, None),
             Self::Drain { max_grace_period, mark_gone } => (Kind::Drain, max_grace_period, Some(mark_gone)),
+            Self::MoveServices { .. } => (Kind::MoveServices, None, None),
             Self::FinishDrain => (Kind::FinishDrain, None, None),
             Self::Reactivate => (Kind::Reactivate, None, None),
         };
+        let until = if let Self::MoveServices { until } = self { Some(until.nanos()) } else { None };
         wire::command::Command::ChangeDeactivation(wire::ChangeDeactivation {
             agent_id: agent_id.to_string(),
             kind: kind.into(),
             max_grace_period_ns: max_grace_period.map(nanos),
             mark_gone,
+            moves_services_until_ns: until,
         })
     }
 }
@@ -133,6 +151,9 @@ pub(super) fn change_from_wire(message: wire::ChangeDeactivation) -> Result<Chan
         Ok(Kind::Drain) => DeactivationChange::Drain {
             max_grace_period: message.max_grace_period_ns.map(duration),
             mark_gone: message.mark_gone.unwrap_or_default(),
+        },
+        Ok(Kind::MoveServices) => DeactivationChange::MoveServices {
+            until: Timestamp::from_nanos(message.moves_services_until_ns.unwrap_or_default()),
         },
         Ok(Kind::FinishDrain) => DeactivationChange::FinishDrain,
         Ok(Kind::Reactivate) => DeactivationChange::Reactivate,

@@ -46,3 +46,5 @@ pub const DEACTIVATES_AGENTS: u32 = 9;
 pub const COMPLETES_SERVICES: u32 = 10;
 /// The first version that records compose projects and their releases.
 pub const RECORDS_PROJECTS: u32 = 11;
+/// The first version with [`DeactivationChange::MoveServices`].
+pub const MOVES_SERVICES: u32 = 11;

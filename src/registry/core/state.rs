@@ -92,6 +92,14 @@ impl State {
         self.agents.iter()
     }
 
+    /// The agents whose records differ in a later state, with their later records. `None` for a removed agent.
+    pub fn changed_agents<'a>(
+        &'a self,
+        later: &'a Self,
+    ) -> impl Iterator<Item = (&'a AgentId, Option<&'a AgentEntry>)> {
+        self.agents.changes(&later.agents).into_iter().map(|(id, _, after)| (id, after))
+    }
+
     /// The record of an agent.
     #[must_use]
     pub fn agent(&self, id: &AgentId) -> Option<&AgentEntry> {

@@ -276,3 +276,28 @@ fn an_unanswered_registration_is_retried_over_another_connection() {
     assert_eq!(env.effects.pop_front(), Some(Effect::Reconnect));
     env.no_effects();
 }
+
+#[test]
+fn tasks_run_on_while_the_master_moves_services_until_its_order_or_the_deadline() {
+    for is_ordered in [true, false] {
+        let mut env = TestEnv::registered();
+        let to_agent::Message::Registered(plain) = registered("S1") else { unreachable!() };
+        env.receive(to_agent::Message::Registered(agent_protocol::Registered {
+            moves_services: Some(true),
+            ..plain
+        }));
+        env.running(task_info("t"), &[]);
+        env.handle(Input::Drain);
+        let waiting = agent_protocol::Draining { waits_ms: Some(300_000) };
+        assert_eq!(env.sent(), from_agent::Message::Draining(waiting));
+        env.wait(seconds(300) - ALMOST);
+        env.no_effects();
+        if is_ordered {
+            env.receive(to_agent::Message::Drain(agent_protocol::Drain::default()));
+        } else {
+            env.wait(ALMOST);
+        }
+        env.signal(Signal::Term);
+        env.no_effects();
+    }
+}

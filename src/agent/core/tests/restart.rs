@@ -42,6 +42,7 @@ impl Env {
         self.input(Input::Connected);
         let agent_id = v1::AgentId { value: "agent".to_owned() };
         self.master(to_agent::Message::Registered(agent_protocol::Registered {
+            moves_services: None,
             agent_id,
             master_timeout_ms: 10_000,
             master_hostname: None,
@@ -328,6 +329,7 @@ fn unknown_tasks_are_reported_until_acknowledged() {
     env.input(Input::Connected);
     let agent_id = v1::AgentId { value: "agent".to_owned() };
     env.master(to_agent::Message::Registered(agent_protocol::Registered {
+        moves_services: None,
         agent_id,
         master_timeout_ms: 10_000,
         master_hostname: None,

@@ -351,6 +351,7 @@ pub(super) fn started() -> Started {
 
 pub(super) fn registered(id: &str) -> to_agent::Message {
     to_agent::Message::Registered(agent_protocol::Registered {
+        moves_services: None,
         agent_id: v1::AgentId { value: id.to_owned() },
         // Zero disables the timeout for a silent master, which has tests of its own.
         master_timeout_ms: 0,

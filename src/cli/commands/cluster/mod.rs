@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mesita_api::interfaces::cluster::{ClusterStatus, CreatedToken, JoinTokenRequest, PATH};
+use mesita_api::interfaces::cluster::{Availability, ClusterStatus, CreatedToken, JoinTokenRequest, PATH};
 use mesita_deploy::cluster::replies::{checked, read};
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::services::lookup::ambiguous;
@@ -12,10 +12,12 @@ use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::Settings;
 use serde_json::json;
 
+use super::cluster::drain::DrainArgs;
 use super::cluster::snapshot::{RecoverArgs, RestoreArgs, SnapshotCommand};
 use super::cluster::token::TokenCommand;
 use crate::output::{Report, Table};
 
+pub(crate) mod drain;
 pub(crate) mod snapshot;
 pub(crate) mod token;
 
@@ -33,6 +35,16 @@ pub(crate) enum ClusterCommand {
     Status,
     /// Create a token that lets nodes join the cluster.
     JoinToken(JoinTokenArgs),
+    /// Empty a node: start replacements of its services elsewhere, then end its tasks.
+    ///
+    /// The node takes no new tasks until it is reactivated, also after a restart. Services with data on the node end
+    /// last, and wait for it.
+    Drain(DrainArgs),
+    /// Let a drained node take tasks again.
+    Reactivate {
+        /// Name or ID of the node, as shown by `mesita cluster status`.
+        node: String,
+    },
     /// Save or inspect snapshots of the cluster's registry.
     Snapshot {
         #[command(subcommand)]
@@ -103,7 +115,7 @@ pub(crate) struct ReplaceAuthorityArgs {
 /// Arguments of `cluster remove`.
 #[derive(Debug, Args)]
 pub(crate) struct RemoveArgs {
-    /// ID of the node, as shown by `mesita cluster status`.
+    /// Name or ID of the node, as shown by `mesita cluster status`.
     pub(crate) node: String,
     /// Confirm the operation.
     #[arg(long)]
@@ -120,6 +132,8 @@ pub(crate) async fn cluster(
     match command {
         ClusterCommand::Status => status(&target()?).await,
         ClusterCommand::JoinToken(arguments) => join_token(arguments, &target()?).await,
+        ClusterCommand::Drain(arguments) => drain::drain(&arguments, &target()?).await,
+        ClusterCommand::Reactivate { node } => drain::reactivate(&node, &target()?).await,
         ClusterCommand::Token { command } => token::tokens(command, &target()?).await,
         ClusterCommand::Auth { command: AuthCommand::Enable } => token::enable(&target()?).await,
         ClusterCommand::ReplaceAuthority(arguments) => replace_authority(&arguments, &target()?).await,
@@ -136,8 +150,10 @@ pub(crate) async fn cluster(
 async fn status(target: &Target) -> Result<Report, ClientError> {
     let reply = checked(target.client()?.get(PATH).await?)?;
     let status: ClusterStatus = read(&reply)?;
-    let mut table = Table::new(&["NODE", "ROLE", "ALIVE", "LAG", "PEERS", "MESOS API", "VERSION"]);
+    let mut table =
+        Table::new(&["NODE", "ROLE", "ALIVE", "LAG", "PEERS", "MESOS API", "VERSION", "NAME", "TASKS"]);
     let dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
+    let tasks = |availability: Option<Availability>| availability.map_or("-", Availability::name).to_owned();
     for master in &status.masters {
         table.row(vec![
             master.id.clone(),
@@ -147,13 +163,25 @@ async fn status(target: &Target) -> Result<Report, ClientError> {
             dash(&master.peer_address),
             dash(&master.master_address),
             dash(&master.version),
+            dash(&master.name),
+            tasks(master.availability),
         ]);
     }
     for agent in &status.agent_nodes {
         let alive = yes_or_no(agent.is_alive);
         let (id, none) = (agent.id.clone(), || "-".to_owned());
         let name = if agent.name.is_empty() { &agent.hostname } else { &agent.name };
-        table.row(vec![id, "agent".to_owned(), alive, none(), dash(name), none(), none()]);
+        table.row(vec![
+            id,
+            "agent".to_owned(),
+            alive,
+            none(),
+            dash(&agent.hostname),
+            none(),
+            none(),
+            dash(name),
+            tasks(agent.availability),
+        ]);
     }
     let mut lines = vec![
         format!("cluster {}, term {}", status.cluster_id, status.term),
@@ -237,10 +265,7 @@ async fn replace_authority(arguments: &ReplaceAuthorityArgs, target: &Target) ->
 
 async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report, ClientError> {
     let typed = arguments.node;
-    if typed.is_empty() || !typed.chars().all(|letter| letter.is_ascii_alphanumeric()) {
-        return Err(ClientError::with(Exit::Usage, format!("{typed:?} is not a node ID"))
-            .hint("mesita cluster status lists them"));
-    }
+    check_node_name(&typed)?;
     let client = target.client()?;
     let status: ClusterStatus = read(&checked(client.get(PATH).await?)?)?;
     let id = node_named(&status, &typed, arguments.yes)?;
@@ -278,15 +303,36 @@ async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report, Client
     Ok(Report { json, items: None, lines, ids: vec![id] })
 }
 
-/// Finds the node with this ID or unique prefix.
+fn check_node_name(typed: &str) -> Result<(), ClientError> {
+    let is_part = |letter: char| letter.is_ascii_alphanumeric() || ".-_:".contains(letter);
+    if typed.starts_with(|letter: char| letter.is_ascii_alphanumeric()) && typed.chars().all(is_part) {
+        return Ok(());
+    }
+    Err(ClientError::with(Exit::Usage, format!("{typed:?} is not a node ID or name"))
+        .hint("mesita cluster status lists them"))
+}
+
+/// Finds the node with this name, ID or unique prefix of an ID. Returns its ID.
 fn node_named(status: &ClusterStatus, typed: &str, is_certain: bool) -> Result<String, ClientError> {
+    check_node_name(typed)?;
+    let names = status.masters.iter().map(|master| (&master.name, master.id.as_str()));
+    let names = names.chain(status.agent_nodes.iter().map(|node| (&node.name, node.id.as_str())));
+    let named: BTreeSet<&str> =
+        names.filter(|(name, _)| name.eq_ignore_ascii_case(typed)).map(|(_, id)| id).collect();
     let known = status.masters.iter().map(|master| master.id.as_str());
     let known = known.chain(status.agent_nodes.iter().map(|node| node.id.as_str()));
-    let found: BTreeSet<&str> = known.filter(|known| known.starts_with(typed)).collect();
+    // A name such as `db` may also be the beginning of an ID.
+    let found =
+        if named.is_empty() { known.filter(|known| known.starts_with(typed)).collect() } else { named };
     match found.len() {
         _ if found.contains(typed) => Ok(typed.to_owned()),
         // This node may know less than the leader, so pass a complete ID on without checking it.
-        0 if is_certain && typed.len() == NODE_ID_LENGTH => Ok(typed.to_owned()),
+        0 if is_certain
+            && typed.len() == NODE_ID_LENGTH
+            && typed.chars().all(|digit| digit.is_ascii_hexdigit()) =>
+        {
+            Ok(typed.to_owned())
+        }
         0 => Err(ClientError::with(Exit::NotFound, format!("there is no node {typed}"))
             .hint("mesita cluster status lists them")),
         1 => Ok(found.into_iter().collect()),

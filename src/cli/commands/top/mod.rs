@@ -47,8 +47,8 @@ async fn processes(names: &[String], target: &Target) -> Result<Report, ClientEr
     }
     let agents = NamesOfAgents::for_table(target, instances.iter()).await;
     let mut headings = vec!["SERVICE", "INSTANCE", "USER", "PID", "TIME", "COMMAND"];
-    if agents.is_some() {
-        headings.insert(AGENT_COLUMN, "AGENT");
+    if let Some(agents) = &agents {
+        headings.insert(AGENT_COLUMN, agents.heading());
     }
     let mut table = Table::new(&headings);
     let (mut rows, mut ids, mut missing) = (Vec::new(), Vec::new(), Vec::new());

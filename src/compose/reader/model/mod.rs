@@ -1,6 +1,8 @@
 //! A compose project as types. Everything is resolved: merged, with variables replaced and paths absolute.
 
 mod build;
+mod deploy;
+mod ingress;
 mod mount;
 mod network;
 mod resources;
@@ -10,6 +12,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use build::{BaseService, Build, BuildContext, BuildSecret, Dockerfile, NamedContext};
+pub use deploy::Rollout;
+pub use ingress::IngressRule;
 pub use mesita_api::docker::{Propagation, Recursion};
 use mesita_api::task_labels::AddressRange;
 pub use mount::{BindMount, FileMount, Mount, MountSource, SelinuxLabel, VolumesFrom};

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use mesita_api::jobs::Schedule;
 use mesita_api::kept_container::Hooks;
 
-use super::{Build, FileMount, Mount, Networking, Resources, Security, VolumesFrom};
+use super::{Build, FileMount, IngressRule, Mount, Networking, Resources, Rollout, Security, VolumesFrom};
 use crate::reader::problem::Position;
 
 /// A service: containers that run the same program.
@@ -34,6 +35,8 @@ pub struct Service {
     pub replicas: u32,
     /// What happens when the container exits.
     pub restart: Restart,
+    /// Where the containers run, and how they are replaced.
+    pub rollout: Rollout,
     /// Services that must reach a condition before this one starts. Also has the services that `links`,
     /// `network_mode: service:…` and their like name.
     pub depends_on: BTreeMap<String, Dependency>,
@@ -65,6 +68,10 @@ pub struct Service {
     pub log_options: BTreeMap<String, String>,
     /// Whether foreground commands show the service's output.
     pub shows_output: bool,
+    /// The hosts and paths at which the ingress serves it.
+    pub ingress: Vec<IngressRule>,
+    /// When it runs, if it is a job.
+    pub schedule: Option<Schedule>,
     /// What happens when files change during development.
     pub watch: Vec<WatchRule>,
 }

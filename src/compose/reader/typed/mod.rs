@@ -2,6 +2,8 @@
 
 mod build;
 mod definitions;
+mod deploy;
+mod ingress;
 mod mounts;
 mod network;
 pub(super) mod one_off;
@@ -10,6 +12,7 @@ mod ports;
 mod process;
 mod references;
 mod resources;
+mod schedule;
 mod service;
 mod volumes_from;
 

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesita_api::deploy_policy::DeployPolicy;
+
 use super::references::{Definitions, References};
 use super::{mounts, ports, process};
 use crate::reader::assemble::Assembler;
 use crate::reader::cursor::Cursor;
-use crate::reader::model::{HealthTest, Healthcheck, OneOffNames, Restart, Service};
+use crate::reader::model::{HealthTest, Healthcheck, OneOffNames, Restart, Rollout, Service};
 use crate::reader::node::{Content, Location, Node, Source};
 use crate::reader::variables::Variables;
 
@@ -94,6 +96,11 @@ pub(in crate::reader) fn change(
     service.labels.extend(changes.labels.clone());
     service.healthcheck = Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() });
     (service.replicas, service.restart, service.container_name) = (1, Restart::No, None);
+    (service.ingress, service.schedule) = (Vec::new(), None);
+    // The task runs once, on a node on which its service could run.
+    let constraints = std::mem::take(&mut service.rollout.policy.constraints);
+    service.rollout =
+        Rollout { policy: DeployPolicy { constraints, ..DeployPolicy::default() }, ..Rollout::default() };
     // A deployment of the others must not run the task again.
     service.depends_on.values_mut().for_each(|dependency| dependency.is_followed = false);
     service.one_off = Some(OneOffNames { name: changes.name.clone(), has_aliases: changes.has_aliases });

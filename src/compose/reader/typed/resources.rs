@@ -7,7 +7,7 @@ use mesita_api::docker::DiskLimit;
 use super::references::References;
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
-    Device, DeviceCount, DeviceRequest, Resources, Restart, Security, SharedNamespace, Ulimit,
+    Device, DeviceCount, DeviceRequest, Resources, Restart, Rollout, Security, SharedNamespace, Ulimit,
 };
 use crate::reader::problem::{Definition, ProblemKind};
 use crate::reader::texts::Texts;
@@ -18,6 +18,7 @@ use crate::reader::units;
 pub(super) struct Deploy {
     pub(super) replicas: Option<u32>,
     pub(super) restart: Option<Restart>,
+    pub(super) rollout: Rollout,
     cpus_limit: Option<f64>,
     memory_limit_bytes: Option<u64>,
     processes_limit: Option<i64>,
@@ -33,9 +34,7 @@ pub(super) fn deploy(fields: &mut Fields<'_>) -> Deploy {
         replicas: fields.read("replicas", |cursor| cursor.integer("a number of containers")),
         ..Deploy::default()
     };
-    if let Some(policy) = fields.get("restart_policy") {
-        deploy.restart = policy.fields(|fields| restart_policy(fields));
-    }
+    (deploy.rollout, deploy.restart) = super::deploy::rollout(fields);
     if let Some(resources) = fields.get("resources") {
         resources.fields(|fields| {
             if let Some(limits) = fields.get("limits") {
@@ -56,20 +55,6 @@ pub(super) fn deploy(fields: &mut Fields<'_>) -> Deploy {
         });
     }
     deploy
-}
-
-fn restart_policy(fields: &mut Fields<'_>) -> Restart {
-    let max_attempts = fields.read("max_attempts", |cursor| cursor.integer("a number of attempts"));
-    // Docker compose also takes the names that `restart` has.
-    let conditions = [
-        ("none", Restart::No),
-        ("on-failure", Restart::OnFailure { max_attempts }),
-        ("any", Restart::Always),
-        ("no", Restart::No),
-        ("always", Restart::Always),
-        ("unless-stopped", Restart::UnlessStopped),
-    ];
-    fields.read("condition", |cursor| cursor.choice(&conditions)).unwrap_or(Restart::Always)
 }
 
 fn processes(cursor: &Cursor<'_>) -> Option<i64> {

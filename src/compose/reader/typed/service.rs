@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use mesita_api::docker::ENGINE_LOG_DRIVERS;
+use mesita_api::jobs::Schedule;
 
 use super::references::{References, Target};
-use super::{build, mounts, network, process, resources};
+use super::{build, ingress, mounts, network, process, resources, schedule};
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
-    Condition, Dependency, KeyPositions, NetworkMode, PullPolicy, Restart, Service, SharedNamespace,
-    WatchAction, WatchRule,
+    Condition, Dependency, IngressRule, KeyPositions, NetworkMode, PullPolicy, Restart, Service,
+    SharedNamespace, WatchAction, WatchRule,
 };
 use crate::reader::node::Node;
 use crate::reader::not_honoured;
@@ -41,6 +42,7 @@ pub(super) fn service(
     let secrets = files("secrets", Definition::Secret, "/run/secrets/");
     let configs = files("configs", Definition::Config, "/");
     let (log_driver, log_options) = logging(fields);
+    let (ingress, schedule) = extensions(fields);
     let mut service = Service {
         position: fields.cursor.place.position(),
         keys: key_positions(fields.cursor.node),
@@ -53,6 +55,7 @@ pub(super) fn service(
         container_name: fields.text("container_name"),
         replicas,
         restart: deploy.restart.or(restart).unwrap_or_default(),
+        rollout: deploy.rollout.clone(),
         depends_on: fields
             .get("depends_on")
             .map(|cursor| dependencies(&cursor, references))
@@ -73,6 +76,8 @@ pub(super) fn service(
         log_driver,
         log_options,
         shows_output: fields.read("attach", Cursor::boolean).unwrap_or(true),
+        ingress,
+        schedule,
         watch: watch(fields),
     };
     fields.get("extends");
@@ -84,6 +89,15 @@ pub(super) fn service(
         check(&service, fields);
     }
     service
+}
+
+/// Reads `x-mesita`, which has the keys that the Compose Specification lacks.
+fn extensions(fields: &mut Fields<'_>) -> (Vec<IngressRule>, Option<Schedule>) {
+    let read = |fields: &mut Fields<'_>| {
+        let rules = fields.get("ingress").map(|cursor| ingress::rules(&cursor)).unwrap_or_default();
+        (rules, fields.read("schedule", schedule::schedule))
+    };
+    fields.read("x-mesita", |cursor| cursor.fields(read)).unwrap_or_default()
 }
 
 fn key_positions(service: &Node) -> KeyPositions {

@@ -181,6 +181,7 @@ impl Model {
                 Effect::Probe { task_id, index, .. } => self.probes.push((task_id, index)),
                 Effect::CheckReadiness { task_id, .. } => panic!("{task_id} has no readiness check"),
                 Effect::Prune { request, .. } => panic!("there is no project {}", request.project),
+                Effect::DrainAgent { agent_id } => panic!("no operator drains {agent_id}"),
                 Effect::ReportDamage { app_id, problem } => panic!("{app_id} is damaged: {problem}"),
                 Effect::Publish(event) => {
                     self.has_news |= matches!(

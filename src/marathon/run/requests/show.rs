@@ -114,6 +114,9 @@ pub(super) fn app(
         // The wanted number of instances is unknown, and the framework keeps those that run.
         object.insert("instances".to_owned(), json!(counts.staged + counts.running));
     }
+    if let Some(global) = context.core.app(id).filter(|app| app.is_global) {
+        object.insert("instances".to_owned(), json!(global.definition.instances));
+    }
     if embed.counts {
         for (key, count) in [
             ("tasksStaged", counts.staged),

@@ -172,7 +172,7 @@ fn a_paused_agent_is_not_offered() {
     env.offer(scheduler.conn);
     env.silence();
     // A draining agent stays deactivated even when it has room again.
-    env.say(agent.link, from_agent::Message::Draining(agent_protocol::Draining {}));
+    env.say(agent.link, from_agent::Message::Draining(agent_protocol::Draining::default()));
     env.event(scheduler.conn, event::Type::Rescind);
     env.say(agent.link, pausing(false));
     env.wait(Duration::from_secs(600));
@@ -193,7 +193,7 @@ fn an_agent_that_drains_is_not_offered_and_comes_back_under_its_id() {
     let agent = env.agent("one", "cpus:1");
     let scheduler = env.subscribe(&framework_info(&[]));
     let offered = env.offers(scheduler.conn);
-    env.say(agent.link, from_agent::Message::Draining(agent_protocol::Draining {}));
+    env.say(agent.link, from_agent::Message::Draining(agent_protocol::Draining::default()));
     let rescinded = env.event(scheduler.conn, event::Type::Rescind);
     let rescinded = rescinded.rescind.expect("a rescind").offer_id;
     assert_eq!(Some(rescinded), offered.first().map(|offer| offer.id.clone()));

@@ -238,3 +238,17 @@ fn masters_and_agents_of_earlier_versions_are_told_apart() {
     deactivate(&mut env, &id).expect("this needs nothing from the agent");
     assert!(matches!(drain(&mut env, &id, Some(-1), false), Err(ApiError::Invalid(_))));
 }
+
+#[test]
+fn an_agent_that_waits_for_its_services_gets_no_order_until_they_have_moved() {
+    let mut env = env(VERSION);
+    let agent = env.agent("one", "cpus:1");
+    env.say(agent.link, from_agent::Message::Draining(agent_protocol::Draining { waits_ms: Some(1_000) }));
+    env.silence();
+    let stored = Registry::decode(&env.registry.encode()).expect("our own bytes");
+    let until = env.now.wall.after(Duration::from_secs(1));
+    let deactivation = stored.agent(&agent.id).and_then(|entry| entry.deactivation);
+    assert_eq!(deactivation, Some(Deactivation::MovesServices { until }));
+    assert_eq!(drain(&mut env, &agent.id, None, false), Ok(()));
+    ordered(&mut env, agent.link);
+}

@@ -423,7 +423,7 @@ impl Model {
     fn drain(&mut self, at: usize) {
         let Some((id, link)) = registered(&self.agents[at]) else { return };
         self.agents[at].draining = true;
-        self.say(link, from_agent::Message::Draining(agent_protocol::Draining {}));
+        self.say(link, from_agent::Message::Draining(agent_protocol::Draining::default()));
         let offers = self.schedulers.iter().flat_map(|scheduler| scheduler.offers.values());
         let left: Vec<_> = offers.filter(|offer| offer.agent_id == id).collect();
         assert!(left.is_empty(), "{left:?} are still offered of a draining agent");

@@ -28,12 +28,15 @@ function hasSharedMachine(tasks) {
   });
 }
 
-/** Adds the names of their agents to tasks of `/v2`, if the host names do not tell the agents apart. */
+/** Adds the names of their agents to tasks of `/v2`, unless all of them run on the only agent of this machine. */
 export async function nameAgents(tasks, signal) {
-  if (!hasSharedMachine(tasks)) return;
+  if (!hasSharedMachine(tasks) && tasks.every(({ host }) => host.startsWith("127."))) return;
   const { agents } = await get("/ui/agents", signal);
   const names = new Map(agents.map(({ id, name }) => [id, name]));
-  for (const task of tasks) task.agent = names.get(task.slaveId);
+  for (const task of tasks) {
+    const name = names.get(task.slaveId);
+    if (name !== task.host) task.agent = name;
+  }
 }
 
 /** Creates the list of machines. */

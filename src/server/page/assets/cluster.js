@@ -15,20 +15,25 @@ const REFRESH_INTERVAL = 10_000;
 const COLUMNS = [
   { title: "Node", cell: nameCell },
   { title: "Role", wide: true, cell: roleCell },
-  { title: "State", cell: (node) => aliveBadge(node.is_alive) },
+  { title: "State", cell: (node) => [aliveBadge(node.is_alive), availabilityNote(node)] },
   { title: "Disk", cell: diskCell },
   { title: "Certificate", wide: true, cell: certificateCell },
 ];
 
 function nameCell(node) {
   // The masters of `mesita dev` have no addresses, and their ids are their numbers.
-  const name = node.master_address || node.name || node.hostname || node.id.replace(/^0+(?=\d+$)/, "master ");
+  const name = node.name || node.master_address || node.hostname || node.id.replace(/^0+(?=\d+$)/, "master ");
   return [h("span", { title: node.id }, name), node.version && h("small", { class: "quiet" }, ` version ${node.version}`)];
 }
 
 /** Nodes without a master have no role in Raft. */
 function roleCell({ role, lag }) {
   return [role ?? "agent", lag > 0 && h("small", { class: "quiet", title: "entries of the log" }, ` ${number(lag)} behind`)];
+}
+
+/** Says why a node takes no tasks. */
+function availabilityNote({ availability }) {
+  return availability && availability !== "active" && h("small", { class: "quiet" }, ` ${availability}`);
 }
 
 function aliveBadge(isAlive) {

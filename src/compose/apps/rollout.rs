@@ -1,0 +1,90 @@
+//! The labels that say where the instances of a service run and how they are replaced.
+
+use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy, UpdateOrder};
+use mesita_api::releases::{FAILURE_ACTION, MONITOR};
+use serde_json::json;
+
+use super::draft::Draft;
+use crate::reader::model::MountSource;
+use crate::reader::{ProblemKind, WarningKind};
+
+/// For `order: start-first` beside a volume that the service writes to.
+const OVERLAP: &str = "with the order start-first, old and new containers write to the same volume; a database needs stop-first";
+
+/// Adds the labels. A service without such keys gets none.
+pub(super) fn add(draft: &mut Draft<'_>) {
+    let service = draft.service;
+    let (rollout, policy) = (&service.rollout, &service.rollout.policy);
+    if *policy != DeployPolicy::default() {
+        draft.labels.insert(DEPLOY_POLICY.to_owned(), json!(policy).to_string());
+    }
+    draft.labels.extend(rollout.failure_action.map(|action| (FAILURE_ACTION.to_owned(), action.to_owned())));
+    draft.labels.extend(rollout.monitor_ms.map(|millis| (MONITOR.to_owned(), millis.to_string())));
+    if policy.global && service.schedule.is_some() {
+        let (one, other) = ("mode: global".to_owned(), "x-mesita.schedule".to_owned());
+        draft.refuse(draft.key("deploy.mode"), ProblemKind::Conflict { one, other });
+    }
+    let writes_to_volume = service.mounts.iter().any(|mount| {
+        !mount.is_read_only && matches!(mount.source, MountSource::Volume { name: Some(_), .. })
+    });
+    if writes_to_volume && policy.update.is_some_and(|update| update.order == Some(UpdateOrder::StartFirst)) {
+        draft.warn(draft.key("deploy.update_config.order"), WarningKind::PartlyHonoured { limit: OVERLAP });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde_json::Value;
+
+    use super::*;
+    use crate::apps::{Options, apps};
+    use crate::reader::tests::read;
+
+    /// The labels of a service with this `deploy` section, and the paths of the warnings.
+    fn mapped(deploy: &str) -> (BTreeMap<String, String>, Vec<String>) {
+        let text = format!(
+            "{{name: a, services: {{web: {{image: i, volumes: ['v:/v'], deploy: {deploy}}}}}, volumes: {{v: }}}}"
+        );
+        let loaded = read(&[("compose.yaml", &text)]).expect("a valid file");
+        let options = Options { state_directory: "/state".into() };
+        let mut mapped = apps(&loaded.project, &BTreeMap::new(), &options).expect("apps");
+        let warnings = loaded.warnings.iter().chain(&mapped.warnings);
+        let paths = warnings.map(|warning| warning.path.replace("services.web.deploy.", "")).collect();
+        (mapped.apps.remove(0).labels, paths)
+    }
+
+    #[test]
+    fn the_keys_of_swarm_become_labels() {
+        let (labels, warnings) = mapped(
+            "{mode: global, restart_policy: {delay: 5s, window: 1m, max_attempts: 3},
+              placement: {constraints: [node.role == manager], preferences: [{spread: node.labels.z}], max_replicas_per_node: 2},
+              update_config: {parallelism: 2, delay: 10s, failure_action: rollback, monitor: 30s},
+              rollback_config: {order: stop-first}}",
+        );
+        let expected = json!({
+            "global": true, "constraints": ["node.role == manager"], "spread": ["node.labels.z"], "maxReplicasPerNode": 2,
+            "update": { "parallelism": 2, "delayMs": 10_000 },
+            "rollback": { "parallelism": 1, "delayMs": 0, "order": "stop-first" },
+            "restartDelayMs": 5_000, "restartWindowMs": 60_000, "maxRestarts": 3,
+        });
+        assert_eq!(serde_json::from_str::<Value>(&labels[DEPLOY_POLICY]).ok(), Some(expected));
+        assert_eq!([&labels[FAILURE_ACTION], &labels[MONITOR]], ["rollback", "30000"]);
+        assert_eq!(warnings, [""; 0]);
+        assert!(!mapped("{mode: replicated, replicas: 2, placement: {}}").0.contains_key(DEPLOY_POLICY));
+    }
+
+    #[test]
+    fn doubtful_values_are_warnings_so_that_the_file_still_starts() {
+        for (deploy, path) in [
+            ("{placement: {constraints: ['node.hostname == ']}}", "placement.constraints[0]"),
+            ("{placement: {preferences: [{spread: zone}]}}", "placement.preferences[0].spread"),
+            ("{update_config: {order: start-first}}", "update_config.order"),
+            ("{update_config: {max_failure_ratio: 0.3}}", "update_config.max_failure_ratio"),
+            ("{mode: global-job}", "mode"),
+        ] {
+            assert_eq!(mapped(deploy).1, [path]);
+        }
+    }
+}

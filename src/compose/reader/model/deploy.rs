@@ -1,0 +1,14 @@
+//! What the `deploy` section of a service says about its place, its updates and its restarts.
+
+use mesita_api::deploy_policy::DeployPolicy;
+
+/// Where the containers of a service run, and how they are replaced.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rollout {
+    /// `mode`, `placement`, the pace of updates and rollbacks, and the details of `restart_policy`.
+    pub policy: DeployPolicy,
+    /// `update_config.failure_action`: `continue`, `pause` or `rollback`.
+    pub failure_action: Option<&'static str>,
+    /// `update_config.monitor`, in milliseconds.
+    pub monitor_ms: Option<u64>,
+}

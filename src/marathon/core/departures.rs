@@ -1,0 +1,252 @@
+//! Instances that must leave their agents: an operator drains the node, or it no longer fulfils the `placement` of the
+//! service.
+//!
+//! [`Services::note_departures`] marks them. One that can move no longer counts as an instance of its app, so the
+//! framework launches a replacement, and [`Services::replaced_instances`] ends it when that is healthy.
+//! [`Services::advance_drains`] then ends the instances that cannot move, and has the master drain the agent, which ends
+//! the tasks of other frameworks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::task_labels::ONE_OFF;
+use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_definitions::{AppSpec, Instance, writes_to_host};
+
+use super::instance_status::{Health, InstanceStatus};
+use super::io::Effect;
+use super::nodes::{AgentAvailability, KnownAgent};
+use super::placement_failure::PlacementFailure;
+use super::state::Services;
+use super::unreachable::has_data_on_machine;
+
+/// Interval between requests to drain an agent without instances, until the registry has recorded that.
+const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How an instance leaves its agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// It ends when a replacement on another machine is healthy.
+    Moves,
+    /// It ends by itself, like a migration, and must not run twice. A drain waits for that.
+    Finishes,
+    /// It has data on the drained machine, so it ends after the instances that may need it have moved.
+    Stops,
+    /// It violates the placement of its app, but stays with its data until a user acts.
+    Misplaced,
+}
+
+/// The agents from which the framework moves its instances.
+#[derive(Debug, Default)]
+pub(super) struct Drains {
+    /// By agent id.
+    agents: BTreeMap<String, AgentDrain>,
+    /// When a drain needs a look even if nothing else happens.
+    next_deadline: Option<Mono>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct AgentDrain {
+    /// When the instances end even without replacements.
+    until: Timestamp,
+    /// Earliest time of the next request to the master.
+    retry_at: Option<Mono>,
+}
+
+impl Drains {
+    /// Notes a change of an agent. Returns whether a drain has begun, changed or ended.
+    pub(super) fn note_agent(&mut self, id: &str, agent: Option<&KnownAgent>) -> bool {
+        match agent.map(|agent| agent.availability) {
+            Some(AgentAvailability::MovesServices(until)) => {
+                self.agents.insert(id.to_owned(), AgentDrain { until, retry_at: None });
+                true
+            }
+            _ => self.agents.remove(id).is_some(),
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        self.next_deadline
+    }
+}
+
+impl InstanceStatus {
+    /// Whether the instance runs only until a replacement on another machine is healthy.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.departure == Some(Departure::Moves) && !self.is_over()
+    }
+
+    /// Whether the app is not in its desired state as long as the instance is where it is.
+    pub(super) fn must_move(&self) -> bool {
+        matches!(self.departure, Some(Departure::Moves | Departure::Misplaced)) && !self.is_over()
+    }
+
+    /// Whether the instance can take over the work of another one.
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_healthy_or_completed() && !self.removal_proposed && !self.fails_readiness()
+    }
+}
+
+impl Services {
+    /// Decides which instances of an app must leave their agents.
+    pub(super) fn note_departures(&mut self, id: &str) {
+        let Some(definitions) = self.definitions(id) else { return };
+        let (app, config_ns) = (Arc::clone(&definitions.current.app), definitions.config_ns);
+        let most = app.deploy.instances_per_node().filter(|_| app.is_placed());
+        let may_depart = app.is_placed() || !self.drains.agents.is_empty();
+        let mut staying: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut changes = Vec::new();
+        for (instance, status) in self.instances_of(id).filter(|(_, one)| !one.killing && !one.is_over()) {
+            let agent = self.nodes.get(&instance.agent_id).filter(|_| may_depart);
+            let departure = agent.and_then(|agent| {
+                let is_drained = matches!(agent.availability, AgentAvailability::MovesServices(_));
+                if !is_drained {
+                    // An upgrade replaces the instances of earlier configurations anyway.
+                    let count = staying.entry(&instance.agent_id).or_default();
+                    *count += usize::from(instance.version_ns >= config_ns);
+                    let is_wrong = most.is_some_and(|most| *count > most)
+                        || agent.violated_constraint(&app).is_some()
+                        || app.is_global && !agent.is_reachable;
+                    if !is_wrong || instance.version_ns < config_ns {
+                        return None;
+                    }
+                }
+                self.departure(&app, instance, is_drained)
+            });
+            if departure != status.departure {
+                changes.push((Arc::clone(instance), departure));
+            }
+        }
+        for (instance, departure) in changes {
+            if let Some(status) = self.status_mut(&instance) {
+                status.departure = departure;
+            }
+        }
+    }
+
+    /// How an instance leaves an agent on which it should not stay.
+    fn departure(&self, app: &AppSpec, instance: &Instance, is_drained: bool) -> Option<Departure> {
+        if app.definition.labels.contains_key(ONE_OFF) || self.is_awaited_to_complete(app.id()) {
+            return is_drained.then_some(Departure::Finishes);
+        }
+        // Machines may share a host path over the network, so two instances must not write to it at the same time.
+        let has_data = has_data_on_machine(&self.state, instance)
+            || app.has_exclusive_volume()
+            || writes_to_host(app) && !app.overlaps_on_data();
+        Some(match (has_data && !app.is_global, is_drained) {
+            (false, _) => Departure::Moves,
+            (true, true) => Departure::Stops,
+            (true, false) => Departure::Misplaced,
+        })
+    }
+
+    /// The leaving instances of an app that it no longer needs.
+    pub(super) fn replaced_instances(&self, id: &str) -> Vec<Arc<Instance>> {
+        let statuses = || self.instances_of(id).map(|(_, status)| status).filter(|status| !status.killing);
+        let mut leaving: Vec<&InstanceStatus> = statuses().filter(|status| status.is_leaving()).collect();
+        let Some(target) = self.target_version(id).filter(|_| !leaving.is_empty()) else { return Vec::new() };
+        leaving.sort_by_key(|status| status.health());
+        // The instances of a global service do not replace each other, so their health does not matter.
+        let takes_over =
+            |status: &&InstanceStatus| status.is_ready() || target.app.is_global && !status.is_over();
+        let ready = statuses().filter(|status| !status.is_leaving()).filter(takes_over).count();
+        let spare = (ready + leaving.len()).saturating_sub(target.app.instances());
+        let is_replaced = |(position, status): &(usize, &InstanceStatus)| {
+            *position < spare || status.confirmed && status.health() == Health::Pending
+        };
+        let replaced = leaving.into_iter().enumerate().filter(is_replaced);
+        replaced.map(|(_, status)| Arc::clone(&status.instance)).collect()
+    }
+
+    /// Ends the remaining instances on each drained agent when waiting no longer helps, and has the master drain the
+    /// agents without instances.
+    pub(super) fn advance_drains(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        self.drains.next_deadline = None;
+        if !self.link.is_subscribed() && self.is_needed() {
+            return;
+        }
+        let mut deadlines = Vec::new();
+        for (agent_id, drain) in self.drains.agents.clone() {
+            let is_here =
+                |status: &&InstanceStatus| status.instance.agent_id == agent_id && !status.is_over();
+            let remaining: Vec<&InstanceStatus> = self.all_statuses().filter(is_here).collect();
+            if remaining.is_empty() {
+                deadlines.extend(self.request_drain(&agent_id, now.mono, effects));
+                continue;
+            }
+            let left = drain.until.since(now.wall);
+            if !left.is_zero() && remaining.iter().any(|status| self.delays_drain(status)) {
+                deadlines.push(now.mono.after(left));
+                continue;
+            }
+            // The framework keeps instances on a lost machine as their apps say.
+            let running =
+                remaining.into_iter().filter(|status| !status.killing && status.unreachable.is_none());
+            let victims: Vec<Arc<Instance>> = running.map(|status| Arc::clone(&status.instance)).collect();
+            victims.iter().for_each(|instance| self.kill(instance, now, effects));
+        }
+        self.drains.next_deadline = deadlines.into_iter().min();
+    }
+
+    /// Whether the other instances on a drained agent run on for the sake of this one.
+    fn delays_drain(&self, status: &InstanceStatus) -> bool {
+        match status.departure {
+            Some(Departure::Moves) => status.killing || !self.has_no_other_place(&status.instance.app_id),
+            Some(Departure::Finishes) => true,
+            Some(Departure::Stops | Departure::Misplaced) | None => false,
+        }
+    }
+
+    /// Has the master drain an agent that can get that order. Returns when to repeat the request.
+    fn request_drain(&mut self, agent_id: &str, now: Mono, effects: &mut Vec<Effect>) -> Option<Mono> {
+        self.nodes.get(agent_id).filter(|agent| agent.is_reachable)?;
+        let drain = self.drains.agents.get_mut(agent_id)?;
+        if drain.retry_at.is_none_or(|at| at <= now) {
+            drain.retry_at = Some(now.after(DRAIN_RETRY_INTERVAL));
+            effects.push(Effect::DrainAgent { agent_id: agent_id.to_owned() });
+        }
+        drain.retry_at
+    }
+
+    /// Why an app cannot reach its desired state: an instance cannot leave a machine on which it should not be.
+    pub(super) fn misplacement(&self, id: &str) -> Option<PlacementFailure> {
+        let is_misplaced = |(_, status): &(_, &InstanceStatus)| {
+            status.departure == Some(Departure::Misplaced) && status.must_move() && !status.killing
+        };
+        let (instance, _) = self.instances_of(id).find(is_misplaced)?;
+        let name = self.nodes.name_of(&instance.agent_id, &instance.host);
+        let rule = self.app(id).and_then(|app| self.nodes.get(&instance.agent_id)?.violated_constraint(app));
+        let rule = rule.map_or_else(|| "max_replicas_per_node".to_owned(), ToString::to_string);
+        Some(PlacementFailure {
+            reason: format!("its data is on {name}, which does not fulfil the constraint {rule}"),
+            remedy: "change the constraint, or stop the service and move its data".to_owned(),
+        })
+    }
+
+    /// Says which instances of an app leave their machines, and what they wait for.
+    pub(super) fn departure_reasons(&self, id: &str) -> Vec<String> {
+        let running = self.instances_of(id).filter(|(_, status)| !status.killing && !status.is_over());
+        let reasons = running.filter_map(|(instance, status)| {
+            let (task_id, name) = (&instance.task_id, self.nodes.name_of(&instance.agent_id, &instance.host));
+            let place = if self.drains.agents.contains_key(&instance.agent_id) {
+                format!("{name}, which is being drained")
+            } else {
+                format!("{name}, which does not fit its placement")
+            };
+            Some(match status.departure? {
+                Departure::Moves => {
+                    format!("{task_id} is on {place}, and ends when its replacement is healthy")
+                }
+                Departure::Finishes => format!("{task_id} is on {place}, and may finish first"),
+                Departure::Stops => {
+                    format!("{task_id} is on {place}, and ends last, because its data is there")
+                }
+                Departure::Misplaced => {
+                    format!("{task_id} is on {place}, and stays, because its data is there")
+                }
+            })
+        });
+        reasons.collect()
+    }
+}

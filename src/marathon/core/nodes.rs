@@ -1,0 +1,155 @@
+//! The nodes of the cluster: their names, their drains, and what the `deploy` section of a service means on them.
+//!
+//! Offers show only the agents that have room now. A global service and a drain need all agents, so the run loop passes
+//! on what the registry records of them ([`Services::set_agents`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mesita_api::agent_names::{machine_name, node_name};
+use mesita_api::v1;
+use mesita_base::time::Timestamp;
+use mesita_definitions::{AppSpec, Constraint};
+
+use super::app_state::AppState;
+use super::matcher;
+use super::placement_failure::offer_of;
+use super::state::Services;
+
+/// What the registry records of an agent that is not gone.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KnownAgent {
+    /// Its host name, attributes and total resources.
+    pub info: Arc<v1::AgentInfo>,
+    /// False while the agent counts as lost.
+    pub is_reachable: bool,
+    /// Whether it takes tasks.
+    pub availability: AgentAvailability,
+}
+
+/// Whether an agent takes tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentAvailability {
+    /// It takes new tasks.
+    Active,
+    /// It keeps its tasks, and takes no new ones.
+    Paused,
+    /// The framework must move its instances away, and end them at this time at the latest.
+    MovesServices(Timestamp),
+    /// The agent ends all its tasks, or has done so.
+    Drained,
+}
+
+/// The agents of the cluster.
+#[derive(Debug, Default)]
+pub(super) struct Nodes {
+    /// By agent id.
+    agents: BTreeMap<String, KnownAgent>,
+    /// The names of nodes, by the host name or address that instances record. Clusters on a developer's machine have
+    /// none.
+    names: BTreeMap<String, String>,
+}
+
+impl KnownAgent {
+    /// Whether instances may stay on the agent.
+    pub(super) fn keeps_instances(&self) -> bool {
+        self.is_reachable
+            && matches!(self.availability, AgentAvailability::Active | AgentAvailability::Paused)
+    }
+
+    /// A constraint of an app's `deploy` section that the agent does not fulfil, whatever runs on it.
+    pub(super) fn violated_constraint<'a>(&self, app: &'a AppSpec) -> Option<&'a Constraint> {
+        let offer = offer_of(&self.info);
+        let mut of_policy = app.constraints.iter().skip(app.definition.constraints.len());
+        of_policy.find(|constraint| !matcher::satisfies(app, constraint, &offer, &[]))
+    }
+}
+
+impl Nodes {
+    pub(super) fn get(&self, agent_id: &str) -> Option<&KnownAgent> {
+        self.agents.get(agent_id)
+    }
+
+    /// The agents that take new tasks.
+    pub(super) fn active(&self) -> impl Iterator<Item = &KnownAgent> {
+        self.agents
+            .values()
+            .filter(|agent| agent.is_reachable && agent.availability == AgentAvailability::Active)
+    }
+
+    /// The name for people of the machine with this host name or address.
+    pub(super) fn name<'a>(&'a self, host: &'a str) -> &'a str {
+        self.names.get(host).map_or(host, String::as_str)
+    }
+
+    /// The name for people of the machine of an agent. Several nodes may share its address `host`.
+    pub(super) fn name_of<'a>(&'a self, agent_id: &str, host: &'a str) -> &'a str {
+        self.get(agent_id).map_or_else(|| self.name(host), |agent| machine_name(&agent.info))
+    }
+
+    /// The definition that the framework follows for a stored one.
+    ///
+    /// Docker Compose ignores `placement` and `mode`. So do clusters on a developer's machine, whose agents belong to no
+    /// named node, and `mesita compose` on a single node.
+    pub(super) fn placed(&self, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
+        let acts_as_compose = has_one_node && stored.kept.as_ref().is_some_and(|kept| kept.stops_first);
+        if !stored.deploy.places() || self.names.is_empty() || acts_as_compose {
+            return Arc::clone(stored);
+        }
+        let mut app = stored.placed();
+        if app.is_global && app.instances() > 0 {
+            let is_eligible =
+                |agent: &&KnownAgent| agent.keeps_instances() && agent.violated_constraint(&app).is_none();
+            // One instance stays missing if no node is eligible, so that the service can say why.
+            let count = self.agents.values().filter(is_eligible).count().max(1);
+            app.definition.instances = u32::try_from(count).unwrap_or(u32::MAX);
+        }
+        Arc::new(app)
+    }
+}
+
+impl Services {
+    /// Tells the framework which agents have changed, by their ids. `None` means that the agent is gone or has left.
+    pub fn set_agents(&mut self, changes: impl Iterator<Item = (String, Option<KnownAgent>)>) {
+        let (mut has_changed, mut is_drain_changed) = (false, false);
+        for (id, agent) in changes {
+            if self.nodes.agents.get(&id) == agent.as_ref() {
+                continue;
+            }
+            has_changed = true;
+            is_drain_changed |= self.drains.note_agent(&id, agent.as_ref());
+            let Some(agent) = agent else {
+                // Its name stays, because volumes and failures may still refer to the machine.
+                self.nodes.agents.remove(&id);
+                continue;
+            };
+            if let Some(name) = node_name(&agent.info.attributes) {
+                self.nodes.names.insert(agent.info.hostname.clone(), name.to_owned());
+            }
+            self.nodes.agents.insert(id, agent);
+        }
+        if is_drain_changed {
+            self.mark_all_dirty();
+        }
+        if has_changed {
+            self.place_again();
+        }
+    }
+
+    /// Follows a change of the agents with each app whose `deploy` section says where it runs.
+    fn place_again(&mut self) {
+        let mut changed = Vec::new();
+        for (id, app) in &mut self.apps {
+            let versions = AppState::definitions_mut(app).into_iter().flat_map(|all| all.versions_mut());
+            for version in versions.filter(|version| version.stored.deploy.places()) {
+                version.app = self.nodes.placed(&version.stored, self.has_one_node);
+                changed.push(id.clone());
+            }
+        }
+        if !changed.is_empty() {
+            // An agent whose offers the framework has declined may have other labels now.
+            self.demand.on_relaxed_requirements();
+        }
+        changed.iter().for_each(|id| self.mark_dirty(id));
+    }
+}
