@@ -116,14 +116,7 @@ async fn dispatch(
         Command::Plan(arguments) => {
             Box::pin(plan::plan(arguments, global)).await.and_then(|plan| show(printer, &plan.report()))
         }
-        Command::Ps(arguments) if arguments.watch => {
-            let global = arguments.options(global);
-            ps::watch(&arguments, &global, &target().await?, global.printer()).await
-        }
-        Command::Ps(arguments) => {
-            let global = arguments.options(global);
-            show(global.printer(), &ps::ps(&arguments, &global, &target().await?).await?)
-        }
+        Command::Ps(arguments) => Box::pin(list_services(&arguments, global, &target().await?)).await,
         Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
         Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target().await?, printer)).await,
         Command::Restart(arguments) => Box::pin(restart::restart(arguments, &target().await?, printer)).await,
@@ -167,6 +160,15 @@ async fn dispatch(
         Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
         Command::DataPlane { directory } => node::data_plane(&directory).await,
         Command::Launcher { .. } => Err(ClientError::with(Exit::Usage, "the launcher was started above")),
+    }
+}
+
+/// Runs `mesita ps`, whose own flags may choose the output format.
+async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> Result<Exit, ClientError> {
+    let global = arguments.options(global);
+    match arguments.watch {
+        true => ps::watch(arguments, &global, target, global.printer()).await,
+        false => show(global.printer(), &ps::ps(arguments, &global, target).await?),
     }
 }
 

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
+use crate::browser::Browser;
 use crate::compose_folder::ComposeFolder;
-use crate::support::wait_for;
+use crate::support::{Dev, wait_for};
 
 #[test]
 fn jobs_run_at_their_times_and_on_request_with_their_output_and_exit_codes() {
@@ -28,4 +29,24 @@ fn jobs_run_at_their_times_and_on_request_with_their_output_and_exit_codes() {
         Some(run["number"].to_string())
     });
     assert_eq!(shop.says(&["job", "logs", "tick", &number]), "tick\n");
+}
+
+#[test]
+fn the_page_runs_an_app_with_a_schedule_and_shows_its_output() {
+    let dev = Dev::start(&[]);
+    let labels = json!({ "mesita/schedule": "0 3 29 2 *" });
+    let mut app = json!({ "id": "/report", "cmd": "echo '<b>no' data; exit 4", "cpus": 0.01, "mem": 8, "labels": labels });
+    let (status, refusal) = dev.send("POST", "/v2/apps", &app);
+    assert!(status == 422 && refusal.to_string().contains("set its instances to 0"), "{refusal}");
+    app["instances"] = 0.into();
+    assert_eq!(dev.send("POST", "/v2/apps", &app).0, 201);
+    let Some(mut browser) = Browser::open(dev.ready["ui"].as_str().expect("the page")) else { return };
+    browser.wait_for_text(&["/report", "scheduled"]);
+    browser.click("/report");
+    browser.wait_for_text(&["0 3 29 2 *", "has not run yet"]);
+    browser.click("Run now");
+    browser.evaluate("document.querySelector('dialog form').requestSubmit()");
+    browser.wait_for_text(&["run 1 ended", "exit status 4", "Output"]);
+    browser.click("Output");
+    browser.wait_for_text(&["<b>no data"]);
 }

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
+use crate::browser::Browser;
 use crate::compose_folder::ComposeFolder;
+use crate::support::{Dev, wait_for};
 
 #[test]
 fn a_failed_release_rolls_back_and_a_user_returns_to_an_earlier_image() {
@@ -45,4 +47,28 @@ fn a_failed_release_rolls_back_and_a_user_returns_to_an_earlier_image() {
     assert_eq!(releases.iter().map(summary).collect::<Value>(), wanted);
     assert!(releases[0]["author"].as_str().is_some_and(|author| author.contains('@')), "{listed}");
     shop.says(&["compose", "down", "--rmi", "local"]);
+}
+
+#[test]
+fn the_page_offers_the_rollback_beside_the_failure() {
+    let dev = Dev::start(&[]);
+    let Some(mut browser) = Browser::open(dev.ready["ui"].as_str().expect("the page")) else { return };
+    for (number, command, outcome) in [(1, "sleep 1000", "succeeded"), (2, "exit 3", "failed")] {
+        let labels = json!({ "mesita/project": "shop", "mesita/service": "web", "mesita/restart": "no" });
+        let app = json!({ "id": "/shop/web", "cmd": command, "cpus": 0.01, "mem": 8, "labels": labels });
+        let monitor = (number == 2).then_some(60_000);
+        let apply = json!({ "services": [{ "app": app }], "monitorMs": monitor });
+        assert_eq!(dev.send("PUT", "/mesita/v1/projects/shop?author=%3Ci%3Eada", &apply).0, 200);
+        wait_for("the verdict", || {
+            let (_, release) =
+                dev.send("GET", &format!("/mesita/v1/projects/shop/releases/{number}"), &json!({}));
+            (release["verdict"]["outcome"] == outcome).then_some(())
+        });
+    }
+    browser.wait_for_text(&["Needs attention", "Roll back shop to release 1"]);
+    browser.click("Roll back shop to release 1");
+    browser.wait_for_text(&["web replaced (cmd)"]);
+    browser.evaluate("document.querySelector('dialog form').requestSubmit()");
+    browser.evaluate("location.hash = '#/service/shop/web?releases'");
+    browser.wait_for_text(&["rollback to 1", "web page", "<i>ada", "exit status 3", "1 of 1 run"]);
 }

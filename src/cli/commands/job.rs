@@ -1,4 +1,4 @@
-//! `mesita job`: lists scheduled jobs and their runs, runs one now, and prints the output of a run.
+//! `mesita job`: lists scheduled jobs and their runs, starts and cancels runs, and prints the output of a run.
 
 use std::time::Duration;
 
@@ -35,6 +35,11 @@ pub(crate) enum JobCommand {
         #[arg(short, long)]
         detach: bool,
     },
+    /// Stop the tasks that a job has now. Their runs end as cancelled, and the schedule goes on.
+    Cancel {
+        /// The service of the job, or the ID of its app.
+        job: String,
+    },
     /// List the last runs of a job with their exit codes.
     History {
         /// The service of the job, or the ID of its app.
@@ -56,6 +61,12 @@ pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) 
     let report = match command {
         JobCommand::Ls => list(&client, &client.list().await?, now),
         JobCommand::History { job } => history(&client.find(&job).await?, now),
+        JobCommand::Cancel { job } => {
+            let numbers = client.cancel(&client.find(&job).await?).await?;
+            let lines = numbers.iter().map(|number| format!("cancelled run {number} of {job}")).collect();
+            let ids = numbers.iter().map(u64::to_string).collect();
+            Report { json: json!({ "schema": 1, "cancelled": numbers }), items: None, lines, ids }
+        }
         JobCommand::Logs { job, number } => {
             let job = client.find(&job).await?;
             let run = find_run(&job, number)?;
@@ -242,7 +253,7 @@ impl RunOutput {
                     Stream::Stderr => self.printer.write_error(bytes).await?,
                 }
             }
-            unread = unread.or(self.reader.last_error(&task.id, stream));
+            unread = unread.or_else(|| self.reader.last_error(&task.id, stream));
         }
         Ok(unread.map(|error| match error {
             ApiError::NotFound(_) => ClientError::with(

@@ -87,6 +87,27 @@ impl JobClient {
         let reply = self.client.post(&format!("{PATH}{id}?{}", author_query()), &json!({})).await?;
         read(self.services.check(reply)?)
     }
+
+    /// Removes the apps of a job's open attempts, which cancels their runs. Returns the numbers of these runs.
+    ///
+    /// # Errors
+    /// The job has no task, or the cluster refuses.
+    pub async fn cancel(&self, job: &JobStatus) -> Result<Vec<u64>, ClientError> {
+        let mut cancelled = Vec::new();
+        for run in &job.runs {
+            let Some(attempt) = run.attempts.last().filter(|attempt| attempt.end.is_none()) else { continue };
+            match self.services.remove(&attempt.app_id).await {
+                Ok(_) => cancelled.push(run.number),
+                // The attempt has ended meanwhile.
+                Err(error) if error.exit == Exit::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if cancelled.is_empty() {
+            return Err(ClientError::with(Exit::NotFound, format!("{} has no task now", self.name_of(job))));
+        }
+        Ok(cancelled)
+    }
 }
 
 fn read<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {

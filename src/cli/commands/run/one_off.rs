@@ -346,10 +346,14 @@ mod tests {
     fn a_one_off_task_gets_new_volumes_where_the_file_names_none() {
         let own = "type=volume,source=n_db_1a,target=/data,volume-label=mesita/service=db";
         let named = "type=volume,source=n_data,target=/data";
-        let shared =
-            |value| shared_form(Parameter::parse("mount", value).expect(value)).map(|one| one.to_flag().1);
-        assert_eq!(shared(own).as_deref(), Some("type=volume,target=/data,volume-label=mesita/service=db"));
-        assert_eq!(shared(named), None);
+        let shared = |value: &str| {
+            let docker = json!({ "parameters": [{ "key": "mount", "value": value }] });
+            let task =
+                definition(&json!({ "id": "/a", "container": { "docker": docker } }), 1, Vec::new(), &[]);
+            task["container"]["docker"]["parameters"][0]["value"].clone()
+        };
+        assert_eq!(shared(own), "type=volume,target=/data,volume-label=mesita/service=db");
+        assert_eq!(shared(named), named);
     }
 
     #[test]

@@ -2,22 +2,18 @@
 
 use std::time::Duration;
 
-use mesita_api::jobs::{Missed, Overlap, Period, Schedule};
+use mesita_api::cron::Timetable;
+use mesita_api::jobs::{MAX_RETRIES, Missed, Overlap, Period, Schedule};
 
 use crate::reader::cursor::{Cursor, Fields};
+use crate::reader::units;
 
 /// Reads a cron expression, or a mapping with one and the rules for its runs.
 pub(super) fn schedule(cursor: &Cursor<'_>) -> Option<Schedule> {
-    let schedule = if cursor.is_mapping() {
-        cursor.fields(rules).flatten()?
-    } else {
-        Schedule { cron: cursor.text()?, ..Schedule::default() }
-    };
-    if let Err(problem) = schedule.timetable() {
-        cursor.invalid(&format!("a schedule, but {problem}"));
-        return None;
+    if cursor.is_mapping() {
+        return cursor.fields(rules).flatten();
     }
-    Some(schedule)
+    Some(Schedule { cron: cron(cursor)?, ..Schedule::default() })
 }
 
 fn rules(fields: &mut Fields<'_>) -> Option<Schedule> {
@@ -28,15 +24,34 @@ fn rules(fields: &mut Fields<'_>) -> Option<Schedule> {
         ("allow", Overlap::Allow),
     ];
     let misses = [("run", Missed::Run), ("skip", Missed::Skip)];
-    let period = |cursor: &Cursor<'_>| cursor.duration_ms().map(Duration::from_millis).map(Period);
+    let period = |milliseconds| Period(Duration::from_millis(milliseconds));
     let rules = Schedule {
         cron: String::new(),
-        time_zone: fields.text("time_zone"),
+        time_zone: fields.non_empty("time_zone").and_then(|cursor| time_zone(&cursor)),
         overlap: fields.read("overlap", |cursor| cursor.choice(&overlaps)).unwrap_or_default(),
         missed: fields.read("missed", |cursor| cursor.choice(&misses)).unwrap_or_default(),
-        timeout: fields.read("timeout", period),
-        retries: fields.read("retries", |cursor| cursor.integer("a number of retries")).unwrap_or_default(),
-        retry_delay: fields.read("retry_delay", period),
+        timeout: fields.read("timeout", timeout_ms).map(period),
+        retries: fields.read("retries", retries).unwrap_or_default(),
+        retry_delay: fields.read("retry_delay", Cursor::duration_ms).map(period),
     };
-    Some(Schedule { cron: fields.required("cron")?.text()?, ..rules })
+    Some(Schedule { cron: cron(&fields.required("cron")?)?, ..rules })
+}
+
+fn cron(cursor: &Cursor<'_>) -> Option<String> {
+    let expected = "a cron expression for a time that exists, such as \"30 3 * * *\" or \"@daily\"";
+    cursor.parsed(expected, |text| Timetable::new(text, "UTC").is_ok().then(|| text.to_owned()))
+}
+
+fn time_zone(cursor: &Cursor<'_>) -> Option<String> {
+    let expected = "a time zone such as Europe/Berlin or UTC";
+    cursor.parsed(expected, |text| Timetable::new("@daily", text).is_ok().then(|| text.to_owned()))
+}
+
+fn timeout_ms(cursor: &Cursor<'_>) -> Option<u64> {
+    cursor.parsed("a duration above 0, such as 30m", |text| units::duration_ms(text).filter(|time| *time > 0))
+}
+
+fn retries(cursor: &Cursor<'_>) -> Option<u32> {
+    let expected = format!("a number from 0 to {MAX_RETRIES}");
+    cursor.parsed(&expected, |text| text.parse().ok().filter(|retries| *retries <= MAX_RETRIES))
 }
