@@ -227,8 +227,10 @@ fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
     });
     let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
         .map(|kind| format!("{kind}_temp_path {here}/{kind};"));
+    // Started by root, nginx would look for a group that some systems lack.
+    let user = if nix::unistd::geteuid().is_root() { "user root root;" } else { "" };
     let nginx = format!(
-        "daemon off; worker_processes auto; pid {here}/nginx.pid; events {{}}
+        "{user} daemon off; worker_processes auto; pid {here}/nginx.pid; events {{}}
         http {{
             access_log off; keepalive_requests 1000000000; {}
             upstream shop {{ server {server}; keepalive {CLIENTS}; keepalive_requests 1000000000; }}

@@ -208,12 +208,7 @@ impl RunningMaster {
         let registry = Registry::start(&mut jobs, store, registry_config, others, Arc::clone(clock)).await;
         let registry = registry.map_err(|error| explain(error, &root, copies))?;
         keep_address(config, &root)?;
-        if let Some(settings) = config.snapshots.filter(|_| !environment.data.is_ephemeral()) {
-            let directory = environment.data.root().join("snapshots");
-            let (registry, clock) = (registry.clone(), Arc::clone(clock));
-            let schedule = Schedule { registry, directory, settings, clock };
-            jobs.spawn("snapshots", schedule.run(jobs.shutdown()));
-        }
+        start_snapshots(&mut jobs, environment, &registry, clock);
 
         let (master, diagnostics) = start_master(&mut jobs, config, &registry, clock, known_at.0, &root);
         let scheduler: Arc<dyn SchedulerApi> = Arc::clone(&master) as _;
@@ -255,6 +250,21 @@ impl RunningMaster {
             serve_apis(&mut jobs, listeners, router, environment, access.clone());
         }
         Ok(Self { jobs, registry, leader_connector, directory_source, addresses, peer, access, proxy })
+    }
+}
+
+/// Starts the job that writes snapshots of the registry, if the node keeps its data.
+fn start_snapshots(
+    jobs: &mut BackgroundJobs,
+    environment: &Environment,
+    registry: &Registry,
+    clock: &Arc<SystemClock>,
+) {
+    if let Some(settings) = environment.config.snapshots.filter(|_| !environment.data.is_ephemeral()) {
+        let directory = environment.data.root().join("snapshots");
+        let (registry, clock) = (registry.clone(), Arc::clone(clock));
+        let schedule = Schedule { registry, directory, settings, clock };
+        jobs.spawn("snapshots", schedule.run(jobs.shutdown()));
     }
 }
 

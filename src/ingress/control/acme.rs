@@ -109,7 +109,9 @@ impl AcmeClient {
         match order.poll_ready(&POLLING).await {
             Ok(OrderStatus::Ready) => drop(answers),
             Ok(_) => return Err(OrderError::Challenge(challenge_problem(&mut order).await?)),
-            Err(instant_acme::Error::Api(problem)) => return Err(OrderError::Challenge(problem.to_string())),
+            Err(instant_acme::Error::Api(problem)) if order.state().status == OrderStatus::Invalid => {
+                return Err(OrderError::Challenge(problem.to_string()));
+            }
             Err(error) => return Err(error.into()),
         }
         let key = order.finalize().await?;

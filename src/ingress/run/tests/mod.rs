@@ -34,7 +34,10 @@ async fn requests_go_to_the_ready_instances_of_the_longest_path_in_turn() {
     let proxy = TestIngress::start(|_, _| {});
     let (web, api) =
         (route(""), Route { local_name: Some("api.shop.localhost".to_owned()), ..route("/api") });
-    let [one, two, of_api, unused] = [echo().await, echo().await, echo().await, echo().await];
+    let mut ports = [echo().await, echo().await, echo().await, echo().await];
+    // Instances take turns in the order of their ids.
+    ports.sort_by_key(ToString::to_string);
+    let [one, two, of_api, unused] = ports;
     let of_other_framework = Endpoint { framework_id: "other".into(), ..task(&web, unused) };
     let of_other_app = task(&Route { app: "/thief".to_owned(), ..web.clone() }, unused);
     let not_ready = Endpoint { is_ready: false, ..task(&web, unused) };
