@@ -1,0 +1,97 @@
+# shellcheck shell=bash
+# Hosts for a script that sources this file: each has a network namespace, a host name and a Docker engine of its own. They
+# reach each other and the namespace `client`, and nothing else. Needs root, and the variables `work` and `program`.
+: "${work:?}" "${program:?}"
+prefix=mesita-$$
+declare -A address
+namespaces=()
+
+# in_namespace NAME COMMAND…; `ip netns exec` would hide the control groups from the engine.
+in_namespace() { nsenter "--net=/run/netns/$prefix-$1" "${@:2}"; }
+
+# on HOST COMMAND…
+on() {
+    # shellcheck disable=SC2016 # The inner shell expands these.
+    in_namespace "$1" unshare --uts sh -c 'hostname "$0"; exec "$@"' "$1" \
+        env -u XDG_CONFIG_HOME -u XDG_STATE_HOME -u XDG_RUNTIME_DIR -u MESITA_ADDR \
+        HOME="$work/$1" DOCKER_HOST="unix://$work/$1/docker.sock" "${@:2}"
+}
+
+# wait_until WHAT COMMAND…
+wait_until() {
+    local deadline=$((SECONDS + 120))
+    until "${@:2}" >/dev/null 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || { echo "waited in vain for $1" >&2; exit 1; }
+        sleep 0.2
+    done
+}
+
+add_namespace() {
+    ip netns add "$prefix-$1"
+    namespaces+=("$1")
+    ip -n "$prefix-$1" link set lo up
+}
+
+# connect NAME: a namespace with a cable to the switch.
+connect() {
+    if [ "${#namespaces[@]}" -eq 0 ]; then
+        add_namespace switch
+        ip -n "$prefix-switch" link add switch up type bridge
+    fi
+    address[$1]=10.99.0.${#namespaces[@]}
+    add_namespace "$1"
+    ip -n "$prefix-switch" link add "$1" up master switch type veth peer name eth0 netns "$prefix-$1"
+    ip -n "$prefix-$1" address add "${address[$1]}/24" dev eth0
+    ip -n "$prefix-$1" link set eth0 up
+}
+
+# add_host NAME: with the storage driver of this machine's engine.
+add_host() {
+    local folder=$work/$1
+    connect "$1"
+    mkdir -p "$folder/.config/mesita"
+    printf '[dns]\nforward = []\n' >"$folder/.config/mesita/config.toml"
+    echo '{}' >"$folder/daemon.json"
+    on "$1" setsid --fork dockerd --config-file "$folder/daemon.json" --storage-driver "$(docker info --format '{{.Driver}}')" \
+        --data-root "$folder/docker" --exec-root "$folder/exec" --pidfile "$folder/docker.pid" \
+        --host "unix://$folder/docker.sock" >"$folder/docker.log" 2>&1 </dev/null
+    wait_until "the engine of $1" on "$1" docker version
+}
+
+# start_node HOST ARGUMENTS…
+start_node() {
+    # shellcheck disable=SC2016 # The inner shell expands these.
+    on "$1" setsid --fork sh -c 'echo $$ >"$HOME/node.pid"; exec "$@"' sh \
+        "$program" node --data-dir "$work/$1/data" "${@:2}" >>"$work/$1/node.log" 2>&1 </dev/null
+    wait_until "the node of $1" on "$1" "$program" cluster status
+}
+
+has_ended() { [ ! -e "/proc/$1" ] || grep -q '^State:.Z' "/proc/$1/status"; }
+
+stop_node() {
+    local pid
+    pid=$(<"$work/$1/node.pid")
+    kill "$pid"
+    wait_until "the end of the node of $1" has_ended "$pid"
+}
+
+# power_off NAME: pulls the cable, and kills the processes of the namespace and of its containers.
+power_off() {
+    local pids
+    ip -n "$prefix-$1" link set eth0 down 2>/dev/null || true
+    mapfile -t pids < <(
+        ip netns pids "$prefix-$1"
+        find "$work/$1/exec" -name init.pid -exec awk 1 {} + -delete 2>/dev/null
+    )
+    # Some have ended by now.
+    kill -9 "${pids[@]}" 2>/dev/null || true
+}
+
+remove_hosts() {
+    local name
+    for name in "${namespaces[@]}"; do
+        power_off "$name"
+        ip netns delete "$prefix-$name"
+    done
+    awk -v below="$work/" 'index($2, below) == 1 { print $2 }' /proc/mounts | sort -r | xargs -r umount --lazy
+}
