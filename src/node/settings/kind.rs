@@ -199,7 +199,7 @@ impl Kind {
                     Self::Endpoint => endpoint(text).is_some(),
                     Self::Domain => text.split('.').all(is_label),
                     // `config show` would print a password in the URL.
-                    Self::Target => !text.is_empty() && !text.contains('@'),
+                    Self::Target => is_target(text),
                     Self::Choice(words) => words.contains(&text),
                     Self::Resources => {
                         Resources::parse(text).map_err(|error| noted(error.to_string())).is_ok()
@@ -342,4 +342,12 @@ fn is_label(text: &str) -> bool {
 /// Parses `IP` or `IP:PORT`. Without a port, `port` applies.
 pub(super) fn with_port(text: &str, port: u16) -> Option<SocketAddr> {
     text.parse().ok().or_else(|| Some(SocketAddr::new(text.parse().ok()?, port)))
+}
+
+/// Whether a text can be the address of a cluster. Only SSH takes a user, and nothing takes a password.
+fn is_target(text: &str) -> bool {
+    match text.rsplit_once('@') {
+        Some((login, _)) => login.strip_prefix("ssh://").is_some_and(|user| !user.contains(':')),
+        None => !text.is_empty(),
+    }
 }
