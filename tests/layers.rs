@@ -37,6 +37,7 @@ const PURE: &[&str] = &[
     "faults/core",
     "network/discovery/core",
     "network/proxy/core",
+    "ingress/core",
     "dns/core",
     "node/settings",
     "cli/output/plot",
