@@ -23,9 +23,8 @@ fn reap(data: &Path, more: &[&str]) -> (Vec<String>, String) {
 /// Counts the processes that run below a directory: tasks in their sandboxes, and their launcher.
 fn processes_below(data: &Path) -> usize {
     let entries = std::fs::read_dir("/proc").expect("/proc").flatten();
-    entries
-        .filter(|entry| std::fs::read_link(entry.path().join("cwd")).is_ok_and(|at| at.starts_with(data)))
-        .count()
+    let counts = |at: std::path::PathBuf| at.starts_with(data) && !at.ends_with("data-plane");
+    entries.filter(|entry| std::fs::read_link(entry.path().join("cwd")).is_ok_and(counts)).count()
 }
 
 fn deploy(node: &Node, app: &Value) {
