@@ -8,7 +8,7 @@ use crate::reader::tests::read;
 /// The labels of the ingress that a service with these keys gets, without their prefix, or its problems.
 fn labels(keys: &str) -> Result<String, String> {
     let text = format!("name: shop\nservices: {{web: {{image: x, {keys}}}}}");
-    let loaded = read(&[("compose.yaml", &text)]).map_err(|problems| problems.to_string())?;
+    let loaded = read(&[("compose.yaml", &text)])?;
     let mapped = apps(&loaded.project, &BTreeMap::new(), &Options { state_directory: "/state".into() });
     let mapped = mapped.map_err(|problems| problems[0].to_string())?;
     let labels = mapped.apps[0].labels.iter();

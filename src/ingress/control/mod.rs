@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use mesita_api::config::IngressConfig;
+use mesita_api::config::{HTTP_PORT, HTTPS_PORT, IngressConfig, IngressListen};
 use mesita_api::ingress::IngressState;
 use mesita_api::marathon::MarathonError;
 use mesita_base::backoff::Backoff;
@@ -169,6 +169,7 @@ impl Controller {
             certificates: &self.certificates.usable,
             acme: self.config.acme.as_ref().map(|acme| acme.directory.as_str()),
             has_local_names: self.config.has_local_names,
+            has_default_ports: self.config.http.iter().chain(&self.config.https).any(is_default),
             now,
         });
         plan.problems.extend(self.certificates.problems());
@@ -217,6 +218,12 @@ impl Controller {
             }
         }
     }
+}
+
+/// Whether a listener has an address at which an app may expect to be.
+fn is_default(listen: &IngressListen) -> bool {
+    [HTTP_PORT, HTTPS_PORT].contains(&listen.address.port())
+        && (listen.address.ip().is_unspecified() || listen.fallback_port.is_some())
 }
 
 impl SecretStore {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use mesita_api::config::{HTTP_PORT, HTTPS_PORT};
 use mesita_api::ingress::labels::{self, Backend, BackendPort};
 use mesita_api::ingress::{Certificate, IngressState, Route};
 use mesita_api::task_labels::ONE_OFF;
@@ -24,6 +25,8 @@ pub(crate) struct AppRoutes {
     state: State,
     /// Only the apps that have a label of the ingress in some version. The versions are in the order of time.
     apps: BTreeMap<String, BTreeMap<i64, VersionRoutes>>,
+    /// The apps that need port 80 or 443 of their machines. `None` while no app has routes, which saves reading them all.
+    other_proxies: Option<BTreeSet<String>>,
 }
 
 /// What a version of an app asks for.
@@ -48,6 +51,8 @@ pub(crate) struct Inputs<'a> {
     /// The directory of the ACME server, if there is one.
     pub(crate) acme: Option<&'a str>,
     pub(crate) has_local_names: bool,
+    /// Whether the ingress would take port 80 or 443 of all addresses, or of loopback in `dev`.
+    pub(crate) has_default_ports: bool,
     pub(crate) now: Timestamp,
 }
 
@@ -74,11 +79,19 @@ impl AppRoutes {
     /// Follows a change of the apps.
     pub(crate) fn update(&mut self, state: &State) {
         for (id, _, entry) in self.state.apps().changes(state.apps()) {
+            if let Some(proxies) = &mut self.other_proxies {
+                proxies.remove(id);
+                proxies.extend(entry.is_some_and(|entry| is_proxy(&entry.current)).then(|| id.clone()));
+            }
             let known = self.apps.remove(id).unwrap_or_default();
             let versions = entry.map(|entry| read_versions(entry, &known)).unwrap_or_default();
             if versions.values().any(|version| !version.backends.is_empty() || !version.problems.is_empty()) {
                 self.apps.insert(id.clone(), versions);
             }
+        }
+        if self.other_proxies.is_none() && !self.apps.is_empty() {
+            let proxies = state.apps().iter().filter(|(_, entry)| is_proxy(&entry.current));
+            self.other_proxies = Some(proxies.map(|(id, _)| id.clone()).collect());
         }
         self.state = state.clone();
     }
@@ -86,7 +99,7 @@ impl AppRoutes {
     pub(crate) fn plan(&self, inputs: Inputs<'_>) -> Plan {
         let mut plan = Plan::default();
         let mut used = BTreeSet::new();
-        for (mut route, redirects) in self.routes(inputs.has_local_names, &mut plan.problems) {
+        for (mut route, redirects) in self.routes(inputs, &mut plan.problems) {
             let found = best_certificate(&route.host, inputs);
             used.extend(found.map(|(secret, _)| secret));
             let is_current = |(secret, stored): (&String, &StoredCertificate), directory| match is_own(secret)
@@ -116,7 +129,9 @@ impl AppRoutes {
 
     /// The routes, each with what its labels say about redirects. Of two apps that ask for the same route, the one
     /// that has asked for longer keeps it.
-    fn routes(&self, has_local_names: bool, problems: &mut BTreeSet<String>) -> Vec<(Route, Option<bool>)> {
+    fn routes(&self, inputs: Inputs<'_>, problems: &mut BTreeSet<String>) -> Vec<(Route, Option<bool>)> {
+        let has_local_names = inputs.has_local_names;
+        let other_proxy = self.other_proxies.iter().flatten().next().filter(|_| inputs.has_default_ports);
         let mut claims = Vec::new();
         for (app, versions) in &self.apps {
             let local_name = format!("{}.localhost", ids::reversed(app));
@@ -124,6 +139,9 @@ impl AppRoutes {
                 problems
                     .extend(version.problems.iter().map(|problem| format!("the app {app} has {problem}")));
                 for (backend, (host, path)) in with_routes(version) {
+                    if other_proxy.is_some_and(|proxy| leaves_to(proxy, backend, problems)) {
+                        continue;
+                    }
                     let has_it =
                         |other: &VersionRoutes| with_routes(other).any(|(_, route)| route == (host, path));
                     let earlier = versions.range(..time).rev().take_while(|(_, other)| has_it(other));
@@ -212,6 +230,30 @@ impl Plan {
 /// The beginning of the ids of an app's instances and tasks.
 pub(crate) fn task_prefix(app: &str) -> String {
     format!("{}.instance-", ids::safe(app))
+}
+
+/// Whether an app serves HTTP or HTTPS at the ports of its machine. marathon-lb often does without declaring them.
+fn is_proxy(version: &AppVersion) -> bool {
+    let Ok(spec) = AppSpec::of_version(version) else { return false };
+    let docker = spec.definition.container.as_ref().and_then(|container| container.docker.as_ref());
+    let has_port =
+        spec.fixed_ports().any(|port| [HTTP_PORT, HTTPS_PORT].map(u32::from).contains(&port.number));
+    spec.definition.instances > 0
+        && (has_port || docker.is_some_and(|docker| docker.image.contains("marathon-lb")))
+}
+
+/// Whether the routes of a backend belong to another proxy, which the ingress must not displace. A label with the number
+/// of a port, which every rule of a compose file becomes, can only be meant for the ingress.
+fn leaves_to(proxy: &str, backend: &Backend, problems: &mut BTreeSet<String>) -> bool {
+    let is_left = matches!(backend.port, BackendPort::Index(_));
+    let consequence = match is_left {
+        true => "so the ingress leaves the routes of marathon-lb's labels to it",
+        false => "and so does the ingress for its routes; on each machine, only the first gets the port",
+    };
+    problems.insert(format!(
+        "the app {proxy} needs port 80 or 443, {consequence}. To run both, set ingress.http_addr and ingress.https_addr to other ports"
+    ));
+    is_left
 }
 
 fn with_routes(version: &VersionRoutes) -> impl Iterator<Item = (&Backend, (&str, &str))> {

@@ -27,6 +27,7 @@ struct Cluster {
     routes: AppRoutes,
     certificates: BTreeMap<String, StoredCertificate>,
     version_ns: i64,
+    has_other_ports: bool,
 }
 
 impl Cluster {
@@ -43,8 +44,12 @@ impl Cluster {
     }
 
     fn deploy(&mut self, id: &str, labels: &Value) {
+        self.put(id, &json!({ "id": id, "cmd": "serve", "labels": labels }));
+    }
+
+    fn put(&mut self, id: &str, app: &Value) {
         self.version_ns += 1;
-        let app = read(&json!({ "id": id, "cmd": "serve", "labels": labels }), UnknownKeys::Refuse).unwrap();
+        let app = read(app, UnknownKeys::Refuse).unwrap();
         let (id, definition) = (id.to_owned(), serde_json::to_vec(&app).unwrap());
         self.change(
             vec![AppVersion { id, version_ns: self.version_ns, definition, ..Default::default() }],
@@ -59,7 +64,13 @@ impl Cluster {
 
     fn plan(&self, acme: Option<&str>, year: u32) -> Plan {
         let now = Timestamp::parse_rfc3339(&format!("{year}-06-01T00:00:00Z")).unwrap();
-        self.routes.plan(Inputs { certificates: &self.certificates, acme, has_local_names: false, now })
+        self.routes.plan(Inputs {
+            certificates: &self.certificates,
+            acme,
+            has_local_names: false,
+            has_default_ports: !self.has_other_ports,
+            now,
+        })
     }
 
     fn routes(&self) -> Vec<String> {
@@ -112,6 +123,30 @@ fn a_former_route_stays_while_an_instance_serves_it() {
     assert_eq!(cluster.routes(), ["old.example /web", "new.example /web"]);
     cluster.apply(Command::Forget { instance_id });
     assert_eq!(cluster.routes(), ["new.example /web"]);
+}
+
+#[test]
+fn the_ingress_does_not_displace_a_proxy_that_serves_the_same_labels() {
+    let container = json!({ "type": "DOCKER", "docker": { "image": "mesosphere/marathon-lb:v1.14.2" } });
+    for mut proxy in [
+        json!({ "id": "/lb", "container": container }),
+        json!({ "id": "/lb", "cmd": "nginx", "requirePorts": true, "portDefinitions": [{ "port": 443 }] }),
+    ] {
+        let mut cluster = Cluster::default();
+        cluster.put("/lb", &proxy);
+        cluster.deploy("/web", &host("a.example"));
+        let plan = cluster.plan(Some(ACME), 2030);
+        assert!(plan.state.routes.is_empty() && plan.orders.is_empty(), "{plan:?}");
+        assert!(plan.problems.first().unwrap().starts_with("the app /lb needs port 80 or 443"));
+        cluster.has_other_ports = true;
+        assert_eq!(cluster.routes(), ["a.example /web"]);
+        cluster.has_other_ports = false;
+        cluster.deploy("/new", &json!({ "HAPROXY_0_VHOST": "b.example", "HAPROXY_0_BACKEND_PORT": "80" }));
+        assert_eq!(cluster.routes(), ["b.example /new"]);
+        proxy["instances"] = json!(0);
+        cluster.put("/lb", &proxy);
+        assert_eq!(cluster.routes(), ["a.example /web", "b.example /new"]);
+    }
 }
 
 #[test]
