@@ -4,14 +4,22 @@ use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
 use crate::nodes::{Node, agent_node, cli, token};
-use crate::support::{signal_process, wait_for};
+use crate::support::{request, signal_process, wait_for};
 
 /// The nodes that run instances of a service, in order.
 fn nodes_of(asked: &Node, service: &str) -> Vec<String> {
-    let listed: Value = serde_json::from_str(&cli(asked, &["ps", service, "--json"]).1).unwrap_or_default();
-    let instances = listed["instances"].as_array().into_iter().flatten();
-    let running = instances.filter(|instance| instance["state"] == "TASK_RUNNING");
-    let mut names: Vec<String> = running.filter_map(|one| Some(one["node"].as_str()?.to_owned())).collect();
+    let read = |path: &str| {
+        let (_, body) = request(&asked.master(), "GET", path, &[], b"");
+        serde_json::from_slice::<Value>(&body).unwrap_or_default()
+    };
+    let (tasks, agents) = (read(&format!("/v2/apps/{service}/tasks")), read("/slaves"));
+    let running =
+        tasks["tasks"].as_array().into_iter().flatten().filter(|task| task["state"] == "TASK_RUNNING");
+    let name = |task: &Value| {
+        let agent = agents["slaves"].as_array()?.iter().find(|agent| agent["id"] == task["slaveId"])?;
+        Some(agent["attributes"]["node.hostname"].as_str()?.to_owned())
+    };
+    let mut names: Vec<String> = running.filter_map(name).collect();
     names.sort();
     names
 }
@@ -52,6 +60,7 @@ fn services_follow_their_placement_and_leave_a_drained_node_after_their_replacem
         app("pinned", json!({ "constraints": ["node.labels.disk == ssd", "node.role == worker"] })),
     ]));
     assert_eq!([nodes_of(&first, "all"), nodes_of(&first, "pinned")], [vec!["one", "two"], vec!["two"]]);
+    assert!(says(&["ps", "all"]).contains(" two "));
 
     assert!(says(&["cluster", "drain", "one", "--wait"]).starts_with("one is drained"));
     deploy(json!([app("web", json!({}))]));

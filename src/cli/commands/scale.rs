@@ -35,8 +35,15 @@ pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -
     let service = lookup::find(&services, name, Purpose::Change).await?.service;
     let change = services.scale(&service, instances, arguments.force).await?;
     let ids = vec![service.id.clone()];
+    let mut instances = u64::from(instances);
     if !arguments.no_wait {
         wait::settled(&services, &change, arguments.timeout, &printer).await?;
+        let reached = lookup::find(&services, &service.id, Purpose::Show).await?.service.instances;
+        if std::mem::replace(&mut instances, reached) != reached {
+            printer.note(
+                "the service is global and has one instance on each node, or another client has scaled it",
+            );
+        }
     }
     let name = service.short_name(services.project());
     let lines = vec![format!("scaled {name} from {} to {instances}", service.instances)];

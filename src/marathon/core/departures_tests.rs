@@ -278,7 +278,7 @@ fn a_cancelled_drain_keeps_the_instance_that_serves() {
 #[test]
 fn a_one_off_task_finishes_on_a_drained_node_and_does_not_run_twice() {
     let labels = json!({ "labels": { "mesita/one-off": "true", "mesita/restart": "no" } });
-    let mut nodes = Nodes::running(&[app("/task", 1, labels)]);
+    let mut nodes = Nodes::running(&[service("/task", 1, &json!({ "global": true }), labels)]);
     nodes.drain(&nodes.hosts("/task"));
     assert_eq!((nodes.launch().len(), nodes.end_killed().len(), nodes.take_drains()), (0, 0, 0));
     let task = nodes.script.tasks().remove(0);

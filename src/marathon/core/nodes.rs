@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesita_api::agent_names::{machine_name, node_name};
+use mesita_api::task_labels::ONE_OFF;
 use mesita_api::v1;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{AppSpec, Constraint};
@@ -97,6 +98,8 @@ impl Nodes {
             return Arc::clone(stored);
         }
         let mut app = stored.placed();
+        // A one-off task may have the labels of its service.
+        app.is_global &= !app.definition.labels.contains_key(ONE_OFF);
         if app.is_global && app.instances() > 0 {
             let is_eligible =
                 |agent: &&KnownAgent| agent.keeps_instances() && agent.violated_constraint(&app).is_none();

@@ -158,7 +158,8 @@ pub fn placement_failure_alone(app: &AppSpec, agents: &[&v1::AgentInfo]) -> Opti
     let on_nodes = (has_nodes && app.deploy.places() && !app.is_placed()).then(|| app.placed());
     let app = on_nodes.as_ref().unwrap_or(app);
     let mut placed: Vec<Instance> = Vec::new();
-    while placed.len() < app.instances().min(MAX_PLACED) {
+    // A global service needs only one node.
+    while placed.len() < app.instances().min(if app.is_global { 1 } else { MAX_PLACED }) {
         let mut refusals = Vec::new();
         let place = agents.iter().find(|agent| {
             let problem = refusal(app, agent, &placed, &[]);

@@ -149,7 +149,9 @@ impl Services {
             let time = Timestamp::from_nanos(failure.time_ns);
             reasons.push(format!(
                 "the last failure: {} on {} at {time}: {}",
-                failure.state, failure.host, failure.message
+                failure.state,
+                self.nodes.name(&failure.host),
+                failure.message
             ));
         }
         reasons

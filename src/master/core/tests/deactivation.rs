@@ -245,7 +245,7 @@ fn an_agent_that_waits_for_its_services_gets_no_order_until_they_have_moved() {
     let agent = env.agent("one", "cpus:1");
     env.say(agent.link, from_agent::Message::Draining(agent_protocol::Draining { waits_ms: Some(1_000) }));
     env.silence();
-    let stored = Registry::decode(&env.registry.encode()).expect("our own bytes");
+    let stored = Registry::restore(&env.registry.snapshot()).expect("our own bytes");
     let until = env.now.wall.after(Duration::from_secs(1));
     let deactivation = stored.agent(&agent.id).and_then(|entry| entry.deactivation);
     assert_eq!(deactivation, Some(Deactivation::MovesServices { until }));
