@@ -123,12 +123,7 @@ impl Node {
         };
         let agents = start_agents(&mut jobs, environment_of_agents, &environment).await?;
         traffic.follow_recovery(&mut jobs, &agents);
-        if masters.is_empty() {
-            data.write_owner(outlives)?;
-        }
-        if outlives {
-            jobs.spawn("leftovers", end_orphaned_tasks(data.root().to_owned()));
-        }
+        complete_claim(&mut jobs, &data, masters.is_empty(), outlives)?;
 
         let dns = dns.start(&mut jobs, &environment.directory, traffic.names.clone());
         let advertise = environment.config.advertise.as_ref();
@@ -504,6 +499,23 @@ fn claim_data(environment: &master::Environment, outlives: bool) -> Result<(), S
     {
         let file = own_cluster.token_file();
         tracing::warn!(file = %file.display(), %error, "callers in containers cannot use a token");
+    }
+    Ok(())
+}
+
+/// Claims the data directory of a node without masters, whose only stores are those of its agents. Then ends the tasks
+/// that an earlier node has left there.
+fn complete_claim(
+    jobs: &mut BackgroundJobs,
+    data: &Data,
+    is_unclaimed: bool,
+    outlives: bool,
+) -> Result<(), StartError> {
+    if is_unclaimed {
+        data.write_owner(outlives)?;
+    }
+    if outlives {
+        jobs.spawn("leftovers", end_orphaned_tasks(data.root().to_owned()));
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ impl Location {
 
     /// A program is known by its file, because builds of one version can differ.
     fn fingerprint(&self) -> io::Result<String> {
-        let file = std::fs::metadata("/proc/self/exe").or_else(|_| std::fs::metadata(&self.program))?;
+        let file = std::fs::metadata(&self.program)?;
         let program = (env!("CARGO_PKG_VERSION"), file.ino(), file.len(), file.mtime(), file.mtime_nsec());
         let all = serde_json::to_vec(&(program, self.credentials.name().to_string(), &self.settings))?;
         Ok(hex(digest(&SHA256, &all).as_ref()))

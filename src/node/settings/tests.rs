@@ -3,7 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mesita_api::config::{Advertise, DataDir, DnsConfig, Listen, NodeConfig, Snapshots};
+use mesita_api::config::{
+    Advertise, DataDir, DnsConfig, IngressConfig, IngressListen, Listen, NodeConfig, Snapshots,
+};
 
 use super::layers::Settings;
 use super::*;
@@ -14,6 +16,14 @@ fn layers(files: &[(Layer, &str, &str)]) -> Layers {
         layers.add_file(*layer, path, text).unwrap_or_else(|problem| panic!("{problem}"));
     }
     layers
+}
+
+/// What `dev` has without settings. Unlike a cluster in a test, its ingress asks for the usual ports.
+fn default_of_dev() -> NodeConfig {
+    let listen =
+        |at: &str, fallback| Some(IngressListen { address: address(at), fallback_port: Some(fallback) });
+    let (http, https) = (listen("127.0.0.1:80", 8880), listen("127.0.0.1:443", 8443));
+    NodeConfig { ingress: IngressConfig { http, https, ..IngressConfig::default() }, ..NodeConfig::local() }
 }
 
 fn problem(text: &str) -> Problem {
@@ -54,7 +64,7 @@ fn defaults_in_the_key_table_match_the_node_config() {
         assert_eq!(set, unset, "{command:?}");
     }
     let dev = node_config(&Settings::none(NodeCommand::Dev)).expect("valid");
-    assert_eq!(dev, NodeConfig::local());
+    assert_eq!(dev, default_of_dev());
 }
 
 #[test]
@@ -117,7 +127,7 @@ fn dev_ignores_system_settings_for_the_node_of_this_machine() {
     let text = "roles = [\"agent\"]\ndata_dir = \"/var/lib/m\"\ninsecure = true\nstop_grace = \"1s\"\n[master]\naddr = \"10.0.0.1:5050\"\n[dev]\nagents = 2";
     let all = layers(&[(Layer::System, "/etc/mesita/mesita.toml", text)]);
     let dev = node_config(&all.effective(NodeCommand::Dev)).expect("valid");
-    let expected = NodeConfig { agents: 2, stop_grace: Duration::from_secs(1), ..NodeConfig::local() };
+    let expected = NodeConfig { agents: 2, stop_grace: Duration::from_secs(1), ..default_of_dev() };
     assert_eq!(dev, expected);
     let node = node_config(&all.effective(NodeCommand::Node)).expect("valid");
     assert_eq!((node.masters, node.agents), (0, 1));
@@ -129,41 +139,48 @@ fn dev_ignores_system_settings_for_the_node_of_this_machine() {
     assert_eq!((dev.master.address, dev.masters), (address("10.0.0.1:5050"), 1));
 }
 
+const EVERY_KEY: &str = r#"
+    roles = ["agent", "master", "agent"]
+    data_dir = "/data"
+    advertise = "node1.example.com:5055"
+    hostnames = ["a.example.com", "b.example.com"]
+    insecure = true
+    stop_grace = "1m"
+    name = "db-1"
+    [ingress]
+    http_addr = "10.0.0.1:81"
+    https_addr = "off"
+    [tls]
+    addr = "0.0.0.0:6"
+    [master]
+    addr = "0.0.0.0:1"
+    election_timeout = "2s"
+    agent_unreachable_after = "75s"
+    agent_reregister_timeout = "5m"
+    [agent]
+    addr = "127.0.0.1:2"
+    resources = "cpus:2;mem:64"
+    attributes = "rack:r1"
+    fault_domain = "eu/a"
+    gc_delay = "2d"
+    log_file_mib = 3
+    older_log_files = 0
+    [marathon]
+    addr = "127.0.0.1:3"
+    [dns]
+    addr = "127.0.0.1:5"
+    domain = "Cluster.example"
+    forward = ["10.0.0.53", "[::1]:54"]
+    [peer]
+    addr = "0.0.0.0:4"
+    [snapshots]
+    every = "2h"
+    keep = 3
+"#;
+
 #[test]
 fn every_key_reaches_the_node_config() {
-    let text = r#"
-        roles = ["agent", "master", "agent"]
-        data_dir = "/data"
-        advertise = "node1.example.com:5055"
-        hostnames = ["a.example.com", "b.example.com"]
-        insecure = true
-        stop_grace = "1m"
-        [master]
-        addr = "0.0.0.0:1"
-        election_timeout = "2s"
-        agent_unreachable_after = "75s"
-        agent_reregister_timeout = "5m"
-        [agent]
-        addr = "127.0.0.1:2"
-        resources = "cpus:2;mem:64"
-        attributes = "rack:r1"
-        fault_domain = "eu/a"
-        gc_delay = "2d"
-        log_file_mib = 3
-        older_log_files = 0
-        [marathon]
-        addr = "127.0.0.1:3"
-        [dns]
-        addr = "127.0.0.1:5"
-        domain = "Cluster.example"
-        forward = ["10.0.0.53", "[::1]:54"]
-        [peer]
-        addr = "0.0.0.0:4"
-        [snapshots]
-        every = "2h"
-        keep = 3
-    "#;
-    let all = layers(&[(Layer::Named, "f", text)]);
+    let all = layers(&[(Layer::Named, "f", EVERY_KEY)]);
     let settings = all.effective(NodeCommand::Node);
     assert_eq!(settings.address(&PEER_ADDR), Some(address("0.0.0.0:4")));
     let required = |text: &str| Listen { address: address(text), required: true };
@@ -193,6 +210,14 @@ fn every_key_reaches_the_node_config() {
         gc_delay: Duration::from_secs(172_800),
         log_file_bytes: 3 * 1024 * 1024,
         older_log_files: 0,
+        name: Some("db-1".to_owned()),
+        tls_addr: Some(address("0.0.0.0:6")),
+        ingress: IngressConfig {
+            http: Some(IngressListen { address: address("10.0.0.1:81"), fallback_port: None }),
+            https: None,
+            has_local_names: false,
+            ..IngressConfig::default()
+        },
         ..NodeConfig::local()
     };
     let mut found = node_config(&settings).expect("valid");
