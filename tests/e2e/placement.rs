@@ -41,8 +41,7 @@ fn services_follow_their_placement_and_leave_a_drained_node_after_their_replacem
     // New instances of `web` are healthy only while this file exists.
     let gate = folder.path().join("gate");
     let app = |id: &str, deploy: Value| {
-        let check =
-            json!({ "protocol": "COMMAND", "command": { "value": "test -e up" }, "intervalSeconds": 1 });
+        let check = json!({ "protocol": "COMMAND", "command": { "value": "test -e up" }, "intervalSeconds": 1, "delaySeconds": 0 });
         json!({
             "id": id, "cpus": 0.01, "mem": 1, "labels": { "mesita/deploy": deploy.to_string() },
             "cmd": format!("until test -e '{}'; do sleep 0.1; done; touch up; exec sleep 1000", gate.display()),
