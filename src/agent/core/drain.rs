@@ -7,7 +7,6 @@
 use std::time::Duration;
 
 use mesita_api::agent_protocol::{self, from_agent};
-use mesita_api::interfaces::cluster::DEFAULT_DRAIN_DEADLINE_SECONDS;
 use mesita_api::v1;
 use mesita_base::time::{Mono, Now};
 
@@ -15,8 +14,8 @@ use super::containers::{Container, KillCause};
 use super::io::Effect;
 use super::state::Agent;
 
-/// How long the service framework may take to replace its instances.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(DEFAULT_DRAIN_DEADLINE_SECONDS);
+/// How long the service framework may take to replace its instances. `mesita cluster drain` has the same default.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the tasks may take to end after the last grace period has passed.
 const TASK_END_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the frameworks may take to acknowledge the terminal updates.

@@ -9,7 +9,7 @@ use super::references::{References, Target};
 use super::{build, ingress, mounts, network, process, resources, schedule};
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
-    Condition, Dependency, IngressRule, KeyPositions, NetworkMode, PullPolicy, Restart, Service,
+    Condition, Dependency, IngressRule, KeyPositions, Mount, NetworkMode, PullPolicy, Restart, Service,
     SharedNamespace, WatchAction, WatchRule,
 };
 use crate::reader::node::Node;
@@ -27,15 +27,7 @@ pub(super) fn service(
     let deploy = deploy.unwrap_or_default();
     let restart = fields.non_empty("restart").and_then(|cursor| restart(&cursor));
     let replicas = resources::replicas(fields, &deploy);
-    let mut mounts = fields.get("volumes").map(|list| mounts::mounts(&list, references)).unwrap_or_default();
-    for mount in fields.get("tmpfs").map(|list| mounts::tmpfs(&list)).unwrap_or_default() {
-        if mounts.iter().any(|other| other.target == mount.target) {
-            let (one, other) = (format!("volumes at {}", mount.target), "tmpfs".to_owned());
-            fields.cursor.problem(ProblemKind::Conflict { one, other });
-        }
-        mounts.push(mount);
-    }
-    mounts::add_engine_socket(fields, &mut mounts);
+    let mounts = all_mounts(fields, references);
     let mut files = |key, kind, folder| {
         fields.get(key).map(|list| mounts::files(&list, kind, folder, references)).unwrap_or_default()
     };
@@ -89,6 +81,20 @@ pub(super) fn service(
         check(&service, fields);
     }
     service
+}
+
+/// Reads `volumes`, `tmpfs` and `use_api_socket`.
+fn all_mounts(fields: &mut Fields<'_>, references: &References<'_>) -> Vec<Mount> {
+    let mut mounts = fields.get("volumes").map(|list| mounts::mounts(&list, references)).unwrap_or_default();
+    for mount in fields.get("tmpfs").map(|list| mounts::tmpfs(&list)).unwrap_or_default() {
+        if mounts.iter().any(|other| other.target == mount.target) {
+            let (one, other) = (format!("volumes at {}", mount.target), "tmpfs".to_owned());
+            fields.cursor.problem(ProblemKind::Conflict { one, other });
+        }
+        mounts.push(mount);
+    }
+    mounts::add_engine_socket(fields, &mut mounts);
+    mounts
 }
 
 /// Reads `x-mesita`, which has the keys that the Compose Specification lacks.
