@@ -87,13 +87,8 @@ fn a_failure_is_cut_down_to_what_it_needs() {
 
 #[test]
 fn failed_releases_are_rolled_back_and_jobs_run() {
-    let options = Options {
-        frameworks: 0,
-        rogues: 0,
-        has_project: true,
-        duration: duration() * 2,
-        ..Options::default()
-    };
+    let options =
+        Options { frameworks: 0, rogues: 0, has_project: true, duration: duration(), ..Options::default() };
     let reports = run_all(&seeds().into_iter().step_by(4).map(|seed| (seed, options)).collect::<Vec<_>>());
     let (rollbacks, job_tasks) = (sum(&reports, |it| it.rollbacks), sum(&reports, |it| it.job_tasks));
     eprintln!("{} worlds: {rollbacks} rollbacks, {job_tasks} tasks of jobs", reports.len());

@@ -176,8 +176,8 @@ pub(crate) enum Command {
     Debug(DebugCommand),
     /// Run one node of a cluster that spans several machines: a master, an agent or both.
     ///
-    /// SIGINT and SIGTERM stop the node and leave its tasks running. SIGUSR1 drains the node: its tasks end, its
-    /// agent leaves the cluster, and the node stops.
+    /// SIGINT and SIGTERM stop the node and leave its tasks running. SIGUSR1 drains the node: its services move
+    /// to other nodes, its agent leaves the cluster, and the node stops.
     Node(NodeArgs),
     /// Manage the nodes, tokens and snapshots of a cluster.
     Cluster {

@@ -18,7 +18,8 @@ use mesita_consensus::core as consensus;
 use mesita_marathon::core::{self as service, Services};
 use mesita_master::core::{self as master, ConnId, LinkId, Master, ReplyId};
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, MasterEntry, Reply, State, VERSION,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, MasterEntry, RECORDS_PROJECTS, Reply, State,
+    VERSION,
 };
 use slog::{Discard, Logger, o};
 
@@ -255,7 +256,7 @@ impl Process {
             RequestedChange::Apps { apps, upgrade } => clients::plan(state, deployment, &apps, upgrade, now),
             RequestedChange::Project(change) => match term
                 .services
-                .plan_release(state, PROJECT, &change, deployment, now.wall)
+                .plan_release(state, PROJECT, &change, "client", deployment, now.wall)
             {
                 Ok(planned) => planned.plan,
                 // The project does not exist, or is being deleted.
@@ -357,6 +358,7 @@ impl Process {
                 let mut effects = Vec::new();
                 term.services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
                 term.services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
+                term.services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
                 term.services.handle(*input, now, &mut effects);
                 self.perform_services(effects, now);
             }
@@ -464,6 +466,7 @@ impl Process {
         let mut services = Services::new(Arc::clone(self.state.service()), self.rng.bits());
         services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
         services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
+        services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
         self.term = Some(Term { number, master, services, stream: None });
         out.push(Output::Leads { term: number });
         if self.state.cluster_id().is_empty() {
@@ -550,6 +553,8 @@ impl Process {
                     let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
+                // The framework of the simulator does not learn of drains.
+                Effect::DrainAgent { .. } => {}
                 // No client of the simulator reads events.
                 Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
                 // A node of the simulator refuses damaged data, so every definition that it has is valid.

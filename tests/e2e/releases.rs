@@ -4,11 +4,33 @@ use serde_json::{Value, json};
 
 use crate::browser::Browser;
 use crate::compose_folder::ComposeFolder;
+use crate::engine::engine;
 use crate::support::{Dev, wait_for};
+
+/// Removes the images that a test has built, which lose their name with each build.
+#[derive(Default)]
+struct BuiltImages(Vec<Value>);
+
+impl BuiltImages {
+    fn add(&mut self, name: &str) {
+        self.0.push(engine("GET", &format!("/images/{name}/json"), b"").1["Id"].take());
+    }
+}
+
+impl Drop for BuiltImages {
+    fn drop(&mut self) {
+        for id in self.0.iter().filter_map(Value::as_str) {
+            engine("DELETE", &format!("/images/{id}?force=true"), b"");
+        }
+    }
+}
 
 #[test]
 fn a_failed_release_rolls_back_and_a_user_returns_to_an_earlier_image() {
+    // Dropped last, when no container uses them any more.
+    let mut images = BuiltImages::default();
     let Some(shop) = ComposeFolder::new() else { return };
+    let image = format!("{}-web", shop.name);
     // Each version is built under the same name.
     let save = |script: &str, deploy: Value| {
         let dockerfile = format!("FROM {}\nCMD {}\n", shop.name, json!(["sh", "-c", script]));
@@ -19,14 +41,17 @@ fn a_failed_release_rolls_back_and_a_user_returns_to_an_earlier_image() {
     let command = || shop.containers("web").iter().map(|one| one["Args"][1].clone()).collect::<Vec<_>>();
     save("exec sleep 1001", json!({}));
     shop.says(&["up", "-d", "--build"]);
+    images.add(&image);
     save("exec sleep 1002", json!({}));
     shop.says(&["deploy", "--build"]);
+    images.add(&image);
 
     save(
         "echo no such table; exit 3",
         json!({ "update_config": { "failure_action": "rollback", "monitor": "1m" } }),
     );
     let failed = shop.run(&["deploy", "--build"]);
+    images.add(&image);
     let said = String::from_utf8_lossy(&failed.stderr);
     assert!(!failed.status.success() && said.contains("exit status 3"), "{said}");
     assert!(said.contains("no such table") && said.contains("runs as after release 2"), "{said}");
@@ -46,7 +71,6 @@ fn a_failed_release_rolls_back_and_a_user_returns_to_an_earlier_image() {
     ]);
     assert_eq!(releases.iter().map(summary).collect::<Value>(), wanted);
     assert!(releases[0]["author"].as_str().is_some_and(|author| author.contains('@')), "{listed}");
-    shop.says(&["compose", "down", "--rmi", "local"]);
 }
 
 #[test]
