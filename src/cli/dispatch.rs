@@ -137,15 +137,12 @@ async fn dispatch(
         }
         Command::Cluster { command } => {
             let node = layers.effective(NodeCommand::Node);
-            cluster::cluster(command, || any_cluster(global), &node)
-                .await
-                .and_then(|report| show(printer, &report))
+            show(printer, &cluster::cluster(command, || any_cluster(global), &node).await?)
         }
         Command::Import { command } => Box::pin(import::import(command, &target().await?, printer)).await,
         Command::Export(arguments) => export::export(&arguments, &target().await?, printer).await,
         Command::Image(command) => {
-            let report = Box::pin(image::image(command, &target().await?, printer)).await?;
-            show(printer, &report)
+            show(printer, &Box::pin(image::image(command, &target().await?, printer)).await?)
         }
         Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
