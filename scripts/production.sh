@@ -79,7 +79,6 @@ planned_changes() {
     report release
 
     if VERSION=bad mesita deploy 2>/dev/null; then echo "the bad release has succeeded" >&2; exit 1; fi
-    mesita wait web
     wait_until "version 2 after the rollback" serves_only 2
     report "bad release"
 

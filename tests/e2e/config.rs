@@ -254,7 +254,7 @@ fn mistakes_are_told_with_their_place() {
     assert!(output.status.code() == Some(2) && said(&output).contains("no-such.toml"), "{}", said(&output));
     // The error is JSON if a file sets that output.
     files.write("project/mesita.toml", "output = \"json\"");
-    let output = files.run(&["ps", "--addr", "https://x"]);
+    let output = files.run(&["ps", "--addr", "host:99999"]);
     let error: Value = serde_json::from_slice(&output.stderr).expect("a JSON error");
     assert_eq!(error["error"]["code"], 2);
     let output = files.program(&["ps"]).env("MESITA_OUTPUT", "xml").output().expect("the program runs");
