@@ -189,7 +189,9 @@ mod tests {
     fn the_table_holds_no_valid_word_and_names_only_commands_that_exist() {
         let commands = all(&Cli::command());
         for (after, words, advice) in COMMON_SLIPS {
-            let command = commands.iter().find(|command| command.get_name() == *after).expect("a command");
+            // `run` is not `job run`.
+            let nested = || commands.iter().find(|command| command.get_name() == *after);
+            let command = commands[0].find_subcommand(after).or_else(nested).expect("a command");
             for word in *words {
                 assert!(command.find_subcommand(word).is_none(), "{after} {word} is a command");
                 let option = |name: &str| command.get_arguments().any(|one| one.get_long() == Some(name));

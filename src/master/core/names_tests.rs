@@ -47,7 +47,11 @@ impl Node {
     /// The instances to which the names and addresses lead now.
     fn instances(&mut self, script: &mut Script, framework_id: &FrameworkId) -> Vec<&'static str> {
         self.directory.apply_report(script.master.directory_changes(&script.registry, own()));
-        for change in self.directory.since(Some(self.next)) {
+        for mut change in self.directory.since(Some(self.next)) {
+            // The agents are on another machine. The proxy keeps the routes to its own, as to each that still answers.
+            if let mesita_api::discovery::DirectoryChange::Agent(agent) = &mut change {
+                std::sync::Arc::make_mut(agent).node_id = NodeId::new(2);
+            }
             self.zone.apply(change.clone());
             self.proxy.apply(change);
         }
