@@ -22,8 +22,8 @@ mod authority;
 #[cfg(feature = "tls")]
 mod certificate_renewal;
 mod cluster_api;
-#[cfg(feature = "tls")]
 mod drains;
+#[cfg(feature = "tls")]
 mod endpoint;
 mod error;
 #[cfg(feature = "tls")]
