@@ -104,7 +104,8 @@ impl CronDateTime for LocalTime {
 fn wall_clock(civil: CivilDateTime) -> Option<jiff::civil::DateTime> {
     let parts = [civil.month(), civil.day(), civil.hour(), civil.minute(), civil.second()];
     let [month, day, hour, minute, second] = parts.map(|part| i8::try_from(part).ok());
-    jiff::civil::DateTime::new(i16::try_from(civil.year()).ok()?, month?, day?, hour?, minute?, second?, 0).ok()
+    jiff::civil::DateTime::new(i16::try_from(civil.year()).ok()?, month?, day?, hour?, minute?, second?, 0)
+        .ok()
 }
 
 #[cfg(test)]

@@ -31,7 +31,9 @@ pub fn check_label(name: &str, value: &str) -> Option<String> {
         FAILURE_ACTION if !["rollback", "pause", "continue"].contains(&value) => {
             Some(format!("{value:?} is none of rollback, pause, continue"))
         }
-        MONITOR if value.parse::<u64>().is_err() => Some(format!("{value:?} is not a number of milliseconds")),
+        MONITOR if value.parse::<u64>().is_err() => {
+            Some(format!("{value:?} is not a number of milliseconds"))
+        }
         _ => None,
     }
 }
