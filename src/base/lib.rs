@@ -15,6 +15,7 @@ pub mod nearest;
 #[cfg(planted)]
 pub mod planted;
 pub mod port;
+pub mod request_first;
 pub mod rng;
 pub mod shared_map;
 pub mod spawn;

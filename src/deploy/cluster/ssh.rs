@@ -10,6 +10,7 @@ use hyper::http::uri::Authority;
 use mesita_api::config::MASTER_PORT;
 use mesita_api::interfaces::ByteStream;
 use mesita_base::future::BoxFuture;
+use mesita_base::request_first::RequestFirst;
 use mesita_client::Dialer;
 use mesita_os::files::private_directory;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
@@ -138,7 +139,7 @@ impl Dialer for Ssh {
                     false => Err(io::Error::other(format!("ssh failed: {}", one_line(&said)))),
                 }
             });
-            Ok(Box::new(SshStream { input, output, outcome: Some(outcome) }) as _)
+            Ok(Box::new(RequestFirst::new(SshStream { input, output, outcome: Some(outcome) })) as _)
         })
     }
 }

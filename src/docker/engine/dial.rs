@@ -10,6 +10,7 @@ use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use mesita_base::future::BoxFuture;
+use mesita_base::request_first::RequestFirst;
 use mesita_base::text::root_cause;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -44,7 +45,7 @@ impl Dialer {
     pub(super) async fn dial(&self) -> io::Result<Box<dyn Stream>> {
         match &*self.0 {
             Route::Socket(path) => Ok(Box::new(UnixStream::connect(path).await?)),
-            Route::Ssh(arguments) => Ok(Box::new(SshStream::open("ssh", arguments)?)),
+            Route::Ssh(arguments) => Ok(Box::new(RequestFirst::new(SshStream::open("ssh", arguments)?))),
             Route::Tcp { authority, tls, .. } => {
                 let mut tcp = HttpConnector::new();
                 tcp.enforce_http(false);
