@@ -35,11 +35,12 @@ impl Reruns {
         is_deployment_running: bool,
         reporter: &dyn Reporter,
     ) {
-        if is_deployment_running || service.running == 0 || !self.ids.contains(&service.id) {
+        if service.running == 0 || !self.ids.contains(&service.id) {
             return;
         }
         let now = Instant::now();
-        if now < *self.deadline.get_or_insert(now + MAX_WAIT) {
+        // The deployment may have ended since the caller asked for it.
+        if is_deployment_running || now < *self.deadline.get_or_insert(now + MAX_WAIT) {
             service.deploying = true;
             return;
         }
