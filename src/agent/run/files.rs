@@ -1,6 +1,6 @@
 //! Lists and reads files of sandboxes. Paths are virtual
 //! (`/frameworks/<framework>/executors/<executor>/runs/latest/…`) or absolute, as in Mesos. The agent never opens a
-//! file outside its work directory.
+//! file outside its work directory, and follows no link out of a sandbox.
 //!
 //! Mesos lacks two of the virtual paths: `/slaves` also has the sandboxes from times when the agent had another id, and
 //! [`SPOOLS_PATH`] has the output for `mesita run`.
@@ -89,6 +89,21 @@ fn resolve_latest(work_dir: &Path, below: &Path) -> Option<PathBuf> {
     Some(resolved)
 }
 
+/// Opens a path so that links in a sandbox cannot lead out of it. A caller may be allowed to read only that sandbox.
+fn open<T>(
+    work_dir: &Path,
+    below: &Path,
+    open: fn(&Path, &Path) -> std::io::Result<T>,
+) -> std::io::Result<T> {
+    let sandbox: PathBuf = below.components().take(LEVELS_TO_SANDBOXES + 1).collect();
+    match below.strip_prefix(&sandbox) {
+        Ok(inside) if inside != Path::new("") => {
+            open(&beneath::path_of(&beneath::open_directory(work_dir, &sandbox)?), inside)
+        }
+        _ => open(work_dir, below),
+    }
+}
+
 fn io_error(path: &str, error: &std::io::Error) -> ApiError {
     match error.kind() {
         std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory => {
@@ -111,7 +126,7 @@ pub(super) fn read(
         return read_spool(&work_dir.join(sandbox), stream, offset, length.unwrap_or(u64::MAX));
     }
     let below = resolve(work_dir, id, path)?;
-    let mut file = beneath::open(work_dir, &below).map_err(|error| io_error(path, &error))?;
+    let mut file = open(work_dir, &below, beneath::open).map_err(|error| io_error(path, &error))?;
     let metadata = file.metadata().map_err(|error| io_error(path, &error))?;
     if metadata.is_dir() {
         return Err(ApiError::Invalid(format!("{path:?} is a directory")));
@@ -129,7 +144,7 @@ pub(super) fn read(
 
 pub(super) fn list(work_dir: &Path, id: Option<&AgentId>, path: &str) -> Result<Vec<FileEntry>, ApiError> {
     let below = resolve(work_dir, id, path)?;
-    let folder = beneath::open_with_path(work_dir, &below).map_err(|error| io_error(path, &error))?;
+    let folder = open(work_dir, &below, beneath::open_with_path).map_err(|error| io_error(path, &error))?;
     let metadata = folder.metadata().map_err(|error| io_error(path, &error))?;
     if !metadata.is_dir() {
         return Ok(Vec::new());
