@@ -95,6 +95,16 @@ fn failed_releases_are_rolled_back_and_jobs_run() {
     assert!(reports.len() < 5 || rollbacks > 0 && job_tasks > 0);
 }
 
+#[test]
+fn drains_finish_and_keep_services_whole() {
+    let options =
+        Options { frameworks: 1, rogues: 0, has_drains: true, duration: duration(), ..Options::default() };
+    let world = |seed: u64| (seed, Options { has_project: seed % 8 > 3, ..options });
+    let reports = run_all(&seeds().into_iter().step_by(4).map(world).collect::<Vec<_>>());
+    eprintln!("{} worlds: {} drains", reports.len(), sum(&reports, |it| it.drains));
+    assert!(reports.len() < 5 || sum(&reports, |it| it.drains) > 0);
+}
+
 fn sum(reports: &[Report], of: impl Fn(&Report) -> u64) -> u64 {
     reports.iter().map(of).sum()
 }
@@ -169,7 +179,7 @@ fn frameworks_talk_to_their_executors() {
 
 #[test]
 fn a_seed_decides_everything() {
-    for seed in seeds().into_iter().take(20) {
+    for seed in seeds().into_iter().step_by(3).take(20) {
         let options = Options::drawn(seed, Duration::from_secs(20), false);
         let twice =
             [run(seed, &options), run(seed, &options)].map(|ran| ran.map_err(|failure| failure.to_string()));

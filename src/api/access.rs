@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use super::http_names::{AGENTS_PATH, ARCHIVES_PATH, CLUSTER_PATH, SESSIONS_PATH};
+use super::project_scope::ProjectScope;
 use super::secrets::SECRETS_PATH;
-use super::v1;
+use super::{jobs, projects, v1};
 
 /// How the caller of an agent's executor API proves who it is.
 #[derive(Clone, PartialEq, Eq)]
@@ -30,6 +32,9 @@ pub const ADMIN: &str = "admin";
 /// The principal with which a caller in a container changes services without a token. No token can have it.
 pub const CONTAINER_CALLER: &str = "(container)";
 
+/// The calls of the operator APIs that the token of a project may make at a master.
+const CALLS_OF_PROJECTS: [&str; 5] = ["GET_AGENTS", "GET_HEALTH", "GET_TASKS", "LIST_FILES", "READ_FILE"];
+
 /// What a caller may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Permissions {
@@ -42,6 +47,9 @@ pub enum Permissions {
         /// The caller may run frameworks of these roles.
         roles: BTreeSet<String>,
     },
+    /// The caller may deploy, operate and read the compose project with this name. Each API that such a caller reaches
+    /// checks what a request names ([`Permissions::project`]).
+    Project(String),
 }
 
 impl Permissions {
@@ -51,13 +59,26 @@ impl Permissions {
     /// The permissions of a caller who may only read.
     pub const READER: Self = Self::Limited { reads: true, roles: BTreeSet::new() };
 
+    /// The project to which the caller is limited, if it is.
+    #[must_use]
+    pub fn project(&self) -> Option<ProjectScope<'_>> {
+        match self {
+            Self::Project(name) => Some(ProjectScope(name)),
+            Self::Admin | Self::Limited { .. } => None,
+        }
+    }
+
     /// Checks whether a request may use this path. If the body contains a call, the server must also use
     /// [`Permissions::check_call`] or [`Permissions::check_roles`].
     ///
     /// # Errors
     /// The caller lacks a permission. The message names it.
     pub fn check_path(&self, method: &str, path: &str) -> Result<(), String> {
-        let Self::Limited { reads, roles } = self else { return Ok(()) };
+        let (reads, roles) = match self {
+            Self::Admin => return Ok(()),
+            Self::Limited { reads, roles } => (reads, roles),
+            Self::Project(name) => return check_path_of_project(ProjectScope(name), method, path),
+        };
         let api = path.strip_prefix("/master").unwrap_or(path);
         if is_open_to_all(path) {
             return Ok(());
@@ -91,7 +112,12 @@ impl Permissions {
     /// # Errors
     /// The caller lacks a permission. The message names it.
     pub fn check_call(&self, name: &str) -> Result<(), String> {
-        let Self::Limited { reads, .. } = self else { return Ok(()) };
+        let reads = match self {
+            Self::Admin => return Ok(()),
+            Self::Limited { reads, .. } => reads,
+            Self::Project(_) if CALLS_OF_PROJECTS.contains(&name) => return Ok(()),
+            Self::Project(project) => return Err(ProjectScope(project).refusal(name)),
+        };
         let is_read = name.starts_with("GET_") || ["LIST_FILES", "READ_FILE", "SUBSCRIBE"].contains(&name);
         match (is_read, reads) {
             (true, true) => Ok(()),
@@ -105,7 +131,11 @@ impl Permissions {
     /// # Errors
     /// The caller lacks a permission. The message names it.
     pub fn check_roles<'a>(&self, mut asked: impl Iterator<Item = &'a str>) -> Result<(), String> {
-        let Self::Limited { roles, .. } = self else { return Ok(()) };
+        let roles = match self {
+            Self::Admin => return Ok(()),
+            Self::Limited { roles, .. } => roles,
+            Self::Project(name) => return Err(ProjectScope(name).refusal("a framework")),
+        };
         match asked.find(|role| !roles.contains(*role)) {
             None if !roles.is_empty() => Ok(()),
             None => Err(missing("frameworks", "a token made with --role ROLE")),
@@ -115,6 +145,21 @@ impl Permissions {
             }
         }
     }
+}
+
+/// Checks that a path leads to an API that limits the token of a project to that project, or that shows nothing of others.
+fn check_path_of_project(scope: ProjectScope<'_>, method: &str, path: &str) -> Result<(), String> {
+    let below_agents = path.strip_prefix(AGENTS_PATH).map(|below| below.split('/').collect::<Vec<_>>());
+    let is_allowed = match (method, below_agents.as_deref()) {
+        ("POST", Some(["", _, "api", "v1"])) => true,
+        ("DELETE", Some(["", _, "volumes", name])) => scope.has_resource(name),
+        _ if is_below(path, "/v2") => !is_below(path, "/v2/events") && !is_below(path, "/v2/metrics"),
+        _ if is_below(path, ARCHIVES_PATH) => method != "DELETE",
+        _ if [SECRETS_PATH, projects::PATH, jobs::PATH].iter().any(|api| is_below(path, api)) => true,
+        ("POST", _) if ["/api/v1", SESSIONS_PATH].contains(&path) => true,
+        _ => is_open_to_all(path) || method == "GET" && ["/version", CLUSTER_PATH].contains(&path),
+    };
+    if is_allowed { Ok(()) } else { Err(scope.refusal(path)) }
 }
 
 /// Whether everybody may use this path: the health checks for load balancers, the files of the web page, and its login,
@@ -214,6 +259,27 @@ mod tests {
         let info = v1::FrameworkInfo::default();
         assert!(of_batch.check_roles(roles_of(&info)).is_err(), "without a role it is of *");
         assert!(limited(true, &[]).check_roles(std::iter::empty()).is_err());
+    }
+
+    #[test]
+    fn a_token_for_a_project_reaches_only_the_apis_that_know_projects() {
+        let shop = Permissions::Project("shop".to_owned());
+        for (method, path, is_allowed) in [
+            ("PUT", "/mesita/v1/projects/shop", true),
+            ("DELETE", "/mesita/v1/agents/a/volumes/shop_data", true),
+            ("DELETE", "/mesita/v1/agents/a/volumes/blog_data", false),
+            ("DELETE", "/mesita/v1/archives/images", false),
+            ("GET", "/v2/events", false),
+            ("GET", "/state", false),
+            ("GET", "/files/read", false),
+            ("GET", "/ui/events", false),
+            ("POST", "/api/v1/scheduler", false),
+            ("POST", "/mesita/v1/cluster/api-tokens", false),
+            ("GET", "/mesita/v1/cluster/snapshot", false),
+        ] {
+            assert_eq!(shop.check_path(method, path).is_ok(), is_allowed, "{method} {path}");
+        }
+        assert!(shop.check_call("GET_STATE").is_err() && shop.check_roles(["*"].into_iter()).is_err());
     }
 
     #[test]

@@ -29,7 +29,7 @@ const ORDINARY_PARAMETERS: &str = "a add-host attach blkio-weight cap-add cap-dr
      pids-limit platform publish read-only security-opt shm-size stop-signal stop-timeout t tmpfs tty u ulimit user v \
      volume w workdir";
 /// The resource limits that an ordinary container may set. Others allow real-time priorities and locked memory.
-const ORDINARY_ULIMITS: [&str; 4] = ["core", "nofile", "nproc", "stack"];
+pub(crate) const ORDINARY_ULIMITS: [&str; 4] = ["core", "nofile", "nproc", "stack"];
 
 const PROCESS: &str = "a process outside of a container";
 const PRIVILEGED: &str = "a privileged container";

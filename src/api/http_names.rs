@@ -18,3 +18,12 @@ pub const AGENTS_PATH: &str = "/mesita/v1/agents";
 
 /// Path at which a master of a `mesita node` cluster names the digest of the certificate authority.
 pub const AUTHORITY_PATH: &str = "/mesita/v1/authority";
+
+/// Path of the API that manages the masters, nodes and tokens of a cluster.
+pub const CLUSTER_PATH: &str = "/mesita/v1/cluster";
+
+/// Path of the API for the archives that the masters keep for the agents.
+pub const ARCHIVES_PATH: &str = "/mesita/v1/archives";
+
+/// Path of the API for sessions in running tasks.
+pub const SESSIONS_PATH: &str = "/mesita/v1/sessions";

@@ -292,7 +292,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Whether the work may be undone although nobody wanted that. Such an attempt is retried.
+    /// Whether the attempt ended without its work, and no user stopped it. The cluster retries such an attempt.
     #[must_use]
     pub fn is_failure(self) -> bool {
         matches!(self, Self::Failed | Self::TimedOut | Self::Lost)

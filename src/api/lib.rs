@@ -33,6 +33,7 @@ pub mod offer_sample;
 pub mod one_off;
 pub mod output_times;
 pub mod page;
+pub mod project_scope;
 pub mod projects;
 pub mod recordio;
 pub mod releases;

@@ -125,8 +125,7 @@ pub(crate) enum Command {
     Stop(Stop),
     /// Run a command in a running instance of a service, with the terminal or the input of this command.
     ///
-    /// If the instance runs on another machine, this machine must be able to reach the API of the agent there. The exit
-    /// code is that of the command.
+    /// The instance may run on any node. The exit code is that of the command.
     Exec(Exec),
     /// Copy files from an instance of a service to this machine, or from here to its instances.
     Cp(Cp),
@@ -144,7 +143,7 @@ pub(crate) enum Command {
     /// A service of the compose file in this folder need not run: `run` builds its image if necessary, starts the
     /// services that it depends on, and a temporary cluster if the project has none. The task publishes no ports.
     ///
-    /// If an agent runs on this machine, the task gets the terminal or the input of this command.
+    /// The task gets the terminal or the input of this command. Without an image, it then needs an agent on this machine.
     Run(Run),
     /// Start a temporary cluster, run a command against it and exit with the command's exit code.
     With(With),

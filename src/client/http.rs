@@ -58,8 +58,10 @@ pub struct HttpClient {
     pub(super) base: String,
     /// What messages call the server.
     shown_base: String,
-    timeout: Duration,
+    pub(super) timeout: Duration,
     client: Client<tls_client::Connector<Connector>, Full<Bytes>>,
+    /// Opens the connections of requests whose bodies are streams.
+    pub(super) connector: tls_client::Connector<Connector>,
     pub(super) token: Token,
     /// The content type that requests ask for.
     accepted: &'static str,
@@ -167,12 +169,11 @@ impl HttpClient {
         }
         let mut client = Client::builder(TokioExecutor::new());
         client.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
-        let client = client.build(
-            tls_client::connector(connector, &uri)
-                .map_err(|error| ApiError::Unreachable(error.to_string()))?,
-        );
+        let connector = tls_client::connector(connector, &uri)
+            .map_err(|error| ApiError::Unreachable(error.to_string()))?;
+        let client = client.build(connector.clone());
         let shown_base = without_passwords(&base);
-        Ok(Self { base, shown_base, timeout, client, token: Token::default(), accepted: JSON })
+        Ok(Self { base, shown_base, timeout, client, connector, token: Token::default(), accepted: JSON })
     }
 
     /// The same client with a token.
@@ -340,7 +341,10 @@ impl HttpClient {
     }
 
     /// Passes on the response that begins a stream, or reads the error that came instead.
-    async fn checked_stream(&self, response: Response<Incoming>) -> Result<Response<Incoming>, ApiError> {
+    pub(super) async fn checked_stream(
+        &self,
+        response: Response<Incoming>,
+    ) -> Result<Response<Incoming>, ApiError> {
         let status = response.status().as_u16();
         if status == 200 {
             return Ok(response);

@@ -6,6 +6,7 @@ mod framework;
 pub mod http;
 mod http_agent;
 mod http_containers;
+mod http_streams;
 mod token;
 
 pub use dialer::Dialer;

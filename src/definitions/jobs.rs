@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mesita_api::jobs::Run;
+use mesita_api::jobs::{AttemptEnd, Run};
 pub use mesita_api::service::{Job as JobRecord, JobRun as RunRecord, UpdateJob as JobUpdate};
 use mesita_base::shared_map::SharedMap;
 
@@ -20,6 +20,14 @@ pub fn run_record(run: &Run) -> RunRecord {
 #[must_use]
 pub fn read_run(record: &RunRecord) -> Run {
     serde_json::from_str(&record.details).unwrap_or_else(|_| Run { number: record.number, ..Run::default() })
+}
+
+/// The number and the end of the last run of a job that made an attempt, if that has failed.
+#[must_use]
+pub fn failed_run(job: &JobRecord) -> Option<(u64, AttemptEnd)> {
+    let mut ended = job.runs.iter().rev().filter(|record| !record.is_open).map(read_run);
+    let mut run = ended.find(|run| !run.attempts.is_empty())?;
+    Some((run.number, run.attempts.pop()?.end.filter(|end| end.outcome.is_failure())?))
 }
 
 /// The records of all jobs, by the ids of their apps.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use mesita_api::project_scope::project_group;
 use mesita_api::projects::{Goal, Leftovers, Monitoring, Release, ServiceChange, Verdict};
 use mesita_api::service::Instance;
 pub use mesita_api::service::{EndRelease, NewRelease, Project as ProjectRecord, Release as ReleaseRecord};
@@ -116,12 +117,6 @@ fn verdict_of(release: &ReleaseRecord) -> Option<Verdict> {
 
 fn is_restorable_success(release: &ReleaseRecord) -> bool {
     !release.definitions.is_empty() && verdict_of(release) == Some(Verdict::Succeeded)
-}
-
-/// The group with the apps of a project: its name in the characters that Marathon allows.
-#[must_use]
-pub fn project_group(project: &str) -> String {
-    format!("/{}", project.replace('_', "-").trim_matches('-'))
 }
 
 /// The records of all projects, by the paths of their groups.

@@ -29,7 +29,7 @@ use super::data::Data;
 use super::in_process_leader::InProcessLeader;
 use super::journal::Journal;
 use super::listen::BoundListeners;
-use super::metrics::{JointMetrics, SharedParts};
+use super::metrics::{MeasuredParts, SharedParts};
 use super::ports::PortBlock;
 use super::start::{grace_skipped, serve};
 use super::wires::{FaultyLeaderConnection, FaultyNetwork, Part};
@@ -79,7 +79,7 @@ impl Environment {
     /// The metrics of an agent. The first agent of a node without masters also shows those of the other parts.
     fn metrics(&self, number: usize, agent: Arc<dyn MetricsApi>) -> Arc<dyn MetricsApi> {
         match &self.shared_parts {
-            Some(parts) if number == 0 => Arc::new(JointMetrics(vec![agent, parts.clone()])),
+            Some(parts) if number == 0 => Arc::new(MeasuredParts(vec![agent, parts.clone()])),
             _ => agent,
         }
     }

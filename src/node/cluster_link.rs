@@ -105,7 +105,12 @@ async fn masters_elsewhere(
         let proxy = Proxy::new(connector.other_nodes());
         let listener = listen_for_nodes(peers, cluster_ip).await?;
         let peer = listen::address_of(&listener, "peer")?;
-        connector.serve_tasks(jobs, listener, Arc::new(proxy.clone()))?;
+        connector.serve_tasks(
+            jobs,
+            listener,
+            Arc::new(proxy.clone()),
+            Arc::new(environment.sessions.clone()),
+        )?;
         let host = listen::advertised(peers.advertise.as_ref(), peer);
         let tokens = ApiTokens::open(data.root(), TokenSource::Elsewhere(connector.requires_api_tokens()))?;
         let link = ClusterLink {

@@ -37,6 +37,7 @@ mod ordered_stop;
 mod permissions;
 mod ports;
 mod renamed;
+mod sessions;
 pub mod settings;
 mod start;
 #[cfg(feature = "tls")]
@@ -51,5 +52,6 @@ pub use leftovers::{ClosedStores, DirectoryUse, reap_directories, reap_processes
 #[cfg(feature = "tls")]
 pub use listen::kept_address;
 pub use listen::{Addresses, BoundListeners, may_use_port};
+pub use sessions::find_task;
 pub use start::{Failure, Node};
 pub use wires::Part;

@@ -32,7 +32,8 @@ use super::injected_faults::InjectedFaults;
 use super::journal::{Journal, What};
 use super::listen::{self, BoundListeners};
 use super::master_links::{ApiSetup, MasterGroup, RegistrySetup, keep_address, registry_setup};
-use super::metrics::{JointMetrics, LogMetrics, SharedParts};
+use super::metrics::{LogMetrics, MeasuredParts, SharedParts};
+use super::sessions::{MasterSessions, NodeSessions};
 use super::start::serve;
 use crate::membership::{ClusterOperations, NodeReports, Schedule};
 
@@ -55,6 +56,8 @@ pub(super) struct Environment {
     pub(super) secret_keys: SecretKeys,
     /// What runs in the cluster.
     pub(super) directory: discovery::run::Handle,
+    /// Leads sessions into the tasks of this node.
+    pub(super) sessions: NodeSessions,
     /// The names that the DNS server of this node knows, if it has one.
     pub(super) names: Option<Arc<dyn NamesApi>>,
     /// The metrics of the parts that the node has once.
@@ -83,7 +86,7 @@ impl Environment {
     ) -> Result<Self, StartError> {
         let secret_keys = SecretKeys::open(data.root())
             .map_err(|source| StartError::DataDir { path: data.root().to_owned(), source })?;
-        let journal = Journal::new();
+        let (journal, directory) = (Journal::new(), discovery::run::Handle::default());
         Ok(Self {
             own_cluster: Arc::new(mesita_server::OwnCluster::new(data.root())),
             injected_faults: InjectedFaults::of_node(&config, &data, leading, &journal),
@@ -97,7 +100,8 @@ impl Environment {
             bound: Mutex::default(),
             journal,
             secret_keys,
-            directory: discovery::run::Handle::default(),
+            sessions: NodeSessions::new(directory.clone(), config.docker.privileged),
+            directory,
             names: dns.api(),
             shared_parts: Arc::new(SharedParts::new(dns)),
             node_reports: NodeReports::default(),
@@ -237,6 +241,7 @@ impl RunningMaster {
         let router = mesita_server::router(scheduler, leading.clone(), leading.clone(), leading.clone())
             .merge(start_page_and_faults(&mut jobs, environment))
             .merge(mesita_server::history_router(leading))
+            .merge(sessions_router(environment, &registry))
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));
         let router = mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Master(diagnostics));
@@ -298,6 +303,16 @@ fn start_page_and_faults(jobs: &mut BackgroundJobs, environment: &Environment) -
     faults.map(mesita_server::faults_router).into_iter().fold(router, axum::Router::merge)
 }
 
+/// The route that leads clients into tasks.
+fn sessions_router(environment: &Environment, registry: &Registry) -> axum::Router {
+    mesita_server::sessions_router(Arc::new(MasterSessions {
+        own: environment.sessions.clone(),
+        registry: registry.clone(),
+        #[cfg(feature = "tls")]
+        credentials: environment.credentials.get().cloned(),
+    }))
+}
+
 /// The metrics of a master. The first one also shows those of the parts that the node has once.
 fn metrics(
     environment: &Environment,
@@ -311,7 +326,7 @@ fn metrics(
     if number == 0 {
         parts.push(environment.shared_parts.clone());
     }
-    Arc::new(JointMetrics(parts))
+    Arc::new(MeasuredParts(parts))
 }
 
 /// Starts the service framework. `address` is where this master answers `/v2`.

@@ -130,6 +130,7 @@ impl PeerListener {
                     directory,
                     archives,
                     tasks: Arc::new(proxy),
+                    sessions: Arc::new(environment.sessions.clone()),
                     node_reports: environment.node_reports.clone(),
                 };
                 let secret_keys = &environment.secret_keys;

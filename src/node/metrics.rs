@@ -4,8 +4,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::join_all;
 use mesita_api::interfaces::MetricsApi;
-use mesita_api::metrics::{Kind, Metrics, Timer, Writer};
+use mesita_api::metrics::{JointMetrics, Kind, Metrics, Timer, Writer};
 use mesita_base::id::NodeId;
 use mesita_registry::run::{Registry, Status};
 
@@ -13,24 +14,16 @@ use super::dns::Dns;
 use super::traffic::TrafficMetrics;
 
 /// The metrics of several parts together.
-pub(super) struct JointMetrics(pub(super) Vec<Arc<dyn MetricsApi>>);
-
-struct Joint(Vec<Box<dyn Metrics>>);
-
-impl Metrics for Joint {
-    fn write(&self, out: &mut Writer) {
-        self.0.iter().for_each(|part| part.write(out));
-    }
-}
+pub(super) struct MeasuredParts(pub(super) Vec<Arc<dyn MetricsApi>>);
 
 #[async_trait]
-impl MetricsApi for JointMetrics {
+impl MetricsApi for MeasuredParts {
     async fn metrics(&self, timeout: Option<Duration>) -> Box<dyn Metrics> {
-        let mut parts = Vec::new();
-        for part in &self.0 {
-            parts.push(part.metrics(timeout).await);
-        }
-        Box::new(Joint(parts))
+        Box::new(JointMetrics(join_all(self.0.iter().map(|part| part.metrics(timeout))).await))
+    }
+
+    async fn all_metrics(&self) -> Box<dyn Metrics> {
+        Box::new(JointMetrics(join_all(self.0.iter().map(|part| part.all_metrics())).await))
     }
 }
 
@@ -60,7 +53,7 @@ impl MetricsApi for SharedParts {
         if let Some(names) = &self.names {
             parts.push(names.metrics(timeout).await);
         }
-        Box::new(Joint(parts))
+        Box::new(JointMetrics(parts))
     }
 }
 

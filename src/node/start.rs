@@ -520,13 +520,14 @@ fn complete_claim(
     Ok(())
 }
 
-/// Starts the agents, and lets the API for faults reach them.
+/// Starts the agents, and lets sessions and the API for faults reach them.
 async fn start_agents(
     jobs: &mut BackgroundJobs,
     environment: Environment,
     of_masters: &master::Environment,
 ) -> Result<Arc<Agents>, StartError> {
     let agents = Arc::new(Agents::start(environment).await?);
+    of_masters.sessions.set_agents(&agents);
     if let Some(faults) = &of_masters.injected_faults {
         faults.set_agents(&agents);
         jobs.spawn("faults", faults.clone().run(jobs.shutdown()));

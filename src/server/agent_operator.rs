@@ -105,7 +105,11 @@ async fn answer_call(apis: &Apis, parts: &Parts, body: Body) -> Result<Response<
 
 /// Refuses a caller who may not make a call of this type.
 pub(super) fn check_permission(parts: &Parts, kind: Type) -> Result<(), Box<Response<Body>>> {
-    let allowed = Caller::of(&parts.extensions).permissions.check_call(kind.as_str_name());
+    let permissions = Caller::of(&parts.extensions).permissions;
+    let allowed = match permissions.project() {
+        Some(scope) => Err(scope.refusal("the API of an agent")),
+        None => permissions.check_call(kind.as_str_name()),
+    };
     allowed.map_err(|missing| Box::new(refusal(&ApiError::Forbidden(missing), parts.uri.path())))
 }
 

@@ -16,6 +16,7 @@ use mesita_base::id::AgentId;
 use super::access::Caller;
 use super::error::{refusal, text};
 use super::messages::{message, read_call};
+use super::project_scope::{check_agent_call, hide_other_files};
 
 /// The routes.
 pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
@@ -36,12 +37,16 @@ async fn handle(
         Err(response) => return *response,
     };
     let caller = Caller::of(&parts.extensions);
-    if let Err(missing) = caller.permissions.check_call(call.r#type().as_str_name()) {
-        return refusal(&ApiError::Forbidden(missing), parts.uri.path());
+    let allowed = caller.permissions.check_call(call.r#type().as_str_name()).map_err(ApiError::Forbidden);
+    if let Err(error) = allowed.and_then(|()| check_agent_call(&call, &caller)) {
+        return refusal(&error, parts.uri.path());
     }
-    match api.ask_agent(AgentId::from(id), call, caller.principal).await {
+    match api.ask_agent(AgentId::from(id), call, caller.principal.clone()).await {
         Ok(response) if response.r#type.is_none() => text(StatusCode::OK, ""),
-        Ok(response) => message(&response, &parts.headers),
+        Ok(mut response) => {
+            hide_other_files(&mut response, &caller);
+            message(&response, &parts.headers)
+        }
         Err(error) => refusal(&error, parts.uri.path()),
     }
 }

@@ -11,10 +11,10 @@ use axum::middleware::from_fn;
 use axum::routing::{get, put};
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
-use mesita_api::interfaces::archives::{ArchivesApi, IMAGES_PATH, PATH};
+use mesita_api::interfaces::archives::{ArchivesApi, IMAGES_PATH, KeepImageRequest, PATH};
 use serde::Deserialize;
 
-use super::access::authorize;
+use super::access::{Caller, authorize};
 use super::body::read_body;
 use super::cluster::{answer, read_json};
 use super::error::refusal;
@@ -47,9 +47,14 @@ async fn status(State(api): State<Arc<dyn ArchivesApi>>) -> Response<Body> {
 }
 
 async fn put_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Response<Body> {
-    match read_json(request).await {
-        Ok(request) => answer(api.put_image(request).await, PATH),
-        Err(response) => *response,
+    let permissions = Caller::of(request.extensions()).permissions;
+    match (read_json::<KeepImageRequest>(request).await, permissions.project()) {
+        // Further names would be taken away from the images of others.
+        (Ok(request), Some(scope)) if !request.aliases.is_empty() => {
+            refusal(&ApiError::Forbidden(scope.refusal("naming an image for the whole cluster")), PATH)
+        }
+        (Ok(request), _) => answer(api.put_image(request).await, PATH),
+        (Err(response), _) => *response,
     }
 }
 
@@ -95,12 +100,11 @@ mod tests {
     use async_trait::async_trait;
     use axum::http::{Method, StatusCode, header};
     use hyper::body::Bytes;
-    use mesita_api::interfaces::archives::{ArchivesStatus, KeepImageRequest, ReceivedArchive};
+    use mesita_api::interfaces::archives::{ArchivesStatus, ReceivedArchive};
     use serde_json::{Value, json};
     use tower::ServiceExt as _;
 
     use super::*;
-    use crate::Caller;
 
     /// Keeps the parts and the images in memory.
     #[derive(Default)]

@@ -35,11 +35,13 @@ mod operator_events;
 mod own_cluster;
 mod page;
 mod path;
+mod project_scope;
 mod revocation;
 mod scheduler;
 mod serve;
 #[cfg(test)]
 mod serve_tests;
+mod sessions;
 #[cfg(test)]
 mod tests;
 mod tls_api;
@@ -71,6 +73,7 @@ pub use page::Page;
 #[cfg(feature = "tls")]
 pub use page::PageLogins;
 pub use serve::{Limits, serve};
+pub use sessions::sessions_router;
 pub use tls_api::{TlsAcceptor, serve_with_tls};
 #[cfg(feature = "tls")]
 pub use to_leader::{ToLeader, forwarding};

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
@@ -41,11 +40,11 @@ async fn snapshot(State(api): State<Arc<dyn MetricsApi>>, Query(parameters): Par
         Ok(timeout) => timeout,
         Err(problem) => return text(StatusCode::BAD_REQUEST, format!("'timeout': {problem}")),
     };
-    write(&*api, timeout, to_json).await.map_or_else(|problem| *problem, document)
+    write(api.metrics(timeout).await, to_json).await.map_or_else(|problem| *problem, document)
 }
 
 async fn prometheus(State(api): State<Arc<dyn MetricsApi>>) -> Response<Body> {
-    let written = write(&*api, None, to_prometheus).await;
+    let written = write(api.all_metrics().await, to_prometheus).await;
     let mut response = written.map_or_else(|problem| *problem, |written| text(StatusCode::OK, written));
     if response.status().is_success() {
         let media_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
@@ -54,13 +53,11 @@ async fn prometheus(State(api): State<Arc<dyn MetricsApi>>) -> Response<Body> {
     response
 }
 
-/// Gets the metrics and writes them. With many frameworks this takes a while, so it has a thread of its own.
+/// Writes metrics. With many frameworks this takes a while, so it has a thread of its own.
 async fn write(
-    api: &dyn MetricsApi,
-    timeout: Option<Duration>,
+    metrics: Box<dyn Metrics>,
     format: fn(&dyn Metrics) -> String,
 ) -> Result<String, Box<Response<Body>>> {
-    let metrics = api.metrics(timeout).await;
     let written = tokio::task::spawn_blocking(move || format(&*metrics)).await;
     written.map_err(|error| {
         let problem = format!("writing the metrics failed: {error}");
@@ -85,6 +82,8 @@ async fn system_stats() -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use async_trait::async_trait;
     use axum::http::Request;
     use mesita_api::metrics::Writer;

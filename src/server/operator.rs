@@ -16,7 +16,7 @@ use mesita_api::{ApiError, validate};
 use super::access::Caller;
 use super::error::{post_only, refusal, text};
 use super::messages::{accepted, encoded, read_call};
-use super::{operator_events, prefix};
+use super::{operator_events, prefix, project_scope};
 
 /// The routes.
 pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
@@ -50,15 +50,18 @@ async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Re
     if kind == Type::Subscribe {
         return operator_events::subscribe(&*api, encoding, caller.principal, &path).await;
     }
-    if let Some(call) = StateCall::of(kind) {
+    if let Some(call) = StateCall::of(kind).filter(|_| caller.permissions.project().is_none()) {
         return match api.read(Document::Response(call, encoding), caller.principal).await {
             Ok(response) => encoded(super::body::document_body(response), encoding),
             Err(error) => refusal(&error, &path),
         };
     }
-    match api.call(call, caller.principal).await {
+    match api.call(call, caller.principal.clone()).await {
         Ok(None) => text(status_without_response(kind), ""),
-        Ok(Some(response)) => encoded(encoding.encode(&response), encoding),
+        Ok(Some(mut response)) => {
+            project_scope::hide_other_tasks(&mut response, &caller);
+            encoded(encoding.encode(&response), encoding)
+        }
         Err(error) => refusal(&error, &path),
     }
 }
@@ -67,6 +70,7 @@ async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Re
 pub(super) fn check(call: &master::Call, caller: &Caller) -> Result<Type, ApiError> {
     let kind = validate::master_call(call)?;
     caller.permissions.check_call(kind.as_str_name()).map_err(ApiError::Forbidden)?;
+    project_scope::check_master_call(kind, caller)?;
     Ok(kind)
 }
 

@@ -27,8 +27,8 @@ use super::messages::document;
 const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Paths that show the process itself, so that every master answers for its own. Those below `/v1` belong to its DNS
-/// server.
-const OF_EACH_MASTER: [&str; 15] = [
+/// server. Sessions need no leader.
+const OF_EACH_MASTER: [&str; 16] = [
     "/",
     "/ui/assets",
     "/health",
@@ -44,6 +44,7 @@ const OF_EACH_MASTER: [&str; 15] = [
     "/v1/hosts",
     "/v1/services",
     "/v1/enumerate",
+    mesita_api::interfaces::sessions::PATH,
 ];
 
 /// Sends requests to the leader.

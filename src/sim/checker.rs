@@ -216,8 +216,11 @@ impl Checker {
             .push(format!("on host {host} {milli_cpus} thousandths of a CPU are in use: {containers}"));
     }
 
-    /// An agent asks a framework's task to end, although its scheduler did not.
+    /// An agent asks a framework's task to end, although its scheduler did not. Only a drain does that.
     pub(super) fn killed_without_request(&mut self, host: usize, task: &TaskId) {
+        if self.history.was_drained_since(Mono::default()) {
+            return;
+        }
         self.problems.push(format!(
             "the task {task} on host {host} is killed, although its scheduler did not ask for it"
         ));

@@ -105,13 +105,17 @@ impl World {
         }
     }
 
-    /// Operators mark agents gone, and give up the volumes of lost machines. They repeat this until it has an effect.
+    /// Operators drain agents, mark them gone, and give up the volumes of lost machines. They repeat this until it has an effect.
     pub(super) fn operate(&mut self) {
         let at = self.now.after(OPERATOR_RETRY_INTERVAL);
         self.enqueue(at, SimEvent::Operate);
         let Some(node) = self.leader() else { return };
         let Some(process) = self.masters[&node].process.as_ref() else { return };
         self.checker.check_gone_agents(process.applied, &process.state);
+        let unexplained = process.unexplained_service(self.now);
+        self.checker
+            .problems
+            .extend(unexplained.map(|id| format!("{id} lacks instances, and has no reason")));
         // A machine that came back with a new agent id will never use its old id again.
         let is_other = |info: &AgentInfo| {
             let own = self.agents.iter().find(|host| host.machine.hostname() == info.hostname);
@@ -130,13 +134,14 @@ impl World {
         let lost = self.lost_volumes(process);
         for agent_id in open {
             self.checker.lost_agent(self.now);
-            self.with(node, |process, _| process.mark_gone(agent_id));
+            self.with(node, |process, _| process.mark_gone(&agent_id));
         }
         if !lost.is_empty() {
             self.checker.lost_agent(self.now);
             let change = Command::Reservations(ReservationChange::Release { instance_ids: lost });
             self.with(node, |process, now| process.record(Change::Service(change), now));
         }
+        self.operate_drains(node);
     }
 
     /// The instances whose volumes were on a machine that lost its data, if the registry does not know its agent any

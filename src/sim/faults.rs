@@ -118,6 +118,7 @@ impl World {
             EventKind::KillTask => self.kill_task(host, draw),
             EventKind::DropFramework => self.drop_framework(pick(draw, self.frameworks.len()), lasts),
             EventKind::TwinFramework => self.subscribe_again(pick(draw, self.frameworks.len())),
+            EventKind::Drain => self.begin_drain(host, draw, lasts),
             EventKind::Release => self.release(draw),
             EventKind::Scale | EventKind::Deploy | EventKind::Upgrade | EventKind::Read => {
                 self.client(what, draw)

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::marathon::App;
-use mesita_base::id::TaskId;
+use mesita_base::id::{AgentId, TaskId};
 use mesita_base::time::Mono;
 use mesita_definitions::{Command, Plan};
-use mesita_registry::core::Change;
+use mesita_registry::core::{Change, DeactivationChange};
 
 use super::checker::within;
 use super::clients::{HEALTHY_PART, has_data, has_volumes, runs_once};
@@ -83,6 +83,8 @@ pub(super) struct History {
     ending: BTreeMap<String, BTreeSet<TaskId>>,
     /// When an agent was last lost, or recorded as lost.
     loss: Option<Mono>,
+    /// The agents that are being drained, and when a drain last ended.
+    drains: (BTreeSet<AgentId>, Option<Mono>),
     running: BTreeMap<String, u64>,
     started: BTreeMap<String, u64>,
     ends: Vec<(Mono, String)>,
@@ -101,6 +103,11 @@ impl History {
             Change::MarkUnreachable { .. } | Change::MarkGone { .. } | Change::RemoveAgent { .. } => {
                 self.loss = Some(now);
             }
+            Change::Deactivation { agent_id, change: DeactivationChange::Reactivate } => {
+                self.drains.0.remove(agent_id);
+                self.drains.1 = Some(now);
+            }
+            Change::Deactivation { agent_id, .. } => drop(self.drains.0.insert(agent_id.clone())),
             Change::Service(Command::RecordInstance(instance)) => {
                 let version = (instance.app_id.clone(), instance.version_ns);
                 if let Some((configuration, wanted)) = self.versions.get(&version) {
@@ -158,13 +165,22 @@ impl History {
         }
     }
 
-    /// Whether the app of a task was scaled down or upgraded after the task was planned, or an agent was lost.
+    /// Whether the app of a task was scaled down or upgraded after the task was planned, or an agent was lost or drained.
     fn was_changed_since_planned(&self, task: &str) -> bool {
         let Some((app, planned)) = self.apps.get(task) else { return true };
         let is_later =
             |at: Option<&Mono>| at.is_some_and(|at| at >= planned || within(*at, *planned, LAUNCH_GRACE));
         let was_lost = self.loss.is_some_and(|at| at >= *planned || within(at, *planned, AGENT_LOSS_GRACE));
-        is_later(self.scaled_down.get(app)) || is_later(self.upgraded.get(app)) || was_lost
+        is_later(self.scaled_down.get(app))
+            || is_later(self.upgraded.get(app))
+            || was_lost
+            || self.was_drained_since(*planned)
+    }
+
+    /// Whether an agent was being drained at any time since `planned`.
+    pub(super) fn was_drained_since(&self, planned: Mono) -> bool {
+        let (draining, ended) = &self.drains;
+        !draining.is_empty() || ended.is_some_and(|at| at >= planned || within(at, planned, LAUNCH_GRACE))
     }
 
     /// Finds a running task that writes to the same directory as `task`, but has another configuration.
@@ -309,9 +325,10 @@ impl History {
         }
     }
 
-    /// An agent asks a task of a service to end. Returns a description if nothing explains that. There are three
+    /// An agent asks a task of a service to end. Returns a description if nothing explains that. There are four
     /// explanations: the app was scaled down after the task was planned; an agent was lost, and the task replaced one
-    /// that came back; or the app was upgraded. During an upgrade enough other instances must be left.
+    /// that came back; the app was upgraded; or an agent was drained. An upgrade must leave enough other instances, and a
+    /// drain all.
     pub(super) fn killed(&mut self, task: &TaskId, now: Mono) -> Option<String> {
         let (app, planned) = self.apps.get(task.as_str())?;
         let ending = self.ending.entry(app.clone()).or_default();
@@ -323,7 +340,9 @@ impl History {
         if was_scaled_down || was_lost {
             return None;
         }
-        if self.upgraded.get(app).is_some_and(|at| at >= planned || within(*at, *planned, LAUNCH_GRACE)) {
+        let was_upgraded =
+            self.upgraded.get(app).is_some_and(|at| at >= planned || within(*at, *planned, LAUNCH_GRACE));
+        if was_upgraded || self.was_drained_since(*planned) {
             let count = |of: &BTreeMap<String, u64>| of.get(app).copied().unwrap_or(0);
             // The service framework may not know yet that these have ended.
             let ended =
@@ -332,9 +351,11 @@ impl History {
             let left = (count(&self.running) + ended).saturating_sub(ending);
             let before = self.scaled_up.get(app).filter(|(at, _)| within(*at, now, LAUNCH_GRACE));
             let wanted = count(&self.wanted);
-            let least = least_healthy(before.map_or(wanted, |(_, before)| *before));
+            let wanted = before.map_or(wanted, |(_, before)| *before);
+            let (cause, least) =
+                if was_upgraded { ("an upgrade", least_healthy(wanted)) } else { ("a drain", wanted) };
             let problem = format!(
-                "{task} of {app} is killed by an upgrade: {left} instances are left, but {least} must stay"
+                "{task} of {app} is killed by {cause}: {left} instances are left, but {least} must stay"
             );
             // An upgrade may always end a task that is not known to run.
             let was_well = self.seen.get(task).is_some_and(|seen| seen.len() >= HEALTHY_STATUSES);

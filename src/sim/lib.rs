@@ -10,6 +10,7 @@ mod checker;
 mod clients;
 mod containers;
 mod disk;
+mod drains;
 mod events;
 mod executor_calls;
 mod executors;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use mesita_api::agent_protocol::from_agent;
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ProjectChange;
+use mesita_api::v1::master as operator;
 use mesita_api::v1::master::response::get_agents::Agent;
 use mesita_api::v1::scheduler::{self, call};
-use mesita_api::v1::{AgentId as AgentIdMessage, master as operator};
 use mesita_base::id::{AgentId, ExecutorId, FrameworkId, NodeId};
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now};
@@ -65,6 +65,8 @@ struct Term {
     number: u64,
     master: Master,
     services: Services,
+    /// The state whose agents the service framework knows.
+    seen: State,
     /// The service framework's stream.
     stream: Option<(ConnId, String)>,
 }
@@ -279,17 +281,24 @@ impl Process {
         self.propose(Origin::Nobody, change, now);
     }
 
-    /// An operator marks an agent gone.
-    pub(super) fn mark_gone(&mut self, agent_id: AgentId) {
+    /// A call of the operator API, whose answer does not matter.
+    pub(super) fn operator_says(&mut self, call: operator::Call) {
         self.next += 1;
-        let agent_id = AgentIdMessage { value: agent_id.to_string() };
-        let call = operator::Call {
-            r#type: Some(operator::call::Type::MarkAgentGone.into()),
-            mark_agent_gone: Some(operator::call::MarkAgentGone { agent_id }),
-            ..Default::default()
-        };
-        let reply = ReplyId(self.next);
-        self.master(master::Input::OperatorCall { reply, call: Box::new(call), principal: None });
+        self.master(master::Input::OperatorCall {
+            reply: ReplyId(self.next),
+            call: Box::new(call),
+            principal: None,
+        });
+    }
+
+    /// A service that lacks instances and has no reason for it, if this process leads.
+    pub(super) fn unexplained_service(&self, now: Mono) -> Option<&String> {
+        let services = &self.term.as_ref()?.services;
+        self.state
+            .service()
+            .apps()
+            .keys()
+            .find(|id| services.lacks_instances(id) && services.reasons(id, now).is_empty())
     }
 
     /// Why a service does not run as it should, as this process explains it.
@@ -413,7 +422,8 @@ impl Process {
                 Effect::NotReadable { .. } | Effect::Ignored { .. } => {}
             }
         }
-        if self.term.is_some() && self.applied != before {
+        if let Some(term) = self.term.as_mut().filter(|_| self.applied != before) {
+            term.services.refresh_agents(&std::mem::replace(&mut term.seen, self.state.clone()), &self.state);
             let state = Arc::clone(self.state.service());
             self.work.push_back(Work::Services(Box::new(service::Input::State(state))));
         }
@@ -464,10 +474,11 @@ impl Process {
         config.agent_reregister_timeout = Duration::from_secs(60);
         let master = Master::new(config, &self.state, self.rng.bits(), now);
         let mut services = Services::new(Arc::clone(self.state.service()), self.rng.bits());
+        services.refresh_agents(&State::default(), &self.state);
         services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
         services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
         services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
-        self.term = Some(Term { number, master, services, stream: None });
+        self.term = Some(Term { number, master, services, seen: self.state.clone(), stream: None });
         out.push(Output::Leads { term: number });
         if self.state.cluster_id().is_empty() {
             let change = Change::CreateCluster { cluster_id: "sim".to_owned(), version: VERSION };
@@ -553,8 +564,7 @@ impl Process {
                     let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
                     self.work.push_back(Work::Services(Box::new(input)));
                 }
-                // The framework of the simulator does not learn of drains.
-                Effect::DrainAgent { .. } => {}
+                Effect::DrainAgent { agent_id } => self.drain(agent_id),
                 // No client of the simulator reads events.
                 Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
                 // A node of the simulator refuses damaged data, so every definition that it has is valid.

@@ -86,6 +86,7 @@ impl World {
         if members != wanted || members.len() as u64 != self.options.masters {
             return Err(Violation::from(format!("the members are {members:?}, the nodes {wanted:?}")));
         }
+        self.check_drains(process)?;
         if process.active_agents() != self.agents.len() {
             let hosts = self.agents.iter().map(|host| {
                 let link = host.link.and_then(|id| self.links.get(&id));

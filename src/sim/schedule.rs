@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use mesita_base::rng::Rng;
 
+use super::world::Options;
+
 /// A kind of event: a fault or a client action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventKind {
@@ -60,6 +62,8 @@ pub enum EventKind {
     Upgrade,
     /// A client changes a compose project.
     Release,
+    /// An operator drains a machine.
+    Drain,
     /// A client reads the registry.
     Read,
 }
@@ -111,11 +115,12 @@ pub struct PlannedEvent {
     pub lasts: Duration,
 }
 
-/// Draws the events within `duration`, in order of time.
+/// Draws the events of a run, in order of time.
 ///
 /// The kinds of faults and their frequency are drawn, too: if all kinds happened all the time, they would hide bugs
 /// that only one of them reveals.
-pub(super) fn draw(rng: &mut Rng, duration: Duration, has_project: bool) -> Vec<PlannedEvent> {
+pub(super) fn draw(rng: &mut Rng, options: &Options) -> Vec<PlannedEvent> {
+    let Options { duration, has_project, has_drains, .. } = *options;
     let kinds: Vec<EventKind> = FAULTS.into_iter().filter(|_| rng.below(3) > 0).collect();
     let mut all = Vec::new();
     let every = 800 + rng.below(5_000);
@@ -133,6 +138,9 @@ pub(super) fn draw(rng: &mut Rng, duration: Duration, has_project: bool) -> Vec<
     if has_project {
         let every = 500 + rng.below(6_000);
         series(rng, duration, every, &[EventKind::Release], &mut all);
+    }
+    if has_drains {
+        series(rng, duration, 4_000, &[EventKind::Drain], &mut all);
     }
     all.sort_by_key(|planned| planned.at);
     all

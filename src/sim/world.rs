@@ -17,6 +17,7 @@ use super::checker::Checker;
 use super::clients::Clients;
 use super::containers::ContainerEvent;
 use super::disk::Disk;
+use super::drains::Drains;
 use super::executors::ExecutorEvent;
 use super::faults::{Conditions, Repair};
 use super::frameworks::Framework;
@@ -47,6 +48,8 @@ pub struct Options {
     pub apps: u64,
     /// Whether a client also changes a compose project.
     pub has_project: bool,
+    /// Whether an operator also drains machines.
+    pub has_drains: bool,
     /// Virtual time with faults. Then the cluster gets time to recover.
     pub duration: Duration,
     /// When the faults end, repair only a majority of the machines, which must be enough for the cluster to work.
@@ -79,6 +82,7 @@ impl Default for Options {
             rogues: 1,
             apps: 3,
             has_project: false,
+            has_drains: false,
             duration: Duration::from_secs(60),
             only_majority: false,
         }
@@ -110,6 +114,8 @@ pub struct Report {
     pub rollbacks: u64,
     /// Tasks that the job of the project started.
     pub job_tasks: u64,
+    /// Drains that have finished.
+    pub drains: u64,
     /// Custom executors that were launched.
     pub executors: u64,
     /// Messages that a scheduler sent to an executor, and that the executor sent back.
@@ -315,6 +321,7 @@ pub(super) struct World {
     pub(super) clocks: BTreeMap<usize, i64>,
     pub(super) checker: Checker,
     pub(super) clients: Clients,
+    pub(super) drains: Drains,
     /// Agents that operators want to mark gone.
     pub(super) gone: BTreeSet<AgentId>,
     /// Machines that stay broken when the faults end.
@@ -345,7 +352,7 @@ pub fn run(seed: u64, options: &Options) -> Result<Report, Failure> {
 /// The schedule of a seed: faults and client actions.
 #[must_use]
 pub fn schedule(seed: u64, options: &Options) -> Vec<PlannedEvent> {
-    let mut all = schedule::draw(&mut Rng::new(!seed), options.duration, options.has_project);
+    let mut all = schedule::draw(&mut Rng::new(!seed), options);
     // While masters are replaced, a majority of the machines may not be a majority of the masters.
     all.retain(|planned| {
         !options.only_majority || !matches!(planned.what, EventKind::Replace | EventKind::Damage)
@@ -374,6 +381,7 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 releases: world.clients.releases,
                 rollbacks: world.checker.project.rollbacks,
                 job_tasks: world.checker.project.job_tasks(),
+                drains: world.drains.finished,
                 executors: world.checker.executors(),
                 messages: world.frameworks.iter().map(|framework| framework.answers).sum(),
             });
@@ -412,6 +420,7 @@ impl World {
             clocks: BTreeMap::new(),
             checker: Checker::default(),
             clients: Clients::default(),
+            drains: Drains::default(),
             gone: BTreeSet::new(),
             broken: BTreeSet::new(),
             dead: BTreeSet::new(),

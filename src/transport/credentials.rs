@@ -20,6 +20,8 @@ use super::verify::MasterVerifier;
 pub(super) const CALLS: &[u8] = b"h2";
 /// The protocol of connections to tasks (`task_server`).
 pub(super) const TASKS: &[u8] = b"mesita-tasks-1";
+/// The protocol of sessions in tasks.
+pub(super) const SESSIONS: &[u8] = b"mesita-sessions-1";
 
 /// The identity of a node. All clones share it.
 #[derive(Clone, Debug)]

@@ -14,6 +14,7 @@
 //! Every node also connects others to its tasks. [`TaskLinks`] opens such a connection, in a protocol of its own, and
 //! `task_server` answers it; both pass data on with the functions in `pieces`, and datagrams with those in `datagrams`.
 //! Through `heartbeats`, a node learns whether another one answers, and at which port its data plane listens.
+//! `sessions` carries `exec`, `cp` and `top` from a master to a node.
 //!
 //! This crate makes no decisions about membership, tokens or leadership, and does not decode consensus messages.
 
@@ -41,6 +42,7 @@ mod proto;
 mod read_ahead;
 mod refusal;
 mod service;
+mod sessions;
 mod snapshot;
 mod task_links;
 mod task_server;
@@ -66,5 +68,8 @@ pub use listen::PeerServer;
 pub use name::{PeerName, Role};
 pub use network::WireNetwork;
 pub use refusal::PeerRefusal;
+pub use sessions::open_session;
 pub use task_links::TaskLinks;
-pub use token::{Digest, Token, TokenError, api_token, digests_match, hex, secret_digest, secret_matches};
+pub use token::{
+    Digest, Token, TokenError, api_token, digests_match, hex, secret_digest, secret_matches, unhex,
+};

@@ -15,6 +15,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::OwnTasks;
 use mesita_base::connections::{ConnectionLimits, Connections, Place};
 use mesita_os::host;
@@ -23,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::credentials::{CALLS, Credentials, TASKS, server_config};
+use super::credentials::{CALLS, Credentials, SESSIONS, TASKS, server_config};
 use super::dial::shown;
 use super::error::CertificateError;
 use super::handler::PeerHandler;
@@ -37,6 +38,7 @@ use super::network::WireNetwork;
 use super::proto::wire_server::WireServer;
 use super::read_ahead::ReadAhead;
 use super::service::{Caller, Service};
+use super::sessions;
 use super::task_server::TaskServer;
 
 /// Pause after the system refused to accept a connection.
@@ -50,6 +52,8 @@ pub struct PeerServer {
     service: Option<Arc<Service>>,
     /// Connects other nodes to the tasks of this one.
     tasks: Option<Arc<TaskServer>>,
+    /// Lets masters reach into those tasks.
+    sessions: Option<Arc<dyn OwnSessions>>,
     unauthenticated: Arc<Connections>,
 }
 
@@ -68,7 +72,13 @@ impl PeerServer {
         server_config(&credentials, &[CALLS])?;
         let (own, network) = (credentials.clone(), network.shared().clone());
         let service = Some(Arc::new(Service { credentials: own, handler, network }));
-        Ok(Self { credentials, service, tasks: None, unauthenticated: unauthenticated_connections() })
+        Ok(Self {
+            credentials,
+            service,
+            tasks: None,
+            sessions: None,
+            unauthenticated: unauthenticated_connections(),
+        })
     }
 
     /// Creates the server of a node without a master, which only connects other nodes to its tasks.
@@ -81,7 +91,8 @@ impl PeerServer {
     ) -> Result<Self, CertificateError> {
         server_config(&credentials, &[TASKS])?;
         let unauthenticated = unauthenticated_connections();
-        Ok(Self { credentials, service: None, tasks: None, unauthenticated }.with_tasks(tasks))
+        Ok(Self { credentials, service: None, tasks: None, sessions: None, unauthenticated }
+            .with_tasks(tasks))
     }
 
     /// Also connects other nodes to the tasks of this one.
@@ -91,10 +102,17 @@ impl PeerServer {
         Self { tasks, ..self }
     }
 
+    /// Also lets masters reach into the tasks of this node.
+    #[must_use]
+    pub fn with_sessions(self, sessions: Arc<dyn OwnSessions>) -> Self {
+        Self { sessions: Some(sessions), ..self }
+    }
+
     /// The protocols that the server speaks.
     fn protocols(&self) -> Vec<&'static [u8]> {
         let calls = self.service.is_some().then_some(CALLS);
-        calls.into_iter().chain(self.tasks.is_some().then_some(TASKS)).collect()
+        let others = [self.tasks.is_some().then_some(TASKS), self.sessions.is_some().then_some(SESSIONS)];
+        calls.into_iter().chain(others.into_iter().flatten()).collect()
     }
 
     /// Changes the limits for connections without a certificate.
@@ -172,13 +190,13 @@ impl PeerServer {
 
     /// Serves a node of the cluster in the protocol that it has chosen.
     async fn member(&self, tls: TlsStream<ReadAhead>, caller: Caller) {
-        let is_for_tasks = tls.get_ref().1.alpn_protocol() == Some(TASKS);
-        if let Some(tasks) = self.tasks.as_ref().filter(|_| is_for_tasks)
-            && let Some(name) = &caller.name
-        {
-            return tasks.serve(tls, name).await;
+        match (tls.get_ref().1.alpn_protocol(), &caller.name, &self.tasks, &self.sessions) {
+            (Some(TASKS), Some(name), Some(tasks), _) => tasks.serve(tls, name).await,
+            (Some(SESSIONS), Some(name), _, Some(own)) => {
+                sessions::serve(own.as_ref(), tls, name, &self.credentials.name()).await;
+            }
+            _ => self.http(tls, caller).await,
         }
-        self.http(tls, caller).await;
     }
 
     /// Performs the TLS handshake. Returns the connection, and the name and certificates of the caller.

@@ -143,16 +143,7 @@ impl TaskLinks {
             (Some(port), Some((host, _))) => format!("{host}:{port}"),
             _ => node.address.clone(),
         };
-        let own = self.credentials.identity();
-        let verifier = MasterVerifier::node(&own, node.id).map_err(io::Error::other)?;
-        let config = client_config(Some(&self.credentials), verifier, TASKS).map_err(io::Error::other)?;
-        let connecting = async {
-            let tcp = TcpStream::connect(&address).await?;
-            tcp.set_nodelay(true)?;
-            keep_alive(&tcp)?;
-            shake_hands(&address, Arc::new(config), tcp).await.map_err(io::Error::other)
-        };
-        let mut connection = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await??;
+        let mut connection = connect_to_node(&self.credentials, node.id, &address, TASKS).await?;
         connection.get_mut().1.set_buffer_limit(Some(2 * MAX_BUFFER_BYTES));
         let chain = shown(connection.get_ref().1);
         Ok(Link { connection, data_port, chain })
@@ -174,6 +165,24 @@ impl TaskLinks {
         let reply = link.ask(request).await?;
         Ok((link, reply))
     }
+}
+
+/// Connects to a node, which must show its own certificate.
+pub(super) async fn connect_to_node(
+    credentials: &Credentials,
+    node: NodeId,
+    address: &str,
+    protocol: &[u8],
+) -> io::Result<TlsStream<ReadAhead>> {
+    let verifier = MasterVerifier::node(&credentials.identity(), node).map_err(io::Error::other)?;
+    let config = client_config(Some(credentials), verifier, protocol).map_err(io::Error::other)?;
+    let connecting = async {
+        let tcp = TcpStream::connect(address).await?;
+        tcp.set_nodelay(true)?;
+        keep_alive(&tcp)?;
+        shake_hands(address, Arc::new(config), tcp).await.map_err(io::Error::other)
+    };
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?
 }
 
 impl Link {

@@ -10,7 +10,9 @@ use nix::sys::termios::{LocalFlags, tcgetattr};
 use serde_json::{Value, json};
 
 use crate::engine::{ContainerCleanup, Image};
-use crate::support::{Dev, end, program, signal_process, wait_for};
+use crate::nodes::{agent_node, cli, token};
+use crate::remote::node_with_tls;
+use crate::support::{Dev, TOKEN, end, output_of, program, signal_process, wait_for};
 
 /// Keys of a person.
 const CTRL_C: &str = "\x03";
@@ -30,11 +32,26 @@ fn deploy(dev: &Dev, id: &str, cmd: &str, image: Option<&Image>) {
     wait_for("the service", || (dev.tasks(id).first()?["state"] == "TASK_RUNNING").then_some(()));
 }
 
+/// Types commands for the cluster at an address.
+struct User(String);
+
+impl User {
+    fn program(&self) -> Command {
+        let mut command = program();
+        command.env("MESITA_ADDR", &self.0).env("MESITA_TOKEN", TOKEN);
+        command
+    }
+
+    fn cli(&self, arguments: &[&str]) -> Output {
+        output_of(self.program().args(arguments).stdin(Stdio::null()))
+    }
+}
+
 /// Runs the program with this input.
-fn with_input(dev: &Dev, arguments: &[&str], input: &[u8]) -> Output {
-    let mut child = program()
+fn with_input(user: &User, arguments: &[&str], input: &[u8]) -> Output {
+    let mut child = user
+        .program()
         .args(arguments)
-        .env("MESITA_ADDR", dev.master())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -59,15 +76,15 @@ struct Person {
 }
 
 impl Person {
-    fn start(dev: &Dev, arguments: &[&str]) -> Self {
+    fn start(user: &User, arguments: &[&str]) -> Self {
         let size = WindowSize { rows: 33, columns: 99 };
         let PseudoTerminal { person, programs, .. } = PseudoTerminal::open(size).expect("a terminal");
         let flags = tcgetattr(&programs).expect("a terminal").local_flags;
-        let mesita = program();
+        let mesita = user.program();
         // As if a shell had started this test in the background: then programs ignore Ctrl-C unless something resets it.
         let mut command = Command::new("sh");
         command.args(["-c", "trap '' INT; exec \"$0\" \"$@\""]).arg(mesita.get_program()).args(arguments);
-        command.env("MESITA_ADDR", dev.master()).env("TERM", "xterm");
+        command.env("TERM", "xterm");
         for (name, value) in mesita.get_envs() {
             match value {
                 Some(value) => command.env(name, value),
@@ -118,8 +135,8 @@ impl Drop for Person {
 }
 
 /// What holds for a container and for a plain process.
-fn check_exec(dev: &Dev, service: &str) {
-    let exec = |arguments: &[&str]| dev.cli(&[&["exec"], arguments].concat());
+fn check_exec(user: &User, service: &str) {
+    let exec = |arguments: &[&str]| user.cli(&[&["exec"], arguments].concat());
     let ran = exec(&[service, "sh", "-c", "echo out; echo err >&2; exit 7"]);
     assert_eq!(
         (ran.status.code(), text(&ran.stdout)),
@@ -139,15 +156,15 @@ fn check_exec(dev: &Dev, service: &str) {
     }
     // Every byte arrives, and the end of the input, too.
     let bytes: Vec<u8> = (0..=250).cycle().take(300_000).collect();
-    let ran = with_input(dev, &["exec", "-T", service, "cat"], &bytes);
+    let ran = with_input(user, &["exec", "-T", service, "cat"], &bytes);
     assert!(ran.status.success() && ran.stdout == bytes, "{} bytes: {}", ran.stdout.len(), text(&ran.stderr));
     let ran = exec(&["--index", "2", service, "true"]);
     assert!(ran.status.code() == Some(125) && text(&ran.stderr).contains("no instance 2"), "{ran:?}");
 }
 
 /// A shell answers on the terminal, knows its size, and gets Ctrl-C.
-fn check_terminal(dev: &Dev, arguments: &[&str]) {
-    let mut person = Person::start(dev, arguments);
+fn check_terminal(user: &User, arguments: &[&str]) {
+    let mut person = Person::start(user, arguments);
     // A sum shows that the shell has answered, and not only the echo of the terminal.
     person.types("echo ready $((40 + 2))\n");
     person.sees("ready 42");
@@ -170,22 +187,22 @@ fn check_terminal(dev: &Dev, arguments: &[&str]) {
 }
 
 /// The commands of a service's processes.
-fn commands(dev: &Dev, service: &str) -> Vec<String> {
-    let listed = dev.cli(&["top", service, "--json"]);
+fn commands(user: &User, service: &str) -> Vec<String> {
+    let listed = user.cli(&["top", service, "--json"]);
     let list: Value = serde_json::from_slice(&listed.stdout).expect("JSON");
     let processes = list["processes"].as_array().cloned().unwrap_or_default();
     processes.iter().map(|process| process["command"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
 /// A command without a terminal gets the signals that `mesita exec` gets.
-fn check_signals(dev: &Dev, service: &str) {
-    let mut child = program()
+fn check_signals(user: &User, service: &str) {
+    let mut child = user
+        .program()
         .args(["exec", "-T", service, "sleep", "2000"])
-        .env("MESITA_ADDR", dev.master())
         .stdin(Stdio::null())
         .spawn()
         .expect("the program runs");
-    let runs = || commands(dev, service).iter().any(|command| command.contains("sleep 2000"));
+    let runs = || commands(user, service).iter().any(|command| command.contains("sleep 2000"));
     wait_for("the command", || runs().then_some(()));
     signal_process(child.id(), "TERM");
     assert_eq!(child.wait().expect("it ends").code(), Some(143));
@@ -198,14 +215,14 @@ fn commands_run_in_a_container_with_and_without_a_terminal() {
     let _sweep = ContainerCleanup;
     let dev = Dev::start(&[]);
     deploy(&dev, "/box", "exec sleep 1000", Some(&image));
-    check_exec(&dev, "box");
-    check_terminal(&dev, &["exec", "box", "sh"]);
-    check_signals(&dev, "box");
+    check_exec(&User(dev.master()), "box");
+    check_terminal(&User(dev.master()), &["exec", "box", "sh"]);
+    check_signals(&User(dev.master()), "box");
     let ran = dev.cli(&["exec", "-u", "65534", "box", "id", "-u"]);
     assert_eq!(text(&ran.stdout), "65534\n", "{}", text(&ran.stderr));
     let started = dev.cli(&["exec", "-d", "box", "sleep", "3000"]);
     assert!(started.status.success() && started.stdout.is_empty(), "{started:?}");
-    let listed = commands(&dev, "box");
+    let listed = commands(&User(dev.master()), "box");
     assert!(listed.iter().any(|command| command.contains("sleep 3000")), "{listed:?}");
 }
 
@@ -213,9 +230,9 @@ fn commands_run_in_a_container_with_and_without_a_terminal() {
 fn commands_run_beside_a_plain_process() {
     let dev = Dev::start(&[]);
     deploy(&dev, "/plain", "echo mine > file; exec sleep 1000", None);
-    check_exec(&dev, "plain");
-    check_terminal(&dev, &["exec", "plain", "sh"]);
-    check_signals(&dev, "plain");
+    check_exec(&User(dev.master()), "plain");
+    check_terminal(&User(dev.master()), &["exec", "plain", "sh"]);
+    check_signals(&User(dev.master()), "plain");
     let ran = dev.cli(&["exec", "plain", "cat", "file"]);
     assert_eq!(text(&ran.stdout), "mine\n", "it starts in the sandbox: {}", text(&ran.stderr));
     let tasks = dev.tasks("/plain");
@@ -225,20 +242,20 @@ fn commands_run_beside_a_plain_process() {
 }
 
 /// Copies files in both directions, by the rules of `docker cp`.
-fn check_copies(dev: &Dev, service: &str) {
+fn check_copies(user: &User, service: &str) {
     let folder = tempfile::tempdir().expect("a directory");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let there = |path: &str| format!("{service}:{path}");
     std::fs::create_dir_all(path("site/sub")).expect("created");
     std::fs::write(path("site/sub/page"), "hello").expect("written");
     let copy = |from: &str, to: &str| {
-        let copied = dev.cli(&["cp", from, to]);
+        let copied = user.cli(&["cp", from, to]);
         assert!(copied.status.success(), "{from} {to}: {}", text(&copied.stderr));
         copied.stdout
     };
-    let read = |path: &str| text(&dev.cli(&["exec", service, "cat", path]).stdout);
+    let read = |path: &str| text(&user.cli(&["exec", service, "cat", path]).stdout);
     let base = path("in");
-    let made = dev.cli(&["exec", service, "mkdir", "-p", &base]);
+    let made = user.cli(&["exec", service, "mkdir", "-p", &base]);
     assert!(made.status.success(), "{}", text(&made.stderr));
     copy(&path("site"), &there(&base));
     assert_eq!(read(&format!("{base}/site/sub/page")), "hello", "a directory keeps its name");
@@ -254,7 +271,7 @@ fn check_copies(dev: &Dev, service: &str) {
     copy(&there(&format!("{base}/copy")), &path("back"));
     assert_eq!(std::fs::read_to_string(path("back/copy")).expect("copied"), "hello");
     let archive = copy(&there(&format!("{base}/new/sub")), "-");
-    let unpacked = with_input(dev, &["cp", "-", &there(&format!("{base}/new"))], &archive);
+    let unpacked = with_input(user, &["cp", "-", &there(&format!("{base}/new"))], &archive);
     assert!(unpacked.status.success(), "{}", text(&unpacked.stderr));
     assert_eq!(read(&format!("{base}/new/sub/page")), "hello");
 
@@ -264,7 +281,7 @@ fn check_copies(dev: &Dev, service: &str) {
         (path("site/sub/page"), there(&format!("{base}/none/")), "no directory"),
         (path("a"), path("b"), "SERVICE:PATH"),
     ] {
-        let refused = dev.cli(&["cp", &from, &to]);
+        let refused = user.cli(&["cp", &from, &to]);
         assert!(!refused.status.success() && text(&refused.stderr).contains(needle), "{refused:?}");
     }
 }
@@ -273,26 +290,26 @@ fn check_copies(dev: &Dev, service: &str) {
 fn files_are_copied_into_tasks_and_out_of_them() {
     let dev = Dev::start(&[]);
     deploy(&dev, "/plain", "exec sleep 1000", None);
-    check_copies(&dev, "plain");
+    check_copies(&User(dev.master()), "plain");
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
     deploy(&dev, "/box", "exec sleep 1000", Some(&image));
-    check_copies(&dev, "box");
+    check_copies(&User(dev.master()), "box");
 }
 
 #[test]
 fn run_passes_input_and_a_terminal_on() {
     let dev = Dev::start(&[]);
-    let ran = with_input(&dev, &["run", "--", "cat"], b"to a process");
+    let ran = with_input(&User(dev.master()), &["run", "--", "cat"], b"to a process");
     assert_eq!(text(&ran.stdout), "to a process", "{}", text(&ran.stderr));
-    let ran = with_input(&dev, &["run", "--", "no-such-program"], b"");
+    let ran = with_input(&User(dev.master()), &["run", "--", "no-such-program"], b"");
     assert_eq!(ran.status.code(), Some(127), "{}", text(&ran.stderr));
-    check_terminal(&dev, &["run", "--", "sh"]);
+    check_terminal(&User(dev.master()), &["run", "--", "sh"]);
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
-    let ran = with_input(&dev, &["run", "--image", &image.name, "cat"], b"to a container");
+    let ran = with_input(&User(dev.master()), &["run", "--image", &image.name, "cat"], b"to a container");
     assert_eq!(text(&ran.stdout), "to a container", "{}", text(&ran.stderr));
-    check_terminal(&dev, &["run", "--image", &image.name, "--", "sh"]);
+    check_terminal(&User(dev.master()), &["run", "--image", &image.name, "--", "sh"]);
 }
 
 #[test]
@@ -308,12 +325,48 @@ fn run_starts_a_one_off_task_of_a_service() {
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
     deploy(&dev, "/shop/box", "exec sleep 1000", Some(&image));
-    let ran = with_input(&dev, &["run", "-T", "shop/box", "cat"], b"hello");
+    let ran = with_input(&User(dev.master()), &["run", "-T", "shop/box", "cat"], b"hello");
     assert_eq!(
         (ran.status.code(), text(&ran.stdout)),
         (Some(0), "hello".to_owned()),
         "{}",
         text(&ran.stderr)
     );
-    check_terminal(&dev, &["run", "shop/box", "sh"]);
+    check_terminal(&User(dev.master()), &["run", "shop/box", "sh"]);
+}
+
+#[test]
+fn a_master_leads_into_the_tasks_of_another_node() {
+    let Some(image) = Image::make() else { return };
+    let folder = tempfile::tempdir().expect("a directory");
+    let data = folder.path().join("agent");
+    let _sweep = crate::reaping::ContainerCleanup(format!("mesita.owner={}", data.display()));
+    let (master, port) = node_with_tls(folder.path(), &[("MESITA_ROLES", "master".as_ref())]);
+    let mut agent =
+        agent_node(&data, &["--join", &master.peer(), "--token-file", &token(&master.data, "agent")]);
+    let user = User(format!("https://127.0.0.1:{port}#{}", cli(&master, &["context", "authority"]).1));
+    let plain = json!({ "id": "/plain", "cmd": "exec sleep 1000", "cpus": 0.05, "mem": 32 });
+    let mut boxed = plain.clone();
+    (boxed["id"], boxed["container"]) =
+        (json!("/box"), json!({ "type": "DOCKER", "docker": { "image": image.name } }));
+    let file = folder.path().join("apps.json");
+    std::fs::write(&file, json!([plain, boxed]).to_string()).expect("written");
+    let (is_deployed, said) = cli(&master, &["deploy", file.to_str().expect("a path")]);
+    assert!(is_deployed, "{said}");
+    for service in ["box", "plain"] {
+        check_exec(&user, service);
+        check_terminal(&user, &["exec", service, "sh"]);
+        check_signals(&user, service);
+        check_copies(&user, service);
+    }
+    let much = vec![b'x'; 5 << 20];
+    let ran = with_input(&user, &["exec", "box", "busybox", "head", "-c", "3"], &much);
+    assert_eq!((ran.status.code(), text(&ran.stdout)), (Some(0), "xxx".to_owned()), "{}", text(&ran.stderr));
+    let ran = with_input(&user, &["run", "-T", "box", "busybox", "wc", "-c"], &much);
+    assert_eq!(text(&ran.stdout).trim(), much.len().to_string(), "{}", text(&ran.stderr));
+    let refused = user.cli(&["exec", "--privileged", "box", "true"]);
+    assert!(text(&refused.stderr).contains("docker.privileged"), "{refused:?}");
+    agent.kill();
+    let failed = user.cli(&["exec", "box", "true"]);
+    assert!(text(&failed.stderr).contains("cannot reach the instances of"), "{failed:?}");
 }

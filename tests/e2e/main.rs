@@ -77,6 +77,7 @@ mod placement;
 mod plan;
 mod pods;
 mod project_commands;
+mod project_tokens;
 mod projects;
 mod readme;
 mod reaping;

@@ -63,6 +63,30 @@ fn the_cluster_serves_each_metric_of_the_dashboard() {
 }
 
 #[test]
+fn each_container_has_its_figures_and_each_alert_its_metrics() {
+    let dev = with_service();
+    let agent = dev.ready["agents"][0].as_str().expect("a URL").to_owned();
+    let [of_master, of_agent] = [dev.master(), agent]
+        .map(|base| String::from_utf8(request(&base, "GET", "/metrics", &[], b"").1).expect("text"));
+    let value = |name: &str| {
+        let line = of_agent
+            .lines()
+            .find(|line| line.starts_with(&format!("{name}{{service=\"/shop/db\",task=\"shop_db.")));
+        line.and_then(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+    };
+    assert!(value("mesita_container_memory_bytes") > Some(0.0), "{of_agent}");
+    assert!(value("mesita_container_cpu_seconds_total").is_some(), "{of_agent}");
+    let rules = std::fs::read_to_string(file("examples/prometheus/alerts.yml")).expect("readable");
+    let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    let named: BTreeSet<&str> =
+        words.filter(|word| word.starts_with("mesos_") || word.starts_with("mesita_")).collect();
+    assert!(named.len() > 10, "{named:?}");
+    let is_served =
+        |name: &&str| [&of_master, &of_agent].iter().any(|text| text.contains(&format!("# TYPE {name} ")));
+    assert_eq!(named.into_iter().filter(|name| !is_served(name)).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
 fn the_use_of_the_cluster_is_shown() {
     let dev = with_service();
     let (status, history) = dev.get("/cluster/history");

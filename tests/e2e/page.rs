@@ -1,10 +1,12 @@
 //! The web page in a real browser.
 
+use std::process::Stdio;
+
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
 use crate::nodes::{cli, found};
-use crate::support::{Dev, exchange, request, wait_for};
+use crate::support::{Dev, end, exchange, lines_of, program, request, wait_for};
 
 fn page_of(dev: &Dev) -> String {
     dev.ready["ui"].as_str().expect("the address of the page").to_owned()
@@ -42,6 +44,33 @@ fn the_page_follows_a_service_without_a_reload() {
     browser.click("Stop and remove");
     browser.wait_for_text(&["was removed"]);
     assert_eq!(browser.evaluate("window.isSamePage"), true);
+}
+
+#[test]
+fn a_lost_machine_stays_on_the_page_and_appears_in_the_events() {
+    let dev = Dev::start_with(&["--agents", "2"], &[("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "2s")]);
+    let Some(mut browser) = Browser::open(&page_of(&dev)) else { return };
+    let mut events = program();
+    let events = events.args(["events", "--addr", &dev.master()]).stdout(Stdio::piped());
+    let mut events = events.spawn().expect("the program runs");
+    let lines = lines_of(&mut events);
+    let printed = |text: &str| lines.try_iter().any(|line| line.contains(text)).then_some(());
+    let app = json!({ "id": "/web", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 8, "instances": 2 });
+    assert_eq!(dev.send("POST", "/v2/apps", &app).0, 201);
+    wait_for("the first event", || {
+        dev.send("POST", "/v2/apps/web/restart", &json!({}));
+        printed("started")
+    });
+    let port = dev.ready["agents"][1].as_str().and_then(|url| url.rsplit(':').next()).expect("a port");
+    assert!(dev.cli(&["fault", "kill-agent", "1"]).status.success());
+    browser.wait_for_text(&["Needs attention", &format!(":{port} is lost since")]);
+    wait_for("the loss", || printed(&format!(":{port} is lost")));
+    browser.click("Machines");
+    browser.wait_for_text(&["Lost machines", &format!(":{port} is lost since")]);
+    assert!(dev.cli(&["fault", "heal"]).status.success());
+    wait_for("the return", || printed("is back"));
+    wait_for("the page without it", || (!browser.text().contains("is lost since")).then_some(()));
+    end(&mut events);
 }
 
 /// Lets the page believe that the cluster has a thousand machines and nodes. To start them would take long.

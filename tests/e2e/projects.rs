@@ -142,7 +142,7 @@ fn projects_run_side_by_side_and_end_in_order() {
     assert_eq!(std::fs::read_to_string(notes.join("order")).expect("both ended"), "web\ndb\n");
     assert_eq!(home.listed(), before[1..]);
     let nothing = home.run(notes, &["down"]);
-    assert!(nothing.status.success() && text(&nothing.stderr).contains("nothing of notes"));
+    assert!(nothing.status.success() && text(&nothing.stderr).contains("nothing of notes"), "{nothing:?}");
     assert_eq!(home.says(shop, &["stop"]), "stopped db\nstopped web\n");
     home.says(shop, &["down"]);
     wait_for("every process to end", || processes_of(&home.run_id).is_empty().then_some(()));

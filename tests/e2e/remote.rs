@@ -10,7 +10,7 @@ use crate::nodes::{Node, cli, command};
 use crate::support::{is_root, program, wait_for};
 
 /// Starts a node with a TLS listener, and returns it with the port of that listener.
-fn node_with_tls(folder: &Path, variables: &[(&str, &Path)]) -> (Node, u16) {
+pub(crate) fn node_with_tls(folder: &Path, variables: &[(&str, &Path)]) -> (Node, u16) {
     let (data, log) = (folder.join("node"), folder.join("log"));
     let mut start = command(&data, &["--bootstrap", "--tls-addr", "127.0.0.1:0"]);
     start.env("MESITA_LOG", "info").envs(variables.iter().copied());

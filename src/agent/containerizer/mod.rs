@@ -1,7 +1,7 @@
 //! Containerizers run the tasks of an agent, as the agent core decides. `process` starts plain processes through the
 //! launcher, `mesita_docker` starts containers through the Docker engine, and [`FakeContainerizer`] pretends to run tasks,
 //! for tests. Commands can run beside the program of a container, and clients can use its terminal (`session`).
-//! `running_task` shows the command line what is inside a task.
+//! `running_task` shows the command line what is inside a task, and `remote` carries that to other machines.
 
 mod api;
 pub mod archive;
@@ -19,6 +19,7 @@ pub mod output_spool;
 mod output_times;
 pub mod probe;
 pub mod process;
+pub mod remote;
 mod reserved_ports;
 pub mod running_task;
 pub mod sandbox;

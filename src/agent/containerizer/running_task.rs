@@ -1,10 +1,12 @@
 //! The inside of a running task, for `mesita exec`, `cp` and `top`: its files and processes, and commands beside them.
 //!
 //! A container is reached through the Docker engine, and the processes of a plain task directly.
-//! Neither needs the agent, but both work only on the machine of the task.
+//! Neither needs the agent, but both work only on the machine of the task. Other machines ask its node (`remote`).
 
 use async_trait::async_trait;
+use mesita_api::v1;
 use mesita_os::terminal::WindowSize;
+use serde::{Deserialize, Serialize};
 
 use super::ContainerError;
 use super::archive::Archive;
@@ -23,10 +25,39 @@ pub struct TaskLocation {
     pub is_docker: bool,
 }
 
-/// A task that runs on this machine.
+impl TaskLocation {
+    /// Where a task runs; `None` if its agent has not said so yet.
+    #[must_use]
+    pub fn of_task(task: &v1::Task) -> Option<Self> {
+        let status = task.statuses.iter().rev().find(|status| status.container_status.is_some())?;
+        Self::of_status(task.container.as_ref(), status)
+    }
+
+    /// Where a task with this container runs, according to one of its status updates.
+    #[must_use]
+    pub fn of_status(container: Option<&v1::ContainerInfo>, update: &v1::TaskStatus) -> Option<Self> {
+        let status = update.container_status.as_ref()?;
+        let has_image = |container: &v1::ContainerInfo| {
+            container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
+        };
+        Some(Self {
+            task_id: update.task_id.value.clone(),
+            container_id: status
+                .container_id
+                .as_ref()
+                .map(|id| id.value.clone())
+                .filter(|id| !id.is_empty())?,
+            pid: status.executor_pid,
+            is_docker: container.is_some_and(has_image),
+        })
+    }
+}
+
+/// A task that runs.
 #[async_trait]
 pub trait RunningTask: Send + Sync {
-    /// Starts a command in the task, and connects its streams. The command goes on if the caller drops them.
+    /// Starts a command in the task, and connects its streams. On the machine of the task, the command goes on if the caller
+    /// drops them.
     async fn exec(&self, command: ExecCommand) -> Result<Session, ExecError>;
 
     /// Starts a command in the task, and leaves it alone.
@@ -55,7 +86,7 @@ pub trait RunningTask: Send + Sync {
 }
 
 /// A process of a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskProcess {
     /// The name or number of its user.
     pub user: String,
@@ -70,7 +101,7 @@ pub struct TaskProcess {
 }
 
 /// What a path leads to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileKind {
     /// A directory.
     Directory,

@@ -20,6 +20,7 @@ use futures_util::{StreamExt as _, stream};
 use hyper::body::Bytes;
 use mesita_os::terminal::WindowSize;
 use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::runtime::Handle;
 
@@ -35,7 +36,7 @@ const MAX_KILL_ATTEMPTS: u32 = 10;
 const KILL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A command to run in a task.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecCommand {
     /// The program and its arguments.
     pub argv: Vec<String>,
@@ -105,7 +106,7 @@ pub trait SessionControl: TerminalControl {
 }
 
 /// Why a command did not run.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ExecError {
     /// The agent has no such container, or it does not run.
     #[error("the container does not run")]

@@ -100,4 +100,4 @@ pub use operator_io::{
     SessionStart,
 };
 pub use state::Agent;
-pub use views::{Snapshot, Statistics};
+pub use views::{ContainerMetrics, Snapshot, Statistics};

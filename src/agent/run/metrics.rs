@@ -1,5 +1,5 @@
-//! The metrics of an agent. The loop renews those of its core every two seconds, so a request does not wait for the
-//! loop.
+//! The metrics of an agent. The loop renews those of its core every two seconds, so a request waits for the loop
+//! only to find the containers.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -7,15 +7,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_api::interfaces::MetricsApi;
-use mesita_api::metrics::{Metrics, Writer};
+use mesita_api::metrics::{JointMetrics, Metrics, Writer};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Mono};
 use mesita_os::load::{HostLoad, measure};
 
 use super::handle::Handle;
 use super::sandboxes::RemovalCounts;
+use super::state_reads::container_metrics;
 use super::task_logs::TaskLogs;
-use crate::core::AgentMetrics;
+use crate::core::{AgentMetrics, ContainerMetrics};
+
+/// Maximum time to measure the containers. By default, Prometheus gives up after ten seconds.
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the agent measures.
 #[derive(Debug)]
@@ -119,6 +123,15 @@ impl MetricsApi for Handle {
             core: measurements.core.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             logs: self.shared.logs.clone(),
         })
+    }
+
+    async fn all_metrics(&self) -> Box<dyn Metrics> {
+        let measured = tokio::time::timeout(MEASUREMENT_TIMEOUT, container_metrics(self)).await;
+        let containers = measured.ok().and_then(Result::ok).unwrap_or_else(|| {
+            tracing::warn!("the metrics lack the containers, because the agent did not measure them in time");
+            ContainerMetrics::default()
+        });
+        Box::new(JointMetrics(vec![self.metrics(None).await, Box::new(containers)]))
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::handle::{Handle, Shared, blocking, stopped};
 use super::inbox::LoopRequest;
-use crate::core::{Snapshot, Statistics};
+use crate::core::{ContainerMetrics, Snapshot, Statistics};
 
 /// Answers a call of the operator API.
 pub(super) async fn answer(handle: &Handle, call: Call) -> Result<Response, ApiError> {
@@ -33,6 +33,12 @@ pub(super) async fn document(handle: &Handle, document: AgentDocument) -> Result
         AgentDocument::Statistics => snapshot.legacy_statistics(&statistics),
     };
     blocking(move || Ok(text())).await
+}
+
+/// Measures the containers for Prometheus.
+pub(super) async fn container_metrics(handle: &Handle) -> Result<ContainerMetrics, ApiError> {
+    let snapshot = snapshot(&handle.shared).await?;
+    Ok(snapshot.container_metrics(&measure(&handle.shared, &snapshot).await))
 }
 
 async fn snapshot(shared: &Shared) -> Result<Snapshot, ApiError> {

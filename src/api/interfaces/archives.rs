@@ -12,7 +12,7 @@ use crate::ApiError;
 use crate::archives::ArchiveId;
 
 /// The path of this API.
-pub const PATH: &str = "/mesita/v1/archives";
+pub const PATH: &str = crate::http_names::ARCHIVES_PATH;
 /// The path of the images, below which nothing else is.
 pub const IMAGES_PATH: &str = "/mesita/v1/archives/images";
 

@@ -7,7 +7,7 @@ use crate::ApiError;
 use crate::node_health::NodeHealth;
 
 /// The path of this API.
-pub const PATH: &str = "/mesita/v1/cluster";
+pub const PATH: &str = crate::http_names::CLUSTER_PATH;
 
 /// The state of the cluster as its leader knows it. Without a leader, the master that receives the request answers
 /// with what it knows.
@@ -36,12 +36,29 @@ pub struct ClusterStatus {
     /// The number of all nodes that have agents and no master.
     #[serde(default)]
     pub agent_node_count: usize,
+    /// The machines that the cluster has lost, and that may return: at most [`MAX_LOST_MACHINES`], the latest loss first.
+    #[serde(default)]
+    pub lost_machines: Vec<LostMachine>,
     /// While the certificate authority is replaced: the nodes that have no new certificate yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaiting_new_certificates: Option<Vec<String>>,
     /// Problems that an operator should solve, with a remedy for each.
     #[serde(default)]
     pub warnings: Vec<String>,
+}
+
+/// Maximum number of lost machines in a [`ClusterStatus`], so that it stays short when a whole zone is lost.
+pub const MAX_LOST_MACHINES: usize = 100;
+
+/// A machine whose agent counts as unreachable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostMachine {
+    /// Its name for people.
+    pub name: String,
+    /// Id of its agent.
+    pub agent_id: String,
+    /// When the cluster gave it up (RFC 3339).
+    pub since: String,
 }
 
 /// One master.
@@ -235,6 +252,9 @@ pub struct ApiTokenRequest {
     /// The token allows frameworks with these roles.
     #[serde(default)]
     pub roles: Vec<String>,
+    /// The token allows deploying and operating this compose project, and nothing else.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Seconds until the token expires. `None`: it is valid until it is revoked.
     #[serde(default)]
     pub expires_in_seconds: Option<u64>,
@@ -251,6 +271,9 @@ pub struct ApiTokenStatus {
     pub reads: bool,
     /// The token allows frameworks with these roles.
     pub roles: Vec<String>,
+    /// The compose project to which the token is limited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// When the token expires.
     pub expires: Option<String>,
 }

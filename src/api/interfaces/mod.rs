@@ -13,6 +13,7 @@ mod directory;
 mod faults;
 mod history;
 mod services;
+pub mod sessions;
 mod traits;
 pub mod tunnels;
 

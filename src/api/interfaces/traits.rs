@@ -150,6 +150,11 @@ pub trait OperatorApi: Send + Sync {
 pub trait MetricsApi: Send + Sync {
     /// The current metrics, without those that are not known after `timeout`.
     async fn metrics(&self, timeout: Option<Duration>) -> Box<dyn Metrics>;
+
+    /// The same with those that take long to measure, and that only Prometheus gets.
+    async fn all_metrics(&self) -> Box<dyn Metrics> {
+        self.metrics(None).await
+    }
 }
 
 /// One agent's connection to the leading master. Dropping either half breaks it.
@@ -323,12 +328,14 @@ pub struct Origin {
     pub client: IpAddr,
     /// Path of the request.
     pub path: String,
+    /// The project to which the caller's token is limited, if it is.
+    pub project: Option<String>,
 }
 
 impl Default for Origin {
     /// This process, which needs no path.
     fn default() -> Self {
-        Self { client: Ipv4Addr::LOCALHOST.into(), path: "/v2".to_owned() }
+        Self { client: Ipv4Addr::LOCALHOST.into(), path: "/v2".to_owned(), project: None }
     }
 }
 

@@ -19,3 +19,12 @@ pub use marathon::MarathonMetrics;
 pub use meter::{CallTimer, Meter};
 pub use timer::Timer;
 pub use writer::{Kind, Metrics, Number, Writer, millis, to_json, to_list, to_prometheus};
+
+/// The metrics of several parts, one after another.
+pub struct JointMetrics(pub Vec<Box<dyn Metrics>>);
+
+impl Metrics for JointMetrics {
+    fn write(&self, out: &mut Writer) {
+        self.0.iter().for_each(|part| part.write(out));
+    }
+}

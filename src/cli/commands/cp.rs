@@ -6,7 +6,7 @@ use clap::Args;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::containers::copy::{copy_in, copy_out, parent};
 use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::instances::{choose, enter, running, shell_command, tasks};
+use mesita_deploy::services::instances::{choose, enter, running, tasks};
 use mesita_deploy::services::lookup::Purpose;
 use mesita_deploy::{ClientError, Exit};
 
@@ -43,17 +43,11 @@ enum Place<'a> {
 pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
     let Cp { source, destination, follow_link, index } = &arguments;
     let has_parent = |path: &str| Path::new(parent(path)).is_dir();
-    let same = |id: &str, path: &str, is_source: bool| {
-        let there = format!("{id}:{path}");
-        let (from, to) = if is_source { (&there, destination) } else { (source, &there) };
-        shell_command(["mesita", "cp", from.as_str(), to.as_str()])
-    };
     let services = MarathonClient::new(target)?;
     match (place(source, has_parent), place(destination, has_parent)) {
         (Place::Task { service, path }, Place::Local(destination)) => {
             let instance = choose(running(&services, service, Purpose::Show).await?, *index)?;
-            let command = same(&instance.task_id, path, true);
-            let task = enter(target, &tasks(target).await?, &instance, &command).await?;
+            let task = enter(target, &tasks(target).await?, &instance.task_id).await?;
             copy_out(task.as_ref(), path, destination, *follow_link, |bytes| printer.write(bytes)).await?;
         }
         (Place::Local(source), Place::Task { service, path }) => {
@@ -68,8 +62,7 @@ pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Resu
             }
             let tasks = tasks(target).await?;
             for instance in &instances {
-                let command = same(&instance.task_id, path, false);
-                let task = enter(target, &tasks, instance, &command).await?;
+                let task = enter(target, &tasks, &instance.task_id).await?;
                 copy_in(task.as_ref(), source, path, *follow_link).await?;
             }
         }

@@ -1,4 +1,4 @@
-//! `mesita events`: prints what happens to services, as it happens.
+//! `mesita events`: prints what happens to services and machines, as it happens.
 //!
 //! Whenever the cluster's stream reports something, the command reads the state and prints the differences
 //! ([`Snapshot::changes`]).
@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use mesita_api::interfaces::cluster::LostMachine;
 use mesita_api::task_exit::TaskExit;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
@@ -21,13 +22,14 @@ use mesita_deploy::services::state::Health;
 use mesita_deploy::{ClientError, Exit, code_of};
 use serde_json::{Value, json};
 
+use super::lost_machines;
 use crate::interaction::signals::Interrupt;
 use crate::output::{Printer, plain};
 
 /// Arguments of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Print only events of these services [default: all services of the project in this folder].
+    /// Print only events of these services [default: all services of the project in this folder, and lost machines].
     services: Vec<String>,
 }
 
@@ -74,7 +76,8 @@ async fn watch(
                         let node = agent_id.and_then(|id| nodes.names.node(id));
                         if printer.is_json() { event.json(node, now) } else { event.line(node, now) }
                     };
-                    let lines: Vec<String> = before.changes(&after).into_iter().map(shown).collect();
+                    let mut lines = lost_machines::changes(&before.lost, &after.lost, now, printer.is_json());
+                    lines.extend(before.changes(&after).into_iter().map(shown));
                     printer.write_lines(&lines).await?;
                 }
                 before = Some(after);
@@ -123,6 +126,8 @@ struct Snapshot {
     started: BTreeSet<String>,
     /// Service and exit of the ended tasks that the master remembers.
     ended: BTreeMap<String, (String, Option<TaskExit>)>,
+    /// The lost machines. Empty if the user has named services.
+    lost: Vec<LostMachine>,
 }
 
 /// Something that happened.
@@ -179,6 +184,9 @@ impl Snapshot {
             let ended = LogReader::new(services.target(), framework_id).ended().await?;
             let ended = ended.into_iter().map(|task| (task.source.task_id, (task.source.service, task.exit)));
             snapshot.ended.extend(ended);
+        }
+        if only.is_none() {
+            snapshot.lost = lost_machines::read_all(services.target()).await?;
         }
         Ok(snapshot)
     }

@@ -4,9 +4,8 @@ use clap::Args;
 use mesita_agent::containerizer::ExecCommand;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::instances::{self, choose, enter, running, shell_command, tasks};
+use mesita_deploy::services::instances::{self, choose, enter, running, tasks};
 use mesita_deploy::services::lookup::Purpose;
-use mesita_deploy::services::remote_task::RemoteTask;
 use mesita_deploy::{ClientError, Exit};
 
 use crate::interaction::attach::{OnSignal, attach};
@@ -62,10 +61,7 @@ async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit,
     let services = MarathonClient::new(target)?;
     // The command may change something, so the name must be complete.
     let instance = choose(running(&services, &arguments.service, Purpose::Change).await?, arguments.index)?;
-    let words = ["mesita", "exec", instance.task_id.as_str()].into_iter();
-    let same = shell_command(words.chain(arguments.command.iter().map(String::as_str)));
-    let known = tasks(target).await?;
-    let task = enter(target, &known, &instance, &same).await;
+    let task = enter(target, &tasks(target).await?, &instance.task_id).await?;
     let input = if arguments.detach { InputKind::Nothing } else { InputKind::detect(arguments.no_tty) };
     let command = ExecCommand {
         argv: arguments.command,
@@ -75,19 +71,10 @@ async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit,
         is_privileged: arguments.privileged,
         terminal: (input == InputKind::Terminal).then(terminal::window_size),
     };
-    let session = match task {
-        Ok(task) if arguments.detach => {
-            task.exec_detached(command).await.map_err(instances::start_error)?;
-            return Ok(Exit::Ok);
-        }
-        Ok(task) => task.exec(command).await.map_err(instances::start_error)?,
-        // The API of agents has neither privileges nor commands that outlive their client.
-        Err(error) if arguments.detach || arguments.privileged => return Err(error),
-        Err(error) => {
-            let remote = RemoteTask::find(target, &known, &instance).await?;
-            remote.ok_or(error)?.exec(command).await?
-        }
-    };
+    if arguments.detach {
+        return task.exec_detached(command).await.map(|()| Exit::Ok).map_err(instances::start_error);
+    }
+    let session = task.exec(command).await.map_err(instances::start_error)?;
     attach(session, input, OnSignal::PassFirst, printer).await
 }
 

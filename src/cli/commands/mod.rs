@@ -22,6 +22,7 @@ pub(crate) mod image;
 pub(crate) mod import;
 pub(crate) mod job;
 pub(crate) mod logs;
+mod lost_machines;
 pub(crate) mod man;
 pub(crate) mod node;
 pub(crate) mod plan;

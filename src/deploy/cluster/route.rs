@@ -56,13 +56,5 @@ impl Dialer for PinnedTls {
 
 /// Reads the digest of an authority from its hexadecimal digits.
 pub(super) fn parse_authority(text: &str) -> Option<Digest> {
-    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-    let mut digest = Digest::default();
-    if digits.len() != 2 * digest.len() {
-        return None;
-    }
-    for (byte, pair) in digest.iter_mut().zip(digits.chunks(2)) {
-        *byte = u8::try_from(pair[0] * 16 + pair[1]).ok()?;
-    }
-    Some(digest)
+    mesita_transport::unhex(&text.to_ascii_lowercase())?.try_into().ok()
 }

@@ -229,20 +229,6 @@ impl Target {
         Ok(HttpOperator::new(self.client()?))
     }
 
-    /// A client of an agent's API at the address of the agent itself.
-    ///
-    /// # Errors
-    /// The address is not valid.
-    pub(crate) fn agent_at(
-        &self,
-        host: &str,
-        port: i32,
-        timeout: Duration,
-    ) -> Result<HttpAgent, ClientError> {
-        let client = HttpClient::new(&format!("http://{}:{port}", url_host(host)), timeout)?;
-        Ok(HttpAgent::new(client.with_token(self.token.for_other_server())))
-    }
-
     /// A client of an agent's API. A master forwards the calls to the agent.
     ///
     /// # Errors

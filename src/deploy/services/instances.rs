@@ -4,15 +4,16 @@ use std::net::IpAddr;
 
 use mesita_agent::containerizer::{ExecError, RunningTask, TaskLocation};
 use mesita_api::interfaces::OperatorApi as _;
+use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::v1::{self, master};
+use mesita_node::find_task;
 use mesita_os::host;
 
 use super::client::MarathonClient;
-use super::local_task::find_task;
 use super::lookup::{self, Purpose};
+use super::remote_task::remote_task;
 use super::state::Instance;
 use crate::cluster::target::Target;
-pub use crate::escape::shell_command;
 use crate::{ClientError, Exit};
 
 /// The running instances of a service in the order of `mesita ps`, or the instance that `name` refers to.
@@ -52,45 +53,48 @@ pub fn choose(mut instances: Vec<Instance>, number: Option<usize>) -> Result<Ins
     Ok(instances.swap_remove(number - 1))
 }
 
-/// Finds the way into an instance, which must be among the `tasks` of the cluster. `command` is what the user can type
-/// on the machine of the instance instead.
+/// Finds the way into the task with this id, which must be among the `tasks` of the cluster.
 ///
 /// # Errors
-/// The instance runs on another machine, belongs to another user, or has just ended.
+/// The instance has just ended.
 pub async fn enter(
     target: &Target,
     tasks: &[v1::Task],
-    instance: &Instance,
-    command: &str,
+    id: &str,
 ) -> Result<Box<dyn RunningTask>, ClientError> {
-    let id = &instance.task_id;
-    let task = tasks.iter().find(|task| task.task_id.value == *id);
-    let location = task.and_then(location).ok_or_else(|| {
+    let task = tasks.iter().find(|task| task.task_id.value == id);
+    let (task, location) = task.zip(task.and_then(TaskLocation::of_task)).ok_or_else(|| {
         ClientError::with(Exit::NotFound, format!("{id} has just ended"))
             .hint("`mesita ps` shows its successor")
     })?;
-    let machine = machine(&instance.host, target);
-    let problem = match find_task(&location).await {
-        Ok(Some(task)) => return Ok(task),
-        Ok(None) => None,
-        Err(problem) => Some(problem),
-    };
-    if !host::is_own(machine) {
-        let message =
-            format!("{id} runs on {machine}, and this command reaches only the instances of its own machine");
-        return Err(ClientError::new(message).hint(format!("type this on {machine}: {command}")));
+    enter_task(target, &task.agent_id.value, &task.framework_id.value, &location).await
+}
+
+/// Finds the way into a task: directly if this user sees it on this machine, and otherwise through its node.
+///
+/// # Errors
+/// The address of the cluster is not valid.
+pub async fn enter_task(
+    target: &Target,
+    agent_id: &str,
+    framework_id: &str,
+    location: &TaskLocation,
+) -> Result<Box<dyn RunningTask>, ClientError> {
+    // The user of an encrypted address may have no engine, or one that takes long to answer.
+    if !target.is_encrypted() {
+        match find_task(location).await {
+            Ok(Some(task)) => return Ok(task),
+            Ok(None) => {}
+            Err(problem) => tracing::debug!(%problem, "the node of the task is asked instead"),
+        }
     }
-    Err(match problem {
-        Some(problem) => ClientError::new(format!("{id} cannot be entered: {problem}")),
-        None if location.is_docker => ClientError::new(format!("this Docker engine does not have {id}"))
-            .hint("set DOCKER_HOST as for the agent"),
-        None => ClientError::new(format!("this user sees no process of {id}"))
-            .hint("use sudo, or type the command as the user of the agent"),
-    })
+    let (agent, framework) = (agent_id.to_owned(), framework_id.to_owned());
+    let task = SessionTask { agent, framework, task: location.task_id.clone() };
+    Ok(Box::new(remote_task(target, &task, location.is_docker)?))
 }
 
 /// The machine of an instance. The agent of a cluster on a single machine says 127.0.0.1.
-pub fn machine<'a>(host: &'a str, target: &'a Target) -> &'a str {
+fn machine<'a>(host: &'a str, target: &'a Target) -> &'a str {
     let is_loopback = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     if is_loopback { target.host() } else { host }
 }
@@ -112,30 +116,6 @@ pub fn is_here(hostname: &str, target: &Target) -> bool {
     host::is_own(machine(hostname, target))
 }
 
-/// Where a task runs; `None` if its agent has not said so yet.
-fn location(task: &v1::Task) -> Option<TaskLocation> {
-    let status = task.statuses.iter().rev().find(|status| status.container_status.is_some())?;
-    location_of(&task.task_id.value, task.container.as_ref(), status)
-}
-
-/// Where a task runs, according to one of its status updates.
-pub fn location_of(
-    task_id: &str,
-    container: Option<&v1::ContainerInfo>,
-    status: &v1::TaskStatus,
-) -> Option<TaskLocation> {
-    let status = status.container_status.as_ref()?;
-    let has_image = |container: &v1::ContainerInfo| {
-        container.docker.is_some() || container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some())
-    };
-    Some(TaskLocation {
-        task_id: task_id.to_owned(),
-        container_id: status.container_id.as_ref().map(|id| id.value.clone()).filter(|id| !id.is_empty())?,
-        pid: status.executor_pid,
-        is_docker: container.is_some_and(has_image),
-    })
-}
-
 /// The error for a command that did not start, with the exit code that Docker and shells use.
 pub fn start_error(error: ExecError) -> ClientError {
     let exit = match error {
@@ -149,6 +129,7 @@ pub fn start_error(error: ExecError) -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::escape::shell_command;
 
     #[test]
     fn an_instance_of_a_remote_cluster_is_on_its_machine() {

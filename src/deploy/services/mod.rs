@@ -8,7 +8,6 @@ pub mod followed_cluster;
 pub mod groups;
 pub mod instances;
 pub mod jobs;
-pub mod local_task;
 pub mod lookup;
 pub mod names;
 pub(crate) mod outage;

@@ -19,8 +19,9 @@ use super::decide::{Actions, FileTargets, Rule, Source, decide, decide_at_start}
 use super::deployer::Deployer;
 use super::source_tree::{SourceTree, everything};
 use super::sync::{ServiceUser, run, topmost, write};
+use crate::escape::shell_command;
 use crate::project::sources::Definitions;
-use crate::services::instances::{enter, shell_command, tasks};
+use crate::services::instances::{enter, tasks};
 use crate::services::state::Instance;
 use crate::{ClientError, Exit};
 
@@ -247,7 +248,7 @@ async fn enter_if_running(
     tasks: &[v1::Task],
     deployer: &Deployer<'_>,
 ) -> Result<Option<Box<dyn RunningTask>>, ClientError> {
-    match enter(deployer.target, tasks, instance, "mesita cp").await {
+    match enter(deployer.target, tasks, &instance.task_id).await {
         Ok(task) => Ok(Some(task)),
         Err(error) if error.exit == Exit::NotFound => Ok(None),
         Err(error) => Err(error),

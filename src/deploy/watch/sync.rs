@@ -23,8 +23,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::decide::{FileTargets, Source};
 use crate::ClientError;
+use crate::escape::shell_command;
 use crate::project::compose_apps::user_of;
-use crate::services::instances::{shell_command, start_error};
+use crate::services::instances::start_error;
 
 /// Maximum number of bytes of the output of a failed command that an error shows.
 const MAX_SHOWN_BYTES: usize = 4096;

@@ -136,7 +136,7 @@ impl Controller {
             if let Some(secret) = obsolete.first()
                 && let Err(error) = self.store.cluster.remove_secret(secret).await
             {
-                tracing::debug!(%error, secret, "an expired certificate stays for now");
+                tracing::warn!(%error, secret, "an expired certificate stays for now");
             }
             tokio::time::sleep(MIN_PLAN_INTERVAL).await;
             tokio::select! {

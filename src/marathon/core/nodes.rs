@@ -1,7 +1,7 @@
 //! The nodes of the cluster: their names, their drains, and what the `deploy` section of a service means on them.
 //!
 //! Offers show only the agents that have room now. A global service and a drain need all agents, so the run loop passes
-//! on what the registry records of them ([`Services::set_agents`]).
+//! on what the registry records of them ([`Services::refresh_agents`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use mesita_api::task_labels::ONE_OFF;
 use mesita_api::v1;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{AppSpec, Constraint};
+use mesita_registry::core::{AgentEntry, Deactivation, Standing, State};
 
 use super::app_state::AppState;
 use super::matcher;
@@ -111,7 +112,31 @@ impl Nodes {
     }
 }
 
+fn known_agent(entry: &AgentEntry) -> Option<KnownAgent> {
+    let availability = match entry.deactivation {
+        None => AgentAvailability::Active,
+        Some(Deactivation::TasksContinue) => AgentAvailability::Paused,
+        Some(Deactivation::MovesServices { until }) => AgentAvailability::MovesServices(until),
+        Some(Deactivation::Drain(_)) => AgentAvailability::Drained,
+    };
+    let is_reachable = entry.standing == Standing::Admitted;
+    (entry.standing != Standing::Gone).then(|| KnownAgent {
+        info: Arc::clone(&entry.info),
+        is_reachable,
+        availability,
+    })
+}
+
 impl Services {
+    /// Tells the framework how the agents in the registry differ from those in the state that it has seen last.
+    pub fn refresh_agents(&mut self, seen: &State, view: &State) {
+        let present = view.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
+        self.set_nodes(present.map(|(_, agent)| agent.node));
+        self.set_agents(
+            seen.changed_agents(view).map(|(id, entry)| (id.to_string(), entry.and_then(known_agent))),
+        );
+    }
+
     /// Tells the framework which agents have changed, by their ids. `None` means that the agent is gone or has left.
     pub fn set_agents(&mut self, changes: impl Iterator<Item = (String, Option<KnownAgent>)>) {
         let (mut has_changed, mut is_drain_changed) = (false, false);

@@ -3,6 +3,7 @@
 use mesita_api::metrics::{Kind, Metrics, Writer};
 use mesita_api::v1::TaskState;
 use mesita_definitions::AppSpec;
+use mesita_definitions::jobs::failed_run;
 
 use super::state::Services;
 
@@ -17,6 +18,9 @@ struct ServiceInstances {
     wanted: usize,
     running: usize,
     healthy: usize,
+    completed: usize,
+    /// Set for a job: whether its last run has failed.
+    has_failed_run: Option<bool>,
 }
 
 /// The services and deployments at one moment.
@@ -39,6 +43,8 @@ impl Services {
                 wanted: self.app(id).map_or(0, AppSpec::instances),
                 running: 0,
                 healthy: 0,
+                completed: self.ended(id).filter(|ended| ended.end.succeeded).count(),
+                has_failed_run: self.state.jobs().by_id().get(id).map(|job| failed_run(job).is_some()),
             };
             let present = self.instances_of(id).map(|(_, status)| status).filter(|status| !status.is_over());
             for status in present.filter(|status| status.state == TaskState::TaskRunning) {
@@ -62,7 +68,7 @@ impl Metrics for ServiceMetrics {
     fn write(&self, out: &mut Writer) {
         out.own("services", Kind::Gauge, "Services of the cluster", self.services);
         out.own("deployments_in_progress", Kind::Gauge, "Deployments in progress", self.deployments);
-        let families: [(&str, &str, InstanceCount); 3] = [
+        let families: [(&str, &str, InstanceCount); 4] = [
             ("service_instances_wanted", "Instances that a service should have", |service| service.wanted),
             ("service_instances_running", "Instances that run", |service| service.running),
             (
@@ -70,11 +76,20 @@ impl Metrics for ServiceMetrics {
                 "Instances that run and are healthy, or have no health check",
                 |service| service.healthy,
             ),
+            ("service_instances_completed", "Instances that have done their work", |service| {
+                service.completed
+            }),
         ];
         for (name, help, value) in families {
             out.own_family(name, Kind::Gauge, help);
             for service in &self.listed {
                 out.own_sample(&[("service", &service.id)], value(service));
+            }
+        }
+        out.own_family("job_last_run_failed", Kind::Gauge, "1 if the last run of a scheduled job has failed");
+        for service in &self.listed {
+            if let Some(has_failed) = service.has_failed_run {
+                out.own_sample(&[("service", &service.id)], usize::from(has_failed));
             }
         }
     }

@@ -84,6 +84,8 @@ pub struct Services {
     /// The cluster stops, so all tasks end.
     pub(super) ends_all: bool,
     next_seq: u64,
+    /// The number of the last proposal that the registry has answered.
+    committed_seq: u64,
 }
 
 impl Services {
@@ -121,6 +123,7 @@ impl Services {
             has_one_node: false,
             ends_all: false,
             next_seq: 0,
+            committed_seq: 0,
         };
         services.on_state(state);
         services
@@ -229,7 +232,13 @@ impl Services {
         effects.push(Effect::Call(Box::new(call)));
     }
 
+    /// Whether a proposal waits for the registry.
+    pub(super) const fn has_open_proposal(&self) -> bool {
+        self.committed_seq < self.next_seq
+    }
+
     fn on_committed(&mut self, seq: u64, reply: &Reply, now: Now, effects: &mut Vec<Effect>) {
+        self.committed_seq = self.committed_seq.max(seq);
         let Some(number) = self.launches.on_committed(seq) else { return };
         if let Reply::Missing(app_id) = reply {
             // A user removed the app before the registry recorded the instance.

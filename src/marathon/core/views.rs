@@ -276,6 +276,12 @@ impl Services {
                 ));
             }
         }
+        if reasons.is_empty() {
+            reasons.extend(self.start_reasons(id));
+        }
+        if reasons.is_empty() && self.has_open_proposal() && self.lacks_instances(id) {
+            reasons.push("it waits until the masters have recorded its next step".to_owned());
+        }
         reasons
     }
 
@@ -319,6 +325,22 @@ impl Services {
                 instance.task_id,
                 self.nodes.name_of(&instance.agent_id, &instance.host)
             ))
+        })
+    }
+
+    /// Whether an app wants more instances than run or have ended for good.
+    #[must_use]
+    pub fn lacks_instances(&self, id: &str) -> bool {
+        let present = self.counts(id).running + self.ended(id).count() as u64;
+        self.app(id).is_some_and(|app| present < app.definition.instances.into())
+    }
+
+    /// Which tasks of an app are launched, but do not run yet.
+    fn start_reasons<'a>(&'a self, id: &'a str) -> impl Iterator<Item = String> {
+        let is_starting = |state| matches!(state, TaskState::TaskStaging | TaskState::TaskStarting);
+        self.of_app(id).filter(move |(_, status)| is_starting(status.state)).map(|(instance, _)| {
+            let machine = self.nodes.name_of(&instance.agent_id, &instance.host);
+            format!("{} waits for {machine} to start it", instance.task_id)
         })
     }
 

@@ -1,7 +1,7 @@
 //! Runs the service framework on the leading node: feeds requests, events from the master and results of health
 //! checks to the core, and carries out its effects.
 
-mod agents;
+mod drains;
 mod event_readers;
 mod observers;
 
@@ -14,6 +14,7 @@ use mesita_api::discovery::ReadinessReport;
 use mesita_api::interfaces::{EventStream, Origin, SchedulerApi, SubscriptionStream};
 use mesita_api::marathon::{MarathonError, Request, Response};
 use mesita_api::metrics::MarathonMetrics;
+use mesita_api::project_scope::ProjectScope;
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
@@ -30,7 +31,7 @@ use self::observers::Observers;
 use super::changes::ChangeQueue;
 use super::handle::MasterHandles;
 use super::prober::Prober;
-use super::requests::{self, Answer, Proposal, RequestContext};
+use super::requests::{self, Answer, Confinement, Proposal, RequestContext};
 use super::secrets::add_values;
 use super::waiting_requests::WaitingRequests;
 use crate::core::{Effect, HttpResponse, Input, ServiceMetrics, Services};
@@ -250,7 +251,7 @@ impl ServiceLoop {
         core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         core.set_complete_records(view.version() >= COMPLETES_SERVICES);
         core.set_job_records(view.version() >= RECORDS_PROJECTS);
-        agents::refresh(&mut core, &mesita_registry::core::State::default(), &view);
+        core.refresh_agents(&mesita_registry::core::State::default(), &view);
         let unchecked = core.checked_tasks().map(str::to_owned).collect();
         let (changes, observers) = (ChangeQueue::default(), Observers::new(now.mono));
         let waiting_requests = WaitingRequests::new(view.service(), unchecked, now);
@@ -312,7 +313,7 @@ impl ServiceLoop {
         term.core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         term.core.set_complete_records(view.version() >= COMPLETES_SERVICES);
         term.core.set_job_records(view.version() >= RECORDS_PROJECTS);
-        agents::refresh(&mut term.core, &term.seen, &view);
+        term.core.refresh_agents(&term.seen, &view);
         term.seen = Arc::clone(&view);
         let state = Arc::clone(view.service());
         let tasks = term.changes.take_recorded_kills(&state);
@@ -397,12 +398,18 @@ impl ServiceLoop {
             term.waiting_requests.admit(pending, now).and_then(|pending| term.changes.admit(pending));
         let Some(PendingRequest { request, origin, is_confined, answer }) = admitted else { return };
         let changed_group = term.observers.has_readers().then(|| requests::changed_group(&request)).flatten();
+        let project = origin.project.clone();
+        let of_project = project.as_deref().map(|name| Confinement::Project(ProjectScope(name)));
+        let confinement = of_project.or_else(|| is_confined.then_some(Confinement::Container));
         let posted = matches!(request, Request::PutApps { .. } | Request::Pods(_)).then_some(origin);
         let view = self.registry.view();
         let (core, address) = (&term.core, self.address.as_str());
         let context = RequestContext { state: view.service(), core, registry: &view, now, address };
-        let outcome = requests::answer(request, context);
-        match if is_confined { requests::confine(outcome, context) } else { outcome } {
+        let mut outcome = requests::answer(request, context);
+        if let Some(confinement) = confinement {
+            outcome = requests::confine(outcome, confinement, context.state);
+        }
+        match outcome {
             Answer::Now(result) => {
                 if let (Some(group_id), Err(error)) = (changed_group, &result) {
                     self.publish_refusal(term, group_id, error);

@@ -13,6 +13,7 @@ use mesita_api::interfaces::{
 };
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
+use mesita_api::project_scope::ProjectScope;
 use mesita_api::projects::{ProjectChange, ProjectRequest};
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
@@ -24,6 +25,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::event_loop::{AnswerSender, LoopRequest, PendingRequest, ReadinessRequest, ServiceLoop};
 use super::prober::Prober;
+use super::requests::{check_request, hide_others};
 use super::secrets::SecretStore;
 use crate::core::ServiceMetrics;
 
@@ -137,9 +139,8 @@ impl Handle {
     }
 }
 
-#[async_trait]
-impl MarathonApi for Handle {
-    async fn call_from(
+impl Handle {
+    async fn answer(
         &self,
         request: Request,
         principal: Principal,
@@ -165,6 +166,26 @@ impl MarathonApi for Handle {
         }
         let is_confined = principal.as_deref() == Some(CONTAINER_CALLER);
         self.ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer })).await
+    }
+}
+
+#[async_trait]
+impl MarathonApi for Handle {
+    async fn call_from(
+        &self,
+        request: Request,
+        principal: Principal,
+        origin: Origin,
+    ) -> Result<Response, MarathonError> {
+        let Some(project) = origin.project.clone() else {
+            return self.answer(request, principal, origin).await;
+        };
+        let listing = check_request(&request, ProjectScope(&project))?;
+        let mut response = self.answer(request, principal, origin).await?;
+        if let Some(listing) = listing {
+            hide_others(&mut response.body, listing, ProjectScope(&project));
+        }
+        Ok(response)
     }
 
     async fn events(&self, types: Vec<String>, client: IpAddr) -> Result<EventStream, MarathonError> {

@@ -16,8 +16,11 @@ use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
 use mesita_client::http::OWN_TOKEN;
+use mesita_definitions::{ids, project_group};
 use mesita_os::files;
-use mesita_registry::core::{AccessChange, ApiToken, Change, KNOWS_API_TOKENS, State, check_token_name};
+use mesita_registry::core::{
+    AccessChange, ApiToken, Change, KNOWS_API_TOKENS, RECORDS_PROJECTS, State, check_token_name,
+};
 use mesita_registry::run::Registry;
 use mesita_server::{Caller, TokenCheck};
 use mesita_transport::{Digest, api_token, digests_match, secret_digest};
@@ -178,13 +181,16 @@ pub(super) fn create(
     check_version(state)?;
     check_token_name(&request.name).map_err(|error| ApiError::Invalid(error.to_string()))?;
     let roles: std::collections::BTreeSet<String> = request.roles.into_iter().collect();
-    let permissions = match (request.admin, request.reads, roles.is_empty()) {
-        (true, false, true) => Permissions::Admin,
-        (false, false, true) => {
-            return Err(ApiError::Invalid("say what the token is for: admin, reads or roles".to_owned()));
+    let invalid = |problem: &str| Err(ApiError::Invalid(problem.to_owned()));
+    let permissions = match (request.project, request.admin, request.reads, roles.is_empty()) {
+        (Some(project), false, false, true) => of_project(project, state)?,
+        (Some(_), ..) => return invalid("the token of a project has no other permission"),
+        (None, true, false, true) => Permissions::Admin,
+        (None, false, false, true) => {
+            return invalid("say what the token is for: admin, reads, roles or project");
         }
-        (true, ..) => return Err(ApiError::Invalid("an admin token needs no other permission".to_owned())),
-        (false, reads, _) => Permissions::Limited { reads, roles },
+        (None, true, ..) => return invalid("an admin token needs no other permission"),
+        (None, false, reads, _) => Permissions::Limited { reads, roles },
     };
     let secret = api_token().map_err(|error| ApiError::Internal(error.to_string()))?;
     let now = clock.now().wall;
@@ -193,6 +199,20 @@ pub(super) fn create(
     let token = ApiToken { digest: secret_digest(&secret).to_vec(), permissions, expires };
     let change = Change::Access(AccessChange::PutToken { name: request.name, token });
     Ok((change, CreatedToken { token: secret }))
+}
+
+fn of_project(name: String, state: &State) -> Result<Permissions, ApiError> {
+    if state.version() < RECORDS_PROJECTS {
+        return Err(ApiError::Conflict(
+            "not every master knows projects yet: upgrade all masters first".to_owned(),
+        ));
+    }
+    if !ids::is_label(&project_group(&name)[1..]) {
+        return Err(ApiError::Invalid(format!(
+            "{name:?} is not the name of a project: use lower-case letters, digits, dashes and underscores"
+        )));
+    }
+    Ok(Permissions::Project(name))
 }
 
 /// The tokens that have not expired.
@@ -204,9 +224,11 @@ pub(super) fn list(state: &State, clock: &SystemClock) -> Vec<ApiTokenStatus> {
             let (admin, reads, roles) = match &token.permissions {
                 Permissions::Admin => (true, false, Vec::new()),
                 Permissions::Limited { reads, roles } => (false, *reads, roles.iter().cloned().collect()),
+                Permissions::Project(_) => (false, false, Vec::new()),
             };
             let expires = token.expires.map(|expires| expires.to_string());
-            ApiTokenStatus { name: name.to_owned(), admin, reads, roles, expires }
+            let project = token.permissions.project().map(|scope| scope.0.to_owned());
+            ApiTokenStatus { name: name.to_owned(), admin, reads, roles, project, expires }
         })
         .collect()
 }

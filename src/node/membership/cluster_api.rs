@@ -244,6 +244,7 @@ impl ClusterOperations {
             masters,
             agent_nodes,
             agent_node_count,
+            lost_machines: super::lost_machines::list(&state),
             awaiting_new_certificates: awaited,
             warnings,
         })

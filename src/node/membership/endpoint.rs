@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::Router;
 use mesita_api::config::Begin;
+use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::{OtherNodes, OwnTasks};
 use mesita_api::interfaces::{DirectoryApi, DirectorySource, MasterConnector};
 use mesita_base::clock::SystemClock;
@@ -70,6 +71,8 @@ pub(crate) struct LocalApis {
     pub(crate) archives: archive_store::Store,
     /// The tasks of this node.
     pub(crate) tasks: Arc<dyn OwnTasks>,
+    /// Leads sessions into these tasks.
+    pub(crate) sessions: Arc<dyn OwnSessions>,
     /// Keeps what other nodes report to this master.
     pub(crate) node_reports: NodeReports,
 }
@@ -157,7 +160,7 @@ impl PeerEndpoint {
             node_reports: local.node_reports,
         });
         let server = PeerServer::new(self.credentials.clone(), peer_service, &self.network);
-        let server = server.map_err(refused)?.with_tasks(local.tasks);
+        let server = server.map_err(refused)?.with_tasks(local.tasks).with_sessions(local.sessions);
         let (listener, mut ended) = (self.listener, jobs.shutdown());
         jobs.spawn("peer server", async move {
             server.serve(listener, async move { ended.requested().await }).await;

@@ -15,6 +15,7 @@ use futures_util::future::select_ok;
 use futures_util::{FutureExt as _, StreamExt as _};
 use mesita_api::ApiError;
 use mesita_api::config::PeerConfig;
+use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::{OtherNodes, OwnTasks};
 use mesita_api::interfaces::{AgentLink, DirectorySource, LeaderReports, MasterConnector};
 use mesita_base::clock::SystemClock;
@@ -164,9 +165,10 @@ impl LeaderFromAgentNode {
         jobs: &mut BackgroundJobs,
         listener: TcpListener,
         tasks: Arc<dyn OwnTasks>,
+        sessions: Arc<dyn OwnSessions>,
     ) -> Result<(), MembershipError> {
         let server = PeerServer::without_master(self.credentials.clone(), tasks).map_err(refused)?;
-        let mut shutdown = jobs.shutdown();
+        let (server, mut shutdown) = (server.with_sessions(sessions), jobs.shutdown());
         jobs.spawn("peer server", async move {
             server.serve(listener, async move { shutdown.requested().await }).await;
             Ok(())

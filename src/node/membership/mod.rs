@@ -34,6 +34,7 @@ mod joining;
 mod leader_from_agent_node;
 #[cfg(feature = "tls")]
 mod leader_from_master_node;
+mod lost_machines;
 mod node_reports;
 #[cfg(feature = "tls")]
 mod peer_service;

@@ -615,6 +615,9 @@ pub struct ApiToken {
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(int64, optional, tag = "6")]
     pub expires_ns: ::core::option::Option<i64>,
+    /// The compose project to which the token is limited. Since version 11.
+    #[prost(string, optional, tag = "7")]
+    pub project: ::core::option::Option<::prost::alloc::string::String>,
 }
 impl ::prost::Name for ApiToken {
     const NAME: &'static str = "ApiToken";

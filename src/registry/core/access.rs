@@ -35,6 +35,7 @@ impl ApiToken {
         let (admin, reads, roles) = match &self.permissions {
             Permissions::Admin => (true, false, Vec::new()),
             Permissions::Limited { reads, roles } => (false, *reads, roles.iter().cloned().collect()),
+            Permissions::Project(_) => (false, false, Vec::new()),
         };
         wire::ApiToken {
             name: name.to_owned(),
@@ -42,6 +43,7 @@ impl ApiToken {
             admin: Some(admin),
             reads: Some(reads),
             roles,
+            project: self.permissions.project().map(|scope| scope.0.to_owned()),
             expires_ns: self.expires.map(Timestamp::nanos),
         }
     }
@@ -49,6 +51,8 @@ impl ApiToken {
     pub(super) fn from_wire(token: wire::ApiToken) -> (String, Self) {
         let permissions = if token.admin.unwrap_or_default() {
             Permissions::Admin
+        } else if let Some(project) = token.project {
+            Permissions::Project(project)
         } else {
             let roles = token.roles.into_iter().collect();
             Permissions::Limited { reads: token.reads.unwrap_or_default(), roles }

@@ -81,7 +81,9 @@ impl<S: Sync> FromRequest<S> for Call {
         let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("*/*");
         let accepts = |media_type| negotiate::accepts(accept, media_type);
         let wants_text = accepts("text/plain") && !accepts("application/json");
-        let origin = Origin { client: address_of(&parts), path: parts.uri.path().to_owned() };
-        Ok(Self { query, wants_text, body, principal: Caller::of(&parts.extensions).principal, origin })
+        let Caller { principal, permissions, .. } = Caller::of(&parts.extensions);
+        let project = permissions.project().map(|scope| scope.0.to_owned());
+        let origin = Origin { client: address_of(&parts), path: parts.uri.path().to_owned(), project };
+        Ok(Self { query, wants_text, body, principal, origin })
     }
 }

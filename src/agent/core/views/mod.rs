@@ -4,11 +4,13 @@
 //! Everything else happens outside of the loop: `messages` makes the answers of the operator API from a [`Snapshot`],
 //! and `legacy` the JSON documents that older tools read.
 
+mod container_metrics;
 mod containers;
 mod legacy;
 mod messages;
 mod snapshot;
 
+pub use container_metrics::ContainerMetrics;
 pub use containers::Statistics;
 pub use snapshot::Snapshot;
 pub(super) use snapshot::{ExecutorView, FrameworkView, TaskView};

@@ -113,6 +113,12 @@ impl TaskView {
         &self.info.resources
     }
 
+    /// The id of the task's app or pod, if its own id has the form that Marathon gives it.
+    pub(super) fn service(&self) -> Option<String> {
+        let (app, _) = self.info.task_id.value.rsplit_once(".instance-")?;
+        Some(format!("/{}", app.replace('_', "/")))
+    }
+
     /// The task as the operator API writes it.
     pub(in crate::core) fn message(&self) -> v1::Task {
         let last = self.statuses.last();

@@ -191,6 +191,9 @@ async fn status(target: &Target) -> Result<Report, ClientError> {
         ),
     ];
     lines.extend(table.lines());
+    lines.extend(
+        status.lost_machines.iter().map(|lost| format!("{} is lost since {}", lost.name, lost.since)),
+    );
     lines.extend(status.warnings.iter().map(|warning| format!("warning: {warning}")));
     let ids = status.masters.iter().map(|master| &master.id);
     let ids = ids.chain(status.agent_nodes.iter().map(|agent| &agent.id)).cloned().collect();

@@ -40,6 +40,9 @@ pub(crate) struct CreateTokenArgs {
     /// Allow running frameworks of this role. Can be repeated.
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Vec<String>,
+    /// Allow deploying and operating this compose project, and nothing else.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["admin", "read", "role"])]
+    pub(crate) project: Option<String>,
     /// Lifetime of the token, such as `12h` [default: valid until revoked].
     #[arg(long, value_parser = mesita_api::config::duration::parse)]
     pub(crate) expires: Option<std::time::Duration>,
@@ -55,15 +58,17 @@ pub(crate) async fn tokens(command: TokenCommand, target: &Target) -> Result<Rep
 }
 
 async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, ClientError> {
-    if !arguments.admin && !arguments.read && arguments.role.is_empty() {
+    if !arguments.admin && !arguments.read && arguments.role.is_empty() && arguments.project.is_none() {
         let problem = format!("the token {} would allow nothing", arguments.name);
-        return Err(ClientError::with(Exit::Usage, problem).hint("give one of --read, --role ROLE, --admin"));
+        return Err(ClientError::with(Exit::Usage, problem)
+            .hint("give one of --read, --role ROLE, --project NAME, --admin"));
     }
     let request = ApiTokenRequest {
         name: arguments.name,
         admin: arguments.admin,
         reads: arguments.read,
         roles: arguments.role,
+        project: arguments.project,
         expires_in_seconds: arguments.expires.map(|expires| expires.as_secs()),
     };
     let body = serde_json::to_value(&request).map_err(|error| ClientError::new(error.to_string()))?;
@@ -82,6 +87,7 @@ async fn list(target: &Target) -> Result<Report, ClientError> {
         may.extend(token.admin.then(|| "everything".to_owned()));
         may.extend(token.reads.then(|| "read".to_owned()));
         may.extend(token.roles.iter().map(|role| format!("run frameworks of {role}")));
+        may.extend(token.project.iter().map(|project| format!("deploy and operate {project}")));
         let expires = token.expires.clone().unwrap_or_else(|| "never".to_owned());
         table.row(vec![token.name.clone(), may.join(", "), expires]);
     }

@@ -2,8 +2,8 @@
 //!
 //! [`TaskInput::new`] decides how the task gets it, and the definition of the task must say so before it starts:
 //!
-//! - A container is created with an open input ([`TaskInput::docker_parameters`]). When it runs, the Docker engine takes
-//!   the input. The output is read from the sandbox, like that of every task.
+//! - A container is created with an open input ([`TaskInput::docker_parameters`]). When it runs, its Docker engine takes
+//!   the input, on whatever node. The output is read from the sandbox, like that of every task.
 //! - A plain process starts through a helper ([`TaskInput::wrap`]), which opens a pipe or a pseudo terminal of this
 //!   program by its path. So the agent must run on this machine.
 
@@ -14,14 +14,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_agent::containerizer::{InputWriter, RunningTask, TaskLocation};
+use mesita_api::v1;
 use mesita_deploy::ClientError;
-use mesita_deploy::services::local_task::find_task;
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::services::instances::enter_task;
 use mesita_os::terminal::PseudoTerminal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
+use super::output::OutputSource;
 use crate::interaction::terminal::{InputKind, RawTerminal, window_size};
 use crate::output::Printer;
 use crate::own_cluster::setup;
@@ -64,6 +67,11 @@ impl TaskInput {
         })
     }
 
+    /// Whether only an agent on this machine can pass the input on.
+    pub(crate) const fn needs_this_machine(&self) -> bool {
+        matches!(self, Self::Pipe { .. } | Self::Terminal(_))
+    }
+
     /// The flags of `docker run` that open the input of a container.
     pub(crate) fn docker_parameters(&self) -> Vec<(&'static str, &'static str)> {
         match self {
@@ -93,20 +101,20 @@ impl TaskInput {
         Ok(helper.into_iter().chain(command).collect())
     }
 
-    /// Begins to pass the input on, because the task runs.
+    /// Begins to pass the input on, because the task runs. `container` is only awaited if the task has one.
     ///
     /// # Errors
     /// The terminal of this program cannot be used.
     pub(crate) async fn start(
         self,
-        location: Option<TaskLocation>,
+        container: impl Future<Output = Result<Box<dyn RunningTask>, String>>,
         typed: Arc<Notify>,
         printer: Printer,
     ) -> Result<PassedInput, ClientError> {
         match self {
             Self::Nothing => Ok(PassedInput::default()),
             Self::Container(kind) => {
-                let (task, input) = match attach_container(location).await {
+                let (task, input) = match attach_container(container.await).await {
                     Ok(attached) => attached,
                     Err(problem) => {
                         let passing = Some(tokio::spawn(warn_unless_over(problem)));
@@ -181,12 +189,23 @@ impl PassedInput {
     }
 }
 
+/// The way into the container of a task that has reported `status`.
+pub(super) async fn container_of(
+    target: &Target,
+    source: &OutputSource,
+    container: Option<&v1::ContainerInfo>,
+    status: &v1::TaskStatus,
+) -> Result<Box<dyn RunningTask>, String> {
+    let location =
+        TaskLocation::of_status(container, status).ok_or("its agent does not name its container")?;
+    enter_task(target, &source.agent_id, &source.framework_id, &location).await.map_err(|error| error.message)
+}
+
 /// Connects the input of a container.
 async fn attach_container(
-    location: Option<TaskLocation>,
+    container: Result<Box<dyn RunningTask>, String>,
 ) -> Result<(Box<dyn RunningTask>, InputWriter), String> {
-    let location = location.ok_or("its agent does not name its container")?;
-    let task = find_task(&location).await?.ok_or("this Docker engine does not have it")?;
+    let task = container?;
     let input = task.attach_input().await?;
     Ok((task, input))
 }

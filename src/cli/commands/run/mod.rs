@@ -177,7 +177,8 @@ async fn run_in(
     interrupt: &mut Interrupt,
 ) -> Result<Exit, ClientError> {
     let mut kind = InputKind::detect(arguments.no_tty);
-    if kind != InputKind::Nothing && !is_own_cluster && agent_for_input(target, printer).await?.is_none() {
+    let may_be_elsewhere = !is_own_cluster && arguments.image.is_none();
+    if kind != InputKind::Nothing && may_be_elsewhere && agent_for_input(target, printer).await?.is_none() {
         kind = InputKind::Nothing;
     }
     let input = TaskInput::new(kind, arguments.image.is_some())?;
@@ -186,7 +187,7 @@ async fn run_in(
     Box::pin(session.run(task, input, arguments.timeout, printer, interrupt)).await
 }
 
-/// The host name of an agent on this machine, because only such an agent can pass the input on. If there is none, tells
+/// The host name of an agent on this machine, because only such an agent can pass the input to a plain process. If there is none, tells
 /// the user that the task gets no input.
 pub(crate) async fn agent_for_input(
     target: &Target,
@@ -198,7 +199,7 @@ pub(crate) async fn agent_for_input(
     let mut names = agents.into_iter().filter(|agent| agent.active).map(|agent| agent.agent_info.hostname);
     let found = names.find(|name| instances::is_here(name, target));
     if found.is_none() {
-        printer.note("the task gets no input, because no agent runs on this machine");
+        printer.note("the task gets no input, because it has no image, and no agent runs on this machine");
     }
     Ok(found)
 }
@@ -346,7 +347,7 @@ impl Session {
                 .hint("`mesita ps` shows what runs; smaller --cpus and --mem may fit"));
             }
         }
-        self.watch(&task, input, printer, interrupt).await
+        Box::pin(self.watch(&task, input, printer, interrupt)).await
     }
 
     /// Passes the input on and prints the output of the task until it ends. The first interrupt kills the task; the
@@ -378,8 +379,8 @@ impl Session {
                     }
                     if status.state == i32::from(TaskState::TaskRunning) && let Some(input) = input.take() {
                         output.on_running();
-                        let location = instances::location_of(TASK_ID, task.container.as_ref(), &status);
-                        passed_input = input.start(location, Arc::clone(&typed), printer).await?;
+                        let container = input::container_of(&self.target, &source, task.container.as_ref(), &status);
+                        passed_input = input.start(container, Arc::clone(&typed), printer).await?;
                     }
                 }
                 () = interrupt.wait(), if !killing => {
@@ -398,7 +399,7 @@ impl Session {
         Ok(exit)
     }
 
-    /// Waits for an offer with enough resources, and accepts it. A task with an input needs an agent on this machine.
+    /// Waits for an offer with enough resources, and accepts it. A plain process with an input needs an agent on this machine.
     async fn launch(&mut self, task: &mut v1::TaskInfo, input: &TaskInput) -> Result<(), ClientError> {
         let wanted =
             Resources::from_wire(&task.resources).map_err(|error| ClientError::new(error.to_string()))?;
@@ -415,7 +416,7 @@ impl Session {
                 let offered = Resources::from_wire(&offer.resources)
                     .map_err(|error| ClientError::new(error.to_string()))?;
                 let is_near =
-                    matches!(input, TaskInput::Nothing) || instances::is_here(&offer.hostname, &self.target);
+                    !input.needs_this_machine() || instances::is_here(&offer.hostname, &self.target);
                 if chosen.is_none() && is_near && offered.unallocated().contains(&wanted) {
                     chosen = Some(offer);
                 } else {
@@ -558,7 +559,10 @@ pub(crate) async fn run_service(
     let named = lookup::find(&services, name, Purpose::Change).await.map_err(|error| match error.exit {
         Exit::NotFound => {
             let words = ["mesita", "run", "--", name].into_iter().chain(command.iter().map(String::as_str));
-            error.hint(format!("`{}` runs a command without a service", instances::shell_command(words)))
+            error.hint(format!(
+                "`{}` runs a command without a service",
+                mesita_deploy::escape::shell_command(words)
+            ))
         }
         _ => error,
     })?;

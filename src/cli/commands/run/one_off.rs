@@ -23,7 +23,7 @@ use mesita_deploy::services::projects::ProjectClient;
 use mesita_deploy::{ClientError, Exit};
 use serde_json::{Value, json};
 
-use super::input::{PassedInput, TaskInput};
+use super::input::{PassedInput, TaskInput, container_of};
 use super::output::{OutputSource, TaskOutput};
 use super::{Ended, Run, agent_for_input, finish};
 use crate::interaction::signals::Interrupt;
@@ -124,13 +124,14 @@ pub(crate) async fn run_app(
     interrupt: &mut Interrupt,
 ) -> Result<Exit, ClientError> {
     let id = app["id"].as_str().unwrap_or_default().to_owned();
-    if kind != InputKind::Nothing {
+    let is_docker = app.pointer("/container/docker").is_some();
+    if kind != InputKind::Nothing && !is_docker {
         match agent_for_input(target, printer).await? {
             Some(hostname) => add_constraint(&mut app, &hostname),
             None => kind = InputKind::Nothing,
         }
     }
-    let input = TaskInput::new(kind, app.pointer("/container/docker").is_some())?;
+    let input = TaskInput::new(kind, is_docker)?;
     add_input(&mut app, &input)?;
     app["env"][SPOOL_VARIABLE] = "true".into();
     let services = MarathonClient::new(target)?;
@@ -152,7 +153,7 @@ pub(crate) async fn run_app(
     }
 }
 
-/// Only an agent on this machine can pass an input on.
+/// Only an agent on this machine can pass an input to a plain process.
 fn add_constraint(app: &mut Value, hostname: &str) {
     let constraint = json!(["hostname", "CLUSTER", hostname]);
     match app.get_mut("constraints").and_then(Value::as_array_mut) {
@@ -172,7 +173,7 @@ fn add_input(app: &mut Value, input: &TaskInput) -> Result<(), ClientError> {
             None => app["container"]["docker"]["parameters"] = parameters.into(),
         }
     }
-    if matches!(input, TaskInput::Pipe { .. } | TaskInput::Terminal(_)) {
+    if input.needs_this_machine() {
         let word = |text: &Value| text.as_str().unwrap_or_default().to_owned();
         let words = match app["args"].as_array() {
             Some(words) if !words.is_empty() => words.iter().map(word).collect(),
@@ -227,8 +228,8 @@ impl OneOffTask<'_> {
                     }
                     if status.state == i32::from(TaskState::TaskRunning) && let Some(input) = input.take() {
                         output.on_running();
-                        let location = instances::location_of(task_id, task.container.as_ref(), &status);
-                        passed_input = input.start(location, Arc::clone(&typed), printer).await?;
+                        let container = container_of(self.target, &source, task.container.as_ref(), &status);
+                        passed_input = input.start(container, Arc::clone(&typed), printer).await?;
                     }
                     looking = Box::pin(self.next_status(task_id));
                 }

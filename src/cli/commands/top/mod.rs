@@ -4,7 +4,7 @@ use clap::Args;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::services::agent_names::NamesOfAgents;
 use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::instances::{enter, running, shell_command, tasks};
+use mesita_deploy::services::instances::{enter, running, tasks};
 use mesita_deploy::services::lookup::Purpose;
 use mesita_deploy::services::names::{short_service, shown_id};
 use mesita_deploy::{ClientError, Exit};
@@ -38,7 +38,7 @@ pub(crate) async fn top(
     printer.report(&processes(&arguments.services, target).await?).map(|()| Exit::Ok)
 }
 
-/// Lists the processes of instances on this machine. Those of other machines become a warning.
+/// Lists the processes of instances. An instance that cannot be reached becomes a warning.
 async fn processes(names: &[String], target: &Target) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     let mut instances = Vec::new();
@@ -54,8 +54,7 @@ async fn processes(names: &[String], target: &Target) -> Result<Report, ClientEr
     let (mut rows, mut ids, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     let tasks = tasks(target).await?;
     for instance in &instances {
-        let same = shell_command(["mesita", "top", instance.task_id.as_str()]);
-        let processes = match enter(target, &tasks, instance, &same).await {
+        let processes = match enter(target, &tasks, &instance.task_id).await {
             Ok(task) => task.processes().await.map_err(ClientError::new),
             Err(error) => Err(error),
         };

@@ -7,7 +7,7 @@ use mesita_deploy::containers::copy::{copy_in, copy_out};
 use mesita_deploy::containers::{ServiceContainer, choose};
 use mesita_deploy::{ClientError, Exit};
 
-use super::target::{Index, containers};
+use super::target::{EnteredContainer, Index, containers};
 use crate::compose::context::Context;
 
 /// Arguments of `cp`.
@@ -45,30 +45,37 @@ pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit, Client
             return Err(ClientError::new("unknown copy direction").hint("write one side as SERVICE:PATH"));
         }
     };
-    let containers = containers(context).await?;
-    let mut chosen = chosen(containers.list().await?, service, &arguments)?;
+    let here = async {
+        let containers = containers(context).await?;
+        let enter = |ServiceContainer { id, name, .. }| EnteredContainer {
+            name,
+            task: Box::new(containers.enter(&id).giving_files_to_user(arguments.archive)),
+        };
+        Ok(chosen(containers.list().await?, service, &arguments)?.into_iter().map(enter).collect())
+    };
+    let mut chosen =
+        if arguments.archive { here.await } else { arguments.index.enter(service, context, here).await }?;
     if from.is_some() {
         chosen.truncate(1);
     } else if source == "-" && chosen.len() > 1 {
         let message = format!("standard input can go to one container only, and {service} has several");
         return Err(ClientError::new(message).hint("choose one with --index N"));
     }
-    let copies = chosen.iter().map(async |ServiceContainer { id, name, .. }| {
+    let copies = chosen.iter().map(async |EnteredContainer { name, task }| {
         let details = match from {
             Some(_) => format!("{name}:{source} to {destination}"),
             None => format!("{source} to {name}:{destination}"),
         };
         context.progress.step(name, "Copying", &details);
-        let task = containers.enter(id).giving_files_to_user(arguments.archive);
         match (context.flags.dry_run, from) {
             (true, _) => {}
             (false, Some(_)) => {
-                copy_out(&task, source, destination, arguments.follow_link, |bytes| {
+                copy_out(task.as_ref(), source, destination, arguments.follow_link, |bytes| {
                     context.printer.write(bytes)
                 })
                 .await?;
             }
-            (false, None) => copy_in(&task, source, destination, arguments.follow_link).await?,
+            (false, None) => copy_in(task.as_ref(), source, destination, arguments.follow_link).await?,
         }
         context.progress.step(name, "Copied", &details);
         Ok::<(), ClientError>(())

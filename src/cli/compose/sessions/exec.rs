@@ -1,13 +1,14 @@
 //! `mesita compose exec`: runs a command in a running container.
 
 use clap::Args;
-use mesita_agent::containerizer::{ExecCommand, RunningTask as _};
+use mesita_agent::containerizer::ExecCommand;
 use mesita_compose::reader;
+use mesita_deploy::escape::shell_command;
 use mesita_deploy::local::folder::DiskFiles;
-use mesita_deploy::services::instances::{shell_command, start_error};
+use mesita_deploy::services::instances::start_error;
 use mesita_deploy::{ClientError, Exit};
 
-use super::target::{Index, Streams};
+use super::target::{EnteredContainer, Index, Streams};
 use crate::compose::context::Context;
 use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::terminal;
@@ -50,7 +51,12 @@ pub(in crate::compose) struct Exec {
 pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, ClientError> {
     let mut argv = arguments.words;
     let service = argv.remove(0);
-    let (containers, container) = arguments.index.running(&service, context).await?;
+    let here = async {
+        let (containers, container) = arguments.index.running(&service, context).await?;
+        Ok(vec![EnteredContainer { task: Box::new(containers.enter(&container.id)), name: container.name }])
+    };
+    let EnteredContainer { name, task } =
+        arguments.index.enter(&service, context, here).await?.swap_remove(0);
     let streams = Streams::of_flags(arguments.no_tty, arguments.interactive);
     let command = ExecCommand {
         argv,
@@ -62,10 +68,9 @@ pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, Clie
     };
     if context.flags.dry_run {
         let shown = shell_command(command.argv.iter().map(String::as_str));
-        context.progress.event("Container", &container.name, &format!("Would run {shown}"));
+        context.progress.event("Container", &name, &format!("Would run {shown}"));
         return Ok(Exit::Ok);
     }
-    let task = containers.enter(&container.id);
     if arguments.detach {
         task.exec_detached(command).await.map_err(|error| ClientError::new(error.to_string()))?;
         return Ok(Exit::Ok);

@@ -3,8 +3,13 @@
 use std::io::IsTerminal as _;
 
 use clap::Args;
-use mesita_deploy::ClientError;
+use mesita_agent::containerizer::RunningTask;
+use mesita_deploy::cluster::target::Target;
 use mesita_deploy::containers::{ProjectContainers, ServiceContainer};
+use mesita_deploy::project::cluster_search::{self, uses_this_engine};
+use mesita_deploy::services::instances;
+use mesita_deploy::services::projects::ProjectClient;
+use mesita_deploy::{ClientError, Exit};
 
 use crate::compose::context::Context;
 use crate::interaction::terminal::InputKind;
@@ -30,12 +35,72 @@ impl Index {
     }
 }
 
-/// The containers of the project. Its files are read only if they have to give its name.
-pub(super) async fn containers(context: &Context) -> Result<ProjectContainers, ClientError> {
-    match &context.flags.project_name {
-        Some(name) => ProjectContainers::connect(&name.to_lowercase()).await,
-        None => context.project_or_name(&[])?.containers().await,
+/// A running container, on any node.
+pub(super) struct EnteredContainer {
+    pub(super) name: String,
+    pub(super) task: Box<dyn RunningTask>,
+}
+
+impl Index {
+    /// Enters the containers of a service that `here` finds in the engine of this command. If it finds none, or if the user's
+    /// cluster has other engines, enters the running ones through their nodes.
+    pub(super) async fn enter(
+        self,
+        service: &str,
+        context: &Context,
+        here: impl Future<Output = Result<Vec<EnteredContainer>, ClientError>>,
+    ) -> Result<Vec<EnteredContainer>, ClientError> {
+        let named =
+            context.global.cluster.addr.as_deref().map(|address| Target::find(Some(address))).transpose()?;
+        if named.is_some_and(|target| target.is_encrypted() || !uses_this_engine(&target)) {
+            return Box::pin(self.enter_through_nodes(service, context)).await;
+        }
+        match here.await {
+            // Without a cluster, the engine has said all that there is to say.
+            Err(error) => Box::pin(self.enter_through_nodes(service, context)).await.map_err(|_| error),
+            found => found,
+        }
     }
+
+    async fn enter_through_nodes(
+        self,
+        service: &str,
+        context: &Context,
+    ) -> Result<Vec<EnteredContainer>, ClientError> {
+        let target = cluster_search::of_current_folder(&context.global.cluster, &context.printer).await?;
+        let status =
+            ProjectClient::new(&target, &project_name(context)?)?.status().await?.unwrap_or_default();
+        let (known, mut entered) = (instances::tasks(&target).await?, Vec::new());
+        let number = self.index.filter(|number| *number > 0).map(|number| number.to_string());
+        for own in status.services.get(service).iter().flat_map(|service| &service.tasks) {
+            let name = own.container.clone().unwrap_or_else(|| own.task_id.clone());
+            let is_chosen = number.is_none() || name.rsplit(['-', '_']).next() == number.as_deref();
+            if is_chosen && own.state == "TASK_RUNNING" {
+                entered.push(EnteredContainer {
+                    name,
+                    task: instances::enter(&target, &known, &own.task_id).await?,
+                });
+            }
+        }
+        entered.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
+        if entered.is_empty() {
+            return Err(ClientError::with(Exit::NotFound, format!("service {service:?} is not running")));
+        }
+        Ok(entered)
+    }
+}
+
+/// The name of the project. Its files are read only if they have to give it.
+fn project_name(context: &Context) -> Result<String, ClientError> {
+    match &context.flags.project_name {
+        Some(name) => Ok(name.to_lowercase()),
+        None => Ok(context.project_or_name(&[])?.name),
+    }
+}
+
+/// The containers of the project in the engine of this command.
+pub(super) async fn containers(context: &Context) -> Result<ProjectContainers, ClientError> {
+    ProjectContainers::connect(&project_name(context)?).await
 }
 
 /// The streams of a program in a container.

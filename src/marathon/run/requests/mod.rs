@@ -15,6 +15,7 @@ mod jobs;
 mod kill;
 mod pod_status;
 mod pods;
+mod project_scope;
 mod projects;
 mod queue;
 mod read;
@@ -27,6 +28,7 @@ mod volumes;
 
 pub(super) use answer::{Answer, Proposal, RequestContext, answer, change_response};
 pub(super) use events::{change_events, changed_group, deployment_event, refusal_event};
-pub(super) use host_power::confine;
+pub(super) use host_power::{Confinement, confine};
+pub(super) use project_scope::{check_request, hide_others};
 pub(super) use read::cluster_agents;
 pub(super) use secrets::{check_version, no_secret};

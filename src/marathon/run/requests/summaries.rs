@@ -6,7 +6,7 @@ use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_api::v1::TaskState;
 use mesita_base::address::host_port;
 use mesita_definitions::AppEntry;
-use mesita_definitions::jobs::read_run;
+use mesita_definitions::jobs::failed_run;
 use serde_json::{Value, json};
 
 use super::answer::RequestContext;
@@ -106,15 +106,10 @@ fn explain(id: &str, service: &mut Value, context: RequestContext<'_>, agents: &
 
 /// Lets a job count as failed while its last run has.
 fn add_failed_run(id: &str, service: &mut Value, context: RequestContext<'_>) {
-    let records = context.state.jobs().by_id().get(id).into_iter().flat_map(|job| job.runs.iter().rev());
-    let last = records.filter(|record| !record.is_open).map(read_run).find(|run| !run.attempts.is_empty());
-    let Some(run) = last else { return };
-    if let Some(end) =
-        run.attempts.last().and_then(|one| one.end.as_ref()).filter(|end| end.outcome.is_failure())
-    {
+    if let Some((number, end)) = context.state.jobs().by_id().get(id).and_then(|job| failed_run(job)) {
         service["status"] = "failed".into();
         service["reasons"] =
-            json!([format!("run {} ended at {}: {}", run.number, end.time.0.rfc3339_millis(), end.message)]);
+            json!([format!("run {number} ended at {}: {}", end.time.0.rfc3339_millis(), end.message)]);
     }
 }
 

@@ -19,6 +19,13 @@ function note(agent) {
   return agent.active ? null : h("small", { class: "quiet" }, " disconnected");
 }
 
+/** An item of a list for a machine that the cluster has lost. */
+export function lostMachine({ agent_id: id, name, since }) {
+  return h("li", { "data-key": id },
+    h("span", { class: "badge failed" }, "lost"),
+    h("div", null, h("p", null, h("strong", null, name), ` is lost since ${new Date(since).toLocaleString("en-GB")}`)));
+}
+
 /** Whether some of these tasks are on the same machine and have different agents. */
 function hasSharedMachine(tasks) {
   const agents = new Map();
@@ -79,7 +86,15 @@ export function machines(redraw) {
   const agents = createAgents(redraw);
   return {
     title: "Machines",
-    render: () => [h("h1", { class: "hidden" }, "Machines"), agents.render()],
+    render() {
+      const lost = store.cluster?.lost_machines ?? [];
+      return [
+        h("h1", { class: "hidden" }, "Machines"),
+        lost.length > 0 && h("section", { "data-key": "lost", class: "attention", "aria-label": "Lost machines" },
+          h("h2", null, "Lost machines"), h("ul", null, lost.map(lostMachine))),
+        agents.render(),
+      ];
+    },
     close: agents.close,
   };
 }

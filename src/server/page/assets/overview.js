@@ -1,6 +1,6 @@
 // The first page: what needs attention, the services and the capacity of the cluster.
 
-import { createAgents } from "./agents.js";
+import { createAgents, lostMachine } from "./agents.js";
 import { amount, capacityBar } from "./charts.js";
 import { h, keep } from "./dom.js";
 import { number, plural, reasonText, serviceName } from "./format.js";
@@ -104,16 +104,18 @@ function problem(service) {
 function attention(services) {
   const { agents } = store.overview;
   const troubled = services.filter(needsAttention);
-  const missing = agents.unreachable + agents.awaited;
+  const lost = store.cluster?.lost_machines ?? [];
+  const missing = agents.awaited + Math.max(0, lost.length - MAX_PROBLEMS);
   const others = [
     ...(store.cluster?.warnings ?? []),
     ...(missing > 0 ? [`${plural(missing, "machine")} of the cluster cannot be reached`] : []),
   ];
-  if (troubled.length + others.length === 0) return null;
+  if (troubled.length + others.length + lost.length === 0) return null;
   const hidden = troubled.length - MAX_PROBLEMS;
   return h("section", { "data-key": "attention", class: "attention", "aria-label": "Needs attention" },
     h("h2", null, "Needs attention"),
     h("ul", null,
+      lost.slice(0, MAX_PROBLEMS).map(lostMachine),
       others.map((text) => h("li", { "data-key": text }, badge("warning"), h("div", null, h("p", null, text)))),
       troubled.slice(0, MAX_PROBLEMS).map(problem)),
     hidden > 0 && h("p", { class: "quiet" }, `${plural(hidden, "more service")} in the list below`));

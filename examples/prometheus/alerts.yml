@@ -1,0 +1,84 @@
+# Alert rules for a cluster of mesita nodes. README.md says how to use them.
+groups:
+  - name: mesita-cluster
+    rules:
+      - alert: MesitaNodeDown
+        expr: up{job="mesita"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Run `mesita doctor` there."
+      - alert: MesitaNoLeader
+        # This rule needs a Prometheus that reads all masters.
+        expr: sum(mesos_master_elected) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "No master leads, so nothing is replaced or deployed. Run `mesita cluster status`."
+      - alert: MesitaMachineLost
+        expr: mesos_master_slaves_unreachable > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} machines are lost. `mesita cluster status` names them."
+      - alert: MesitaMasterLags
+        expr: mesita_raft_lag_entries > 1000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The master {{ $labels.node }} lacks {{ $value }} entries of the log."
+
+  - name: mesita-services
+    rules:
+      - alert: MesitaServiceDown
+        expr: mesita_service_instances_wanted > 0 and mesita_service_instances_healthy + mesita_service_instances_completed == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No instance of {{ $labels.service }} is healthy. Run `mesita explain {{ $labels.service }}`."
+      - alert: MesitaServiceDegraded
+        expr: mesita_service_instances_healthy + mesita_service_instances_completed < mesita_service_instances_wanted
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} lacks instances. Run `mesita explain {{ $labels.service }}`."
+      - alert: MesitaJobFailed
+        expr: mesita_job_last_run_failed == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last run of {{ $labels.service }} has failed. Run `mesita job history {{ $labels.service }}`."
+      - alert: MesitaContainerNearMemoryLimit
+        expr: mesita_container_memory_bytes / mesita_container_memory_limit_bytes > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.task }} uses {{ $value | humanizePercentage }} of its memory."
+      - alert: MesitaContainerAtCpuLimit
+        expr: rate(mesita_container_cpu_seconds_total[5m]) / mesita_container_cpu_limit > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.task }} uses {{ $value | humanizePercentage }} of its processors."
+
+  - name: mesita-ingress
+    rules:
+      - alert: MesitaRequestsFail
+        expr: >-
+          sum by (app) (rate(mesita_ingress_requests_total{status="5xx"}[5m]))
+          / sum by (app) (rate(mesita_ingress_requests_total[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests for {{ $labels.app }} fail."
+      - alert: MesitaCertificateExpires
+        expr: min by (secret) (mesita_ingress_certificate_expiry_seconds) - time() < 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.secret }} expires in {{ $value | humanizeDuration }}."
+      - alert: MesitaCertificateMissing
+        expr: max(mesita_ingress_hosts_without_certificate) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} host names have no certificate. The log of the leader says why."
