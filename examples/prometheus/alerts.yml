@@ -20,7 +20,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} machines are lost. `mesita cluster status` names them."
+          summary: "Lost machines: {{ $value }}. `mesita cluster status` names them."
       - alert: MesitaMasterLags
         expr: mesita_raft_lag_entries > 1000
         for: 5m

@@ -137,6 +137,7 @@ impl Services {
         if let Some(RecentEnds { last: TaskEnd { host, time, .. }, .. }) =
             recent.filter(|ends| ends.last.state == TaskState::TaskFinished)
         {
+            let host = self.nodes.name(host);
             reasons.push(format!(
                 "the command ended with status 0 on {host} at {time}; a service must keep running in the foreground"
             ));

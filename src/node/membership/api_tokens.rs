@@ -28,6 +28,9 @@ use tokio::sync::watch;
 
 use super::MembershipError;
 
+/// The folder of the secrets that the ingress keeps.
+const INGRESS_SECRETS: &str = "ingress";
+
 /// Minimal length in letters of a token that an operator wrote into the file. Shorter ones could be guessed.
 const MIN_TOKEN_LETTERS: usize = 32;
 
@@ -210,6 +213,11 @@ fn of_project(name: String, state: &State) -> Result<Permissions, ApiError> {
     if !ids::is_label(&project_group(&name)[1..]) {
         return Err(ApiError::Invalid(format!(
             "{name:?} is not the name of a project: use lower-case letters, digits, dashes and underscores"
+        )));
+    }
+    if name == INGRESS_SECRETS {
+        return Err(ApiError::Invalid(format!(
+            "a token for the project {name:?} would reach the certificates of the cluster, which are the secrets below {name}/: give the project another name"
         )));
     }
     Ok(Permissions::Project(name))

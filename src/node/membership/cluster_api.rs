@@ -217,7 +217,7 @@ impl ClusterOperations {
             health: NodeId::new(member.id).map(|id| self.reports.health(id, now)).unwrap_or_default(),
             ..master_status(member, &status, &state, own, leads)
         });
-        let mut warnings = warnings(&status, leads.then_some(own));
+        let mut warnings = warnings(&status, &state, leads.then_some(own));
         #[cfg(feature = "tls")]
         warnings.extend(api_tokens::open_warning(&state));
         let awaited = state.replaced_authority().map(|_| {
@@ -476,7 +476,7 @@ fn node_names(status: &Status, state: &State) -> BTreeMap<NodeId, String> {
 }
 
 /// Conditions that an operator should mend, each with its remedy.
-fn warnings(status: &Status, leader: Option<NodeId>) -> Vec<String> {
+fn warnings(status: &Status, state: &State, leader: Option<NodeId>) -> Vec<String> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.is_voter).collect();
     let mut warnings = Vec::new();
     if leader.is_none() {
@@ -491,7 +491,8 @@ fn warnings(status: &Status, leader: Option<NodeId>) -> Vec<String> {
         .filter_map(|member| NodeId::new(member.id).filter(|id| Some(*id) != leader))
         .collect();
     if !silent.is_empty() {
-        let names: Vec<String> = silent.iter().map(NodeId::to_string).collect();
+        let names = node_names(status, state);
+        let names: Vec<&str> = silent.iter().filter_map(|id| names.get(id)).map(String::as_str).collect();
         let spare = (voters.len() - silent.len()).saturating_sub(voters.len() / 2 + 1);
         warnings.push(format!(
             "{} of {} masters do not answer ({}), and {spare} more may be lost: start them again, or replace them, see mesita cluster remove --help",
