@@ -81,8 +81,8 @@ fn the_token_of_a_project_reaches_that_project_only() {
         201
     );
 
-    let (is_created, said) = cli(&node, &["cluster", "token", "create", "ci", "--project", "ingress"]);
-    assert!(!is_created && said.contains("would reach the certificates"), "{said}");
+    let (is_created, refusal) = cli(&node, &["cluster", "token", "create", "ci", "--project", "ingress"]);
+    assert!(!is_created && refusal.contains("would reach the certificates"), "{refusal}");
     let (_, created) = cli(&node, &["cluster", "token", "create", "ci", "--project", &shop.name, "-q"]);
     assert!(cli(&node, &["cluster", "token", "ls"]).1.contains(&format!("deploy and operate {}", shop.name)));
     let address = format!("https://127.0.0.1:{port}#{}", cli(&node, &["context", "authority"]).1);
