@@ -235,7 +235,7 @@ fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
             access_log off; keepalive_requests 1000000000; {}
             upstream shop {{ server {server}; keepalive {CLIENTS}; keepalive_requests 1000000000; }}
             server {{
-                listen {} ssl reuseport; http2 on; ssl_certificate {here}/shop.pem; ssl_certificate_key {here}/shop.pem;
+                listen {} ssl http2 reuseport; ssl_certificate {here}/shop.pem; ssl_certificate_key {here}/shop.pem;
                 location / {{
                     proxy_pass http://shop; proxy_http_version 1.1; proxy_set_header Connection \"\";
                     proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
