@@ -38,7 +38,7 @@ pub(super) fn of_master(
             ("snapshots.keep", snapshots.keep.to_string()),
         ]));
     }
-    flags.extend(of_node(config));
+    flags.extend(of_node(config, "/master/log"));
     flags
 }
 
@@ -70,17 +70,19 @@ pub(super) fn of_agent(config: &NodeConfig, agent: &mesita_agent::core::Config) 
     if let Some(domain) = agent.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref()) {
         flags.extend(named([("domain", format!("{}/{}", domain.region.name, domain.zone.name))]));
     }
-    flags.extend(of_node(config));
+    flags.extend(of_node(config, "/slave/log"));
     flags
 }
 
-/// The settings of the whole node.
-fn of_node(config: &NodeConfig) -> Flags {
-    named([
+/// The settings of the whole node. `log_path` is the virtual path under which the API has the log, if it has one.
+fn of_node(config: &NodeConfig, log_path: &str) -> Flags {
+    let mut flags = named([
         ("hostnames", config.hostnames.join(",")),
         ("stop_grace", to_text(config.stop_grace)),
         ("version", env!("CARGO_PKG_VERSION").to_owned()),
-    ])
+    ]);
+    flags.extend(config.log.as_ref().map(|_| ("external_log_file".to_owned(), log_path.to_owned())));
+    flags
 }
 
 fn named<const N: usize>(flags: [(&str, String); N]) -> Flags {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask};
 
 use super::system;
@@ -36,4 +37,38 @@ pub fn begin_clean(command: &mut Command, entrances: Vec<File>, account: Option<
 pub fn begin_clean_and_die_with_us(command: &mut Command, entrances: Vec<File>, account: Option<Account>) {
     begin_clean(command, entrances, account);
     system::child::die_with_us(command);
+}
+
+/// Gives the child resource limits: the name of each, such as `NOFILE`, with its soft and hard value or `None` for no limit.
+/// Call this before [`begin_clean`], because only root may raise a hard limit.
+///
+/// # Errors
+/// The name of a limit that this system does not have.
+#[expect(unsafe_code, reason = "code between fork and exec")]
+pub fn limit_resources(command: &mut Command, limits: &[(String, Option<(u64, u64)>)]) -> Result<(), String> {
+    let known = |(name, values): &(String, Option<(u64, u64)>)| {
+        Ok((resource(name).ok_or_else(|| name.clone())?, values.unwrap_or((RLIM_INFINITY, RLIM_INFINITY))))
+    };
+    let limits = limits.iter().map(known).collect::<Result<Vec<_>, String>>()?;
+    let prepare = move || {
+        Ok(limits.iter().try_for_each(|(resource, (soft, hard))| setrlimit(*resource, *soft, *hard))?)
+    };
+    // SAFETY: the closure makes a few system calls and allocates nothing.
+    unsafe {
+        command.pre_exec(prepare);
+    }
+    Ok(())
+}
+
+fn resource(name: &str) -> Option<Resource> {
+    Some(match name {
+        "AS" => Resource::RLIMIT_AS,
+        "CORE" => Resource::RLIMIT_CORE,
+        "CPU" => Resource::RLIMIT_CPU,
+        "DATA" => Resource::RLIMIT_DATA,
+        "FSIZE" => Resource::RLIMIT_FSIZE,
+        "NOFILE" => Resource::RLIMIT_NOFILE,
+        "STACK" => Resource::RLIMIT_STACK,
+        other => return system::child::own_resource(other),
+    })
 }

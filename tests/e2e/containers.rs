@@ -192,3 +192,18 @@ fn a_task_is_measured() {
     let attached = fixture.runtime.block_on(agent.process.attach("task".into()));
     assert_eq!(attached.err(), Some(AttachError::NoTerminal));
 }
+
+#[test]
+fn a_process_gets_its_rlimits() {
+    use mesita::api::v1::r_limit_info::{RLimit, r_limit::Type};
+    use mesita::api::v1::{ContainerInfo, RLimitInfo};
+
+    let fixture = LauncherFixture::new();
+    let mut agent = fixture.agent();
+    let rlimits = vec![RLimit { r#type: Some(Type::RlmtNofile.into()), soft: Some(77), hard: Some(88) }];
+    let container = Some(ContainerInfo { rlimit_info: Some(RLimitInfo { rlimits }), ..Default::default() });
+    let spec = LaunchSpec { container, ..fixture.spec("task", "echo $(ulimit -Sn) $(ulimit -Hn)") };
+    fixture.launch(&agent, &spec);
+    assert_eq!(fixture.next(&mut agent).1, Exit::Code(0));
+    assert_eq!(std::fs::read_to_string(spec.sandbox.join("stdout")).expect("readable"), "77 88\n");
+}

@@ -23,6 +23,8 @@ fn masters_and_agents_show_their_settings_and_their_log() {
     let dev = Dev::start(&[]);
     let agent = dev.ready["agents"][0].as_str().expect("a URL").to_owned();
     for (base, log) in [(dev.master(), "/master/log"), (agent, "/slave/log")] {
+        let state = crate::support::request(&base, "GET", "/state", &[], b"").1;
+        assert!(String::from_utf8_lossy(&state).contains(&format!(r#""external_log_file":"{log}","flags""#)));
         let port = base.rsplit(':').next().unwrap_or_default().to_owned();
         let flags: Value = serde_json::from_str(&get(&base, "/flags").1).expect("JSON");
         assert_eq!(flags["flags"]["port"], port);

@@ -46,10 +46,11 @@ fn cluster(variables: &[(&str, &str)]) -> Dev {
     Dev::start_with(&[], &[&none, variables].concat())
 }
 
-/// Runs an app once that fetches a file. The error is the message of its failure.
+/// Runs an app once that fetches a file. The error is the message of its failure. Apps whose ids begin with
+/// `cached` use the cache.
 fn fetch(dev: &Dev, id: &str, url: &str) -> Result<(), String> {
     let app = json!({
-        "id": id, "cmd": "test $(cat file) = data", "cpus": 0.1, "mem": 32, "fetch": [{ "uri": url }],
+        "id": id, "cmd": "test $(cat file) = data", "cpus": 0.1, "mem": 32, "fetch": [{ "uri": url, "cache": id.starts_with("cached") }],
         "backoffSeconds": 300, "labels": { "mesita/restart": "no" },
     });
     assert_eq!(dev.send("POST", "/v2/apps", &app).0, 201);
@@ -158,4 +159,12 @@ fn no_error_shows_the_password_of_a_url() {
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         assert!(!output.status.success() && !said.contains("hunter2"), "{arguments:?} {variable}: {said}");
     }
+}
+
+#[test]
+fn a_file_with_cache_is_downloaded_once() {
+    let (address, _requests) = serve(1, |stream| answer(stream, FILE));
+    let (dev, url) = (cluster(&[]), format!("http://{address}/file"));
+    assert_eq!(["cached-1", "cached-2"].map(|id| fetch(&dev, id, &url)), [Ok(()), Ok(())]);
+    assert!(fetch(&dev, "plain", &url).is_err(), "the server has ended");
 }

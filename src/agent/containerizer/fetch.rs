@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 
 use super::download::download;
 use super::extract::UnpackTarget;
+use super::fetch_cache::{FetchCache, MAX_CACHE_BYTES};
 use crate::core::container::LaunchFailure;
 
 /// Maximum number of bytes that come out of an archive, so that a harmful one ends.
@@ -30,18 +31,20 @@ const MAX_XZ_DICTIONARY_MIB: u32 = 64;
 const MAX_XZ_MEMORY_KIB: u32 = (MAX_XZ_DICTIONARY_MIB + 1) * 1024;
 
 /// Copies or downloads the file of every uri. Reads the files of this machine as `account`. Downloads end early if the
-/// sender of `cancelled` is dropped.
+/// sender of `cancelled` is dropped. `cache` is the directory of the [`FetchCache`].
 ///
 /// # Errors
 /// A file cannot be fetched; the text names its uri and the reason.
 pub(super) fn fetch(
     uris: &[Uri],
     sandbox: &Path,
+    cache: &Path,
     account: Option<Account>,
     cancelled: &mut oneshot::Receiver<()>,
 ) -> Result<(), LaunchFailure> {
-    uris.iter()
-        .try_for_each(|uri| fetch_one(uri, sandbox, account, cancelled).map_err(|why| failed(uri, &why)))
+    uris.iter().try_for_each(|uri| {
+        fetch_one(uri, sandbox, cache, account, cancelled).map_err(|why| failed(uri, &why))
+    })
 }
 
 /// Unpacks the archives among the fetched files, with the rights of `account`, which must own the sandbox. So the links
@@ -70,6 +73,7 @@ fn source_of(uri: &Uri) -> Result<Source, String> {
 fn fetch_one(
     uri: &Uri,
     sandbox: &Path,
+    cache: &Path,
     account: Option<Account>,
     cancelled: &mut oneshot::Receiver<()>,
 ) -> Result<(), String> {
@@ -86,8 +90,17 @@ fn fetch_one(
             copied.map_err(|error| format!("{}: {error}", path.display()))?;
         }
         Origin::Url(url) => {
-            let mut file = File::create(&target).map_err(|error| error.to_string())?;
-            download(&url, &Matcher::from_env(), &mut file, cancelled)?;
+            let created = File::options().read(true).write(true).create(true).truncate(true).open(&target);
+            let mut file = created.map_err(|error| error.to_string())?;
+            let get =
+                |file: &mut File, cancelled: &mut _| download(&url, &Matcher::from_env(), file, cancelled);
+            if uri.cache() {
+                let key = format!("{:?} {url}", account.map(|account| account.uid));
+                FetchCache { directory: cache, max_bytes: MAX_CACHE_BYTES }
+                    .fill(&key, &mut file, cancelled, get)?;
+            } else {
+                get(&mut file, cancelled)?;
+            }
         }
     }
     if uri.executable.unwrap_or(false) {
@@ -146,7 +159,7 @@ mod tests {
     /// Fetches local files.
     fn fetch(uris: &[Uri], sandbox: &Path, account: Option<Account>) -> Result<(), LaunchFailure> {
         let (_waiting, mut cancelled) = oneshot::channel();
-        super::fetch(uris, sandbox, account, &mut cancelled)
+        super::fetch(uris, sandbox, Path::new("unused"), account, &mut cancelled)
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod error;
 mod extract;
 mod fake;
 mod fetch;
+mod fetch_cache;
 pub mod launcher;
 mod leftovers;
 pub mod limits;

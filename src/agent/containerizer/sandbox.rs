@@ -56,7 +56,7 @@ fn create(
     let (path, _above) = new_path(&spec.sandbox, account).map_err(failed)?;
     DirBuilder::new().mode(SANDBOX_MODE).create(&path).map_err(failed)?;
     link_latest(outermost(&spec.sandbox), spec.container_id.as_str()).map_err(failed)?;
-    fetch::fetch(&spec.command.uris, &path, account, cancelled)?;
+    fetch::fetch(&spec.command.uris, &path, &spec.fetch_cache, account, cancelled)?;
     mounts::prepare(spec, &path, account)?;
     secret_files::prepare(spec, &path, account)?;
     for name in ["stdout", "stderr"] {

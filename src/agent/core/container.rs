@@ -51,6 +51,8 @@ pub struct LaunchSpec {
     /// Host directory that becomes the sandbox. The containerizer creates it, fetches
     /// `command.uris` into it, and writes `stdout` and `stderr` there.
     pub sandbox: PathBuf,
+    /// The directory in which the agent keeps downloads.
+    pub fetch_cache: PathBuf,
     /// Thousandths of a cpu that were allocated.
     pub cpus_milli: i64,
     /// Thousandths of a MiB of memory that were allocated.
@@ -98,6 +100,28 @@ impl LaunchSpec {
         let own = self.ports.iter().map(|(begin, end)| (number(*begin), number(*end)));
         own.chain(self.published_ports.iter().map(|port| (*port, *port))).collect()
     }
+}
+
+/// A limit of a process: its name, such as `NOFILE`, and its soft and hard value or `None` for no limit.
+pub type Rlimit = (String, Option<(u64, u64)>);
+
+/// The limits in the `rlimit_info` of a container.
+///
+/// # Errors
+/// A limit has no type, only one of its values, or a soft value above the hard one.
+pub fn rlimits(container: &v1::ContainerInfo) -> Result<Vec<Rlimit>, String> {
+    let read = |limit: &v1::r_limit_info::RLimit| {
+        let kind = limit.r#type().as_str_name();
+        let name = kind.strip_prefix("RLMT_").ok_or("a limit in 'rlimit_info' has no type")?;
+        match (limit.soft, limit.hard) {
+            (None, None) => Ok((name.to_owned(), None)),
+            (Some(soft), Some(hard)) if soft <= hard => Ok((name.to_owned(), Some((soft, hard)))),
+            _ => Err(format!(
+                "{kind} in 'rlimit_info' needs a 'soft' value up to its 'hard' one, or neither for no limit"
+            )),
+        }
+    };
+    container.rlimit_info.iter().flat_map(|info| &info.rlimits).map(read).collect()
 }
 
 /// The secrets of a container. After a restart of the agent, their values are missing.

@@ -275,6 +275,8 @@ impl Agent {
             None if path.parent().is_some() && !self.is_live(&path.root()) => {
                 Err(ApiError::Internal(format!("the root container of {path} is unknown")))
             }
+            // As in Mesos, a nested container can be removed again.
+            None if path.parent().is_some() => Ok(Some(ContainerAnswer::Done)),
             None => Err(path.not_found()),
         }
     }

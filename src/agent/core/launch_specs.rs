@@ -197,6 +197,7 @@ fn base(
         terminal,
         secrets: ContainerSecrets::default(),
         keeps_logs: false,
+        fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
     }
 }
 

@@ -71,6 +71,7 @@ pub(super) fn of_launch(
         mounts,
         terminal,
         secrets: ContainerSecrets::default(),
+        fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
         keeps_logs: parent.is_some_and(|parent| parent.keeps_logs),
     };
     let spec = with_resources(spec, launch)?;

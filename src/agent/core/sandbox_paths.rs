@@ -19,6 +19,8 @@ pub const CONTAINERS: &str = "containers";
 /// The directory with a directory for each container that has files with secrets. It lies outside of all sandboxes,
 /// whose files the APIs show.
 pub const SECRETS: &str = "secrets";
+/// The directory with the downloads that launches share.
+pub const FETCH_CACHE: &str = "fetch-cache";
 
 /// The directory with the frameworks of an agent, relative to the work directory.
 #[must_use]

@@ -88,12 +88,14 @@ pub(super) fn container_problem(container: &v1::ContainerInfo) -> Option<String>
     if kind_of(Some(container)) == Kind::Docker {
         return docker_form(container).err();
     }
+    if let Err(problem) = super::container::rlimits(container) {
+        return Some(problem);
+    }
     // Without a name, the container uses the network of the host, and Mesos ignores port mappings.
     let has_own_network = |network: &v1::NetworkInfo| network.name.is_some();
     let asked = [
         ("hostname", container.hostname.is_some()),
         ("network_infos", container.network_infos.iter().any(has_own_network)),
-        ("rlimit_info", container.rlimit_info.is_some()),
     ];
     let name = asked.iter().find(|(_, is_asked)| *is_asked).map(|(name, _)| (*name).to_owned());
     let name = name.or_else(|| isolation_in(container).map(|name| format!("linux_info.{name}")))?;

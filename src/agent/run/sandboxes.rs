@@ -75,7 +75,16 @@ impl Collector {
         let (work_dir, retention, removals) =
             (config.work_dir.clone(), config.retention, Arc::clone(removals));
         let directory = work_dir.clone();
-        let recorded = tokio::task::spawn_blocking(move || record_missing_ends(&directory, &in_use)).await;
+        let recorded = tokio::task::spawn_blocking(move || {
+            // As in Mesos, a restart is the way to get newer files under the same URLs.
+            if let Err(error) =
+                mesita_os::files::remove(&directory.join(crate::core::sandbox_paths::FETCH_CACHE))
+            {
+                tracing::warn!(%error, "cannot empty the cache of downloads");
+            }
+            record_missing_ends(&directory, &in_use)
+        });
+        let recorded = recorded.await;
         if let Err(error) = recorded.map_err(io::Error::other).and_then(|recorded| recorded) {
             tracing::warn!(%error, "cannot find all sandboxes of the previous run");
         }

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use nix::sys::prctl::{set_child_subreaper, set_pdeathsig};
+use nix::sys::resource::Resource;
 use nix::sys::signal::Signal;
 use nix::unistd::{Gid, Uid, getppid, setgid, setgroups, setuid, write};
 
@@ -57,4 +58,20 @@ pub(crate) fn die_with_us(command: &mut Command) {
     unsafe {
         command.pre_exec(prepare);
     }
+}
+
+/// The resource limit with this name, among those that not all systems have.
+pub(crate) fn own_resource(name: &str) -> Option<Resource> {
+    Some(match name {
+        "LOCKS" => Resource::RLIMIT_LOCKS,
+        "MEMLOCK" => Resource::RLIMIT_MEMLOCK,
+        "MSGQUEUE" => Resource::RLIMIT_MSGQUEUE,
+        "NICE" => Resource::RLIMIT_NICE,
+        "NPROC" => Resource::RLIMIT_NPROC,
+        "RSS" => Resource::RLIMIT_RSS,
+        "RTPRIO" => Resource::RLIMIT_RTPRIO,
+        "RTTIME" => Resource::RLIMIT_RTTIME,
+        "SIGPENDING" => Resource::RLIMIT_SIGPENDING,
+        _ => return None,
+    })
 }

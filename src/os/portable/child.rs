@@ -28,3 +28,8 @@ pub(crate) fn enter(command: &mut Command, entrances: Vec<File>, account: Option
 
 /// Does nothing: the system has no signal for the end of a parent.
 pub(crate) fn die_with_us(_command: &mut Command) {}
+
+/// Only the resource limits of POSIX are known here.
+pub(crate) fn own_resource(_name: &str) -> Option<nix::sys::resource::Resource> {
+    None
+}

@@ -14,11 +14,13 @@ use super::records::{ExitRecord, ProcessRecord};
 use crate::containerizer::Rotation;
 
 /// Version of the protocol. The launcher sends it first.
-pub(in crate::containerizer) const VERSION: u32 = 4;
+pub(in crate::containerizer) const VERSION: u32 = 5;
 /// First version that enforces resource limits.
 pub(in crate::containerizer) const LIMITS_VERSION: u32 = 3;
 /// First version that gives tasks a terminal.
 pub(in crate::containerizer) const TERMINAL_VERSION: u32 = 4;
+/// First version that sets the `rlimit_info` of tasks.
+pub(in crate::containerizer) const RLIMITS_VERSION: u32 = 5;
 /// Oldest version that the agent accepts of a launcher that outlives it.
 pub(in crate::containerizer) const OLDEST_VERSION: u32 = 2;
 /// Longest frame in bytes: an environment of 128 KiB and arguments of 2 MiB fit.
@@ -67,6 +69,9 @@ pub(in crate::containerizer) struct Program {
     /// The size of its terminal; none for a task with separate output streams and an empty input. Since version 4.
     #[serde(default)]
     pub(in crate::containerizer) terminal: Option<WindowSize>,
+    /// As [`mesita_os::child::limit_resources`] takes them. Since version 5.
+    #[serde(default)]
+    pub(in crate::containerizer) rlimits: Vec<(String, Option<(u64, u64)>)>,
 }
 
 /// An event of the launcher.

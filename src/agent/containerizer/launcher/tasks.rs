@@ -201,6 +201,8 @@ impl Tasks {
         if let Some((first, rest)) = program.argv.split_first() {
             command.arg0(first).args(rest);
         }
+        child::limit_resources(&mut command, &program.rlimits)
+            .map_err(|name| format!("this system has no limit RLMT_{name}"))?;
         command.env_clear().envs(program.environment.iter().map(|(name, value)| (name, value)));
         let directory = OpenSandbox::open(Path::new(&program.sandbox))
             .map_err(|error| format!("the sandbox {} cannot be opened: {error}", program.sandbox))?;
@@ -220,7 +222,12 @@ impl Tasks {
             // Remove the unused control group. If that fails, it is removed with the launcher's own groups.
             group.as_ref().map(TaskGroup::end);
         }
-        let child = spawned.map_err(|error| explain(program, &error))?;
+        let child = spawned.map_err(|error| match error.raw_os_error() {
+            Some(nix::libc::EPERM) if !program.rlimits.is_empty() => {
+                "the agent may not raise the limits in 'rlimit_info' that far".to_owned()
+            }
+            _ => explain(program, &error),
+        })?;
         let pid = child.id();
         let first = i32::try_from(pid).unwrap_or(0);
         // The process exists, at least as a zombie, because it is not reaped yet.

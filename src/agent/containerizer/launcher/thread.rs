@@ -84,6 +84,7 @@ mod tests {
             limits: Limits::default(),
             rotation: crate::containerizer::Rotation::default(),
             terminal: None,
+            rlimits: Vec::new(),
         };
         write(agent, &LauncherRequest::Launch(Box::new(program))).expect("sent");
         match read(agent) {

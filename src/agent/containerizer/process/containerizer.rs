@@ -18,7 +18,9 @@ use super::commands::{TERMINAL_TYPE, TaskCommands};
 use super::link::{self, LauncherLocation};
 use super::shared::{Shared, State, TaskQuery};
 use super::terminal;
-use crate::containerizer::launcher::protocol::{self, LauncherRequest, Program, TERMINAL_VERSION};
+use crate::containerizer::launcher::protocol::{
+    self, LauncherRequest, Program, RLIMITS_VERSION, TERMINAL_VERSION,
+};
 use crate::containerizer::{
     AttachError, Attachment, ContainerError, ContainerStatistics, Containerizer, ContainerizerError, Events,
     ExecCommand, ExecError, Rotation, Session, limits, probe, sandbox,
@@ -164,10 +166,16 @@ impl ProcessContainerizer {
         let account = spec.user.as_deref().map(users::find).transpose();
         let account = account.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
         self.ensure_launcher().await?;
-        if spec.terminal.is_some() && self.shared.state().launcher_version < TERMINAL_VERSION {
-            return Err(LaunchFailure::Prepare(
-                "the launcher of this node has an earlier version and cannot give a task a terminal; the node replaces it when it starts and none of its tasks runs".to_owned(),
-            ));
+        let has_rlimits = spec.container.as_ref().is_some_and(|container| container.rlimit_info.is_some());
+        for (is_asked, version, what) in [
+            (spec.terminal.is_some(), TERMINAL_VERSION, "a terminal"),
+            (has_rlimits, RLIMITS_VERSION, "'rlimit_info'"),
+        ] {
+            if is_asked && self.shared.state().launcher_version < version {
+                return Err(LaunchFailure::Prepare(format!(
+                    "the launcher of this node has an earlier version and cannot give a task {what}; the node replaces it when it starts and none of its tasks runs"
+                )));
+            }
         }
         sandbox::prepare(&spec, account).await?;
         let container_id = spec.container_id.clone();
@@ -235,6 +243,13 @@ fn launch_request(
         limits: limits::of(spec),
         rotation,
         terminal: spec.terminal.map(Into::into),
+        rlimits: spec
+            .container
+            .as_ref()
+            .map(crate::core::container::rlimits)
+            .transpose()
+            .map_err(LaunchFailure::Prepare)?
+            .unwrap_or_default(),
     })
 }
 

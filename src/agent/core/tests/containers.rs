@@ -111,9 +111,8 @@ fn a_nested_container_lives_until_it_is_removed() {
     env.call(4, ContainerCall::Remove(id(&names)));
     env.sandbox_removed("containers/child");
     assert_eq!(env.answered(4), Ok(ContainerAnswer::Done));
-    for call in [ContainerCall::Wait(id(&names)), ContainerCall::Remove(id(&names))] {
-        assert!(matches!(env.ask(call), Err(ApiError::NotFound(_))));
-    }
+    assert!(matches!(env.ask(ContainerCall::Wait(id(&names))), Err(ApiError::NotFound(_))));
+    assert_eq!(env.ask(ContainerCall::Remove(id(&names))), Ok(ContainerAnswer::Done));
 }
 
 #[test]

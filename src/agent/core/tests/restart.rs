@@ -357,7 +357,9 @@ fn tasks_that_need_unsupported_isolation_do_not_run() {
         container.mesos = Some(v1::container_info::MesosInfo { image });
     });
     let volumes = container(|container| container.volumes.push(v1::Volume::default()));
-    let limits = container(|container| container.rlimit_info = Some(v1::RLimitInfo::default()));
+    let limits = container(|container| {
+        container.rlimit_info = Some(v1::RLimitInfo { rlimits: vec![Default::default()] })
+    });
     let no_value = v1::TaskInfo { command: Some(v1::CommandInfo::default()), ..task() };
     for (task, reason, needle) in [
         (image, Reason::ContainerLaunchFailed, "APPC"),

@@ -37,6 +37,9 @@ impl Snapshot {
             self.write_resources(w);
             attributes(w, &info.attributes);
             text(w, "master_hostname", &self.master_hostname);
+            if let Some(path) = flags.get("external_log_file") {
+                text(w, "external_log_file", path);
+            }
             texts_by_name(w, "flags", flags);
             w.key("frameworks");
             w.array(&self.frameworks, write_framework);

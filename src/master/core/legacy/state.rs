@@ -54,6 +54,9 @@ impl Snapshot {
             text(w, "hostname", hostname);
             message(w, "domain", info.domain.as_ref());
         });
+        if let Some(path) = self.flags.get("external_log_file") {
+            text(w, "external_log_file", path);
+        }
         texts_by_name(w, "flags", &self.flags);
     }
 }
