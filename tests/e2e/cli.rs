@@ -35,7 +35,10 @@ fn usage_errors_name_the_nearest() {
     assert!(wrong.status.code() == Some(2) && said.contains("mesita ps"), "{said}");
     let wrong = run(&["cluster", "token", "create", "fw"]);
     let said = text(&wrong.stderr);
-    assert!(wrong.status.code() == Some(2) && said.contains("--read, --role ROLE, --admin"), "{said}");
+    assert!(
+        wrong.status.code() == Some(2) && said.contains("--read, --role ROLE, --project NAME, --admin"),
+        "{said}"
+    );
     let wrong = run(&["dev", "--agent-resources", "cpus:many"]);
     assert_eq!(wrong.status.code(), Some(2));
     assert!(text(&wrong.stderr).contains("cpus"), "{}", text(&wrong.stderr));
