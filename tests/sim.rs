@@ -105,6 +105,14 @@ fn drains_finish_and_keep_services_whole() {
     assert!(reports.len() < 5 || sum(&reports, |it| it.drains) > 0);
 }
 
+#[test]
+fn services_recover_from_changes_of_quota_and_maintenance() {
+    let options =
+        Options { frameworks: 1, rogues: 0, has_sharing: true, duration: duration(), ..Options::default() };
+    let worlds: Vec<_> = seeds().into_iter().step_by(4).map(|seed| (seed, options)).collect();
+    assert_eq!(run_all(&worlds).len(), worlds.len());
+}
+
 fn sum(reports: &[Report], of: impl Fn(&Report) -> u64) -> u64 {
     reports.iter().map(of).sum()
 }

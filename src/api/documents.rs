@@ -7,14 +7,6 @@ use super::negotiate::Encoding;
 use super::page::PageDocument;
 use super::v1::master::call::Type as CallType;
 
-/// Why quota cannot be set.
-pub const NO_QUOTA: &str = "mesita has no quota yet: every role can use all resources";
-/// Why weights cannot be set.
-pub const NO_WEIGHTS: &str = "mesita has no weights yet: all roles have the weight 1";
-/// Why maintenance cannot be scheduled.
-pub const NO_MAINTENANCE: &str =
-    "mesita has no maintenance schedules yet: drain the agents of a machine with DRAIN_AGENT instead";
-
 /// Number of tasks in `/tasks` if the request has no limit, as in Mesos.
 const DEFAULT_TASK_LIMIT: usize = 100;
 

@@ -9,6 +9,7 @@ use crate::docker::{MountSource, Parameter};
 use crate::host_power;
 use crate::kept_container::KEPT_CONTAINER;
 use crate::marathon::App;
+use crate::resources::roles;
 use crate::task_labels::{self, NETWORKS, PROJECT};
 use crate::tasks::SPOOLS_PATH;
 
@@ -16,6 +17,15 @@ use crate::tasks::SPOOLS_PATH;
 #[must_use]
 pub fn project_group(project: &str) -> String {
     format!("/{}", project.replace('_', "-").trim_matches('-'))
+}
+
+/// The role in which the tasks of an app run. Without a role of its own, a service of a project has the project's name as
+/// its role, so that quota and weights apply to the project.
+#[must_use]
+pub fn task_role(app: &App) -> &str {
+    let project =
+        app.labels.get(PROJECT).filter(|name| app.role == roles::DEFAULT && roles::check(name).is_ok());
+    project.unwrap_or(&app.role)
 }
 
 /// The things of the project with this name.
@@ -80,6 +90,10 @@ impl ProjectScope<'_> {
             label.map_or_else(|| !app.labels.contains_key(KEPT_CONTAINER), |name| name == self.0);
         if !self.has_app(&app.id) || app.id == project_group(self.0) || !is_labelled {
             return Err(self.refusal(&app.id));
+        }
+        if roles::top_level(task_role(app)) != self.0 {
+            let what = format!("the role {} of {}", task_role(app), app.id);
+            return Err(format!("{}: give it the role {}", self.refusal(&what), self.0));
         }
         self.without_own_things(app).and_then(|rest| host_power::check_app(&rest)).map_err(|power| {
             format!(
@@ -176,7 +190,7 @@ mod tests {
     fn an_app_may_use_only_what_the_project_has() {
         let check = |pointer: &str, value: Value| {
             let mut app = json!({
-                "id": "/my-shop/web", "labels": { PROJECT: "my_shop" }, "secrets": {},
+                "id": "/my-shop/web", "role": "*", "labels": { PROJECT: "my_shop" }, "secrets": {},
                 "networks": [{ "mode": "container", "name": "my_shop_default" }],
                 "container": { "volumes": [], "docker": { "image": "web", "privileged": false, "parameters": [] } },
             });
@@ -194,6 +208,8 @@ mod tests {
             (check("/id", json!("/my-shop-2/web")), "is beyond that"),
             (check("/id", json!("/my-shop")), "is beyond that"),
             (check("/labels", json!({ PROJECT: "blog" })), "is beyond that"),
+            (check("/role", json!("blog")), "the role blog"),
+            (check("/labels", json!({})), "give it the role my_shop"),
             (check("/secrets", json!({ "a": { "source": "blog/password" } })), "secrets"),
             (check("/networks", json!([{ "mode": "host" }])), "the network host"),
             (check("/networks/0/name", json!("blog_default")), "the network blog_default"),

@@ -26,6 +26,7 @@ use crate::commands::man::Man;
 use crate::commands::node::NodeArgs;
 use crate::commands::plan::Plan;
 use crate::commands::ps::Ps;
+use crate::commands::quota::QuotaCommand;
 use crate::commands::reap::Reap;
 use crate::commands::releases::Releases;
 use crate::commands::restart::Restart;
@@ -183,6 +184,11 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ClusterCommand,
     },
+    /// Divide the cluster among projects and frameworks: limits, guarantees and weights.
+    ///
+    /// The services of a project run in the role with its name. Quota counts the resources that tasks ask for.
+    #[command(subcommand)]
+    Quota(QuotaCommand),
     /// Manage the secrets that services get as environment variables or files.
     ///
     /// The cluster keeps them encrypted. An app uses a secret by its name in `secrets`, and a compose file with

@@ -14,8 +14,8 @@ use mesita_node::settings::{Layers, NodeCommand};
 use crate::args::{Cli, Command};
 use crate::commands::{
     checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down, events,
-    exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, reap, releases,
-    restart, rollback, run, scale, secret, stop, top, ui, up, version, volume, wait, with,
+    exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, quota, reap,
+    releases, restart, rollback, run, scale, secret, stop, top, ui, up, version, volume, wait, with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -144,6 +144,7 @@ async fn dispatch(
         Command::Image(command) => {
             show(printer, &Box::pin(image::image(command, &target().await?, printer)).await?)
         }
+        Command::Quota(command) => show(printer, &Box::pin(quota::quota(command, &target().await?)).await?),
         Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
         Command::Node(arguments) => {

@@ -149,7 +149,7 @@ impl AppSpec {
         }
         Self {
             pod: None,
-            role: Role::new(&app.role),
+            role: Role::new(mesita_api::project_scope::task_role(&app)),
             network: NetworkMode::of(&app),
             resources,
             ports: ports::of_app(&app),

@@ -275,7 +275,7 @@ async fn paths_are_prefixes_with_and_without_that_of_the_agent() {
     }
     let answer = post("/slave(1)/containers?jsonp=app.show&show_nested=true", &[], "").await;
     assert_eq!(answer.headers()[header::CONTENT_TYPE], "text/javascript");
-    let wanted = r#"app.show(["Containers { show_nested: true, show_standalone: false }"]);"#;
+    let wanted = r#"app.show(["Containers { show_nested: true, show_standalone: false }"])"#;
     assert_eq!(text(answer).await, wanted);
     assert_eq!(post("/state?jsonp=a()", &[], "").await.status(), 400);
     let other_site = ("Sec-Fetch-Site", "cross-site");

@@ -308,7 +308,7 @@ mod tests {
         for (path, answer) in [
             ("/flags", r#"{"flags":{"port":"5050"}}"#),
             ("/master/flags", r#"{"flags":{"port":"5050"}}"#),
-            ("/flags?jsonp=page.show", r#"page.show({"flags":{"port":"5050"}});"#),
+            ("/flags?jsonp=page.show", r#"page.show({"flags":{"port":"5050"}})"#),
             ("/files/debug", r#"{"/master/log":"the memory of this process"}"#),
             ("/files/browse?path=/master/log", "[]"),
             ("/files/read?path=/master/log", r#"{"data":"","offset":17}"#),

@@ -25,7 +25,7 @@ pub(super) async fn allow_scripts(request: Request, next: Next) -> Response<Body
     let Ok(json) = to_bytes(body, usize::MAX).await else {
         return text(StatusCode::INTERNAL_SERVER_ERROR, "the response was lost");
     };
-    let script = [function.as_bytes(), b"(", &json[..], b");"].concat();
+    let script = [function.as_bytes(), b"(", &json[..], b")"].concat();
     parts.headers.remove(header::CONTENT_LENGTH);
     parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/javascript"));
     parts.headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -9,9 +9,7 @@ use axum::extract::{Request, State};
 use axum::http::{Method, Response, StatusCode};
 use axum::middleware::from_fn;
 use axum::routing::any;
-use mesita_api::documents::{
-    Document, LegacyDocument, NO_MAINTENANCE, NO_QUOTA, NO_WEIGHTS, Parameters, ReadParameters,
-};
+use mesita_api::documents::{Document, LegacyDocument, Parameters, ReadParameters};
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::v1::master;
 use mesita_api::{ApiError, json};
@@ -66,7 +64,7 @@ pub(super) async fn version() -> Response<Body> {
 
 /// Renders a document of the master.
 async fn read(api: Arc<dyn OperatorApi>, parameters: ReadParameters, request: Request) -> Response<Body> {
-    let (parts, _) = request.into_parts();
+    let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
     if let Err(error) = api.leads() {
         return refusal(&error, path);
@@ -74,8 +72,13 @@ async fn read(api: Arc<dyn OperatorApi>, parameters: ReadParameters, request: Re
     let query = parts.uri.query().unwrap_or_default();
     let query: Parameters = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
     let wanted = parameters(&query);
-    if let Some(response) = refuse_change(&wanted, &parts.method) {
-        return response;
+    if let Some(changing) =
+        changing_methods(&wanted).filter(|_| ![Method::GET, Method::HEAD].contains(&parts.method))
+    {
+        if changing.contains(&parts.method.as_str()) {
+            return super::legacy_forms::change(&*api, &parts, body).await;
+        }
+        return allow_only(&[&["GET"][..], changing].concat());
     }
     match api.read(Document::Legacy(wanted), Caller::of(&parts.extensions).principal).await {
         Ok(json) => document(super::body::document_body(json)),
@@ -83,25 +86,18 @@ async fn read(api: Arc<dyn OperatorApi>, parameters: ReadParameters, request: Re
     }
 }
 
-/// Refuses to change what an endpoint shows. Endpoints that never change anything answer every method.
-fn refuse_change(document: &LegacyDocument, method: &Method) -> Option<Response<Body>> {
-    let (changing, reason): (&[&str], &str) = match document {
-        LegacyDocument::Quota => (&["POST", "DELETE"], NO_QUOTA),
-        LegacyDocument::Weights => (&["PUT"], NO_WEIGHTS),
-        LegacyDocument::MaintenanceSchedule => (&["POST"], NO_MAINTENANCE),
-        LegacyDocument::MaintenanceStatus => (&[], NO_MAINTENANCE),
+/// The methods that change what an endpoint shows. `None` for endpoints that show their document for every method.
+fn changing_methods(document: &LegacyDocument) -> Option<&'static [&'static str]> {
+    match document {
+        LegacyDocument::Quota => Some(&["POST", "DELETE"]),
+        LegacyDocument::Weights => Some(&["PUT"]),
+        LegacyDocument::MaintenanceSchedule => Some(&["POST"]),
+        LegacyDocument::MaintenanceStatus => Some(&[]),
         LegacyDocument::State
         | LegacyDocument::StateSummary
         | LegacyDocument::Slaves { .. }
         | LegacyDocument::Frameworks { .. }
         | LegacyDocument::Tasks(_)
-        | LegacyDocument::Roles => return None,
-    };
-    if [Method::GET, Method::HEAD].contains(method) {
-        return None;
+        | LegacyDocument::Roles => None,
     }
-    if changing.contains(&method.as_str()) {
-        return Some(text(StatusCode::NOT_IMPLEMENTED, reason));
-    }
-    Some(allow_only(&[&["GET"][..], changing].concat()))
 }

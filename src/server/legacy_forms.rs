@@ -1,5 +1,6 @@
-//! Legacy endpoints of a master that take forms: `/reserve`, `/unreserve`, `/create-volumes`, `/destroy-volumes` and
-//! `/teardown`, with and without `/master`. Each does the same as a call of the operator API.
+//! Legacy endpoints of a master that change the cluster, with and without `/master`. Each does the same as a call of the
+//! operator API. `/reserve`, `/unreserve`, `/create-volumes`, `/destroy-volumes` and `/teardown` take forms; `/quota`,
+//! `/weights`, `/maintenance/schedule`, `/machine/down` and `/machine/up` take JSON.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::request::Parts;
 use axum::http::{Method, Response};
 use axum::routing::any;
 use mesita_api::interfaces::OperatorApi;
@@ -20,8 +22,9 @@ use super::error::{post_only, refusal, text};
 use super::operator::{check, status_without_response};
 use super::prefix;
 
-/// The names of the endpoints.
-const ENDPOINTS: [&str; 5] = ["reserve", "unreserve", "create-volumes", "destroy-volumes", "teardown"];
+/// The endpoints that only take POST. The others also show a document, so `legacy` has their routes.
+const ENDPOINTS: [&str; 7] =
+    ["reserve", "unreserve", "create-volumes", "destroy-volumes", "teardown", "machine/down", "machine/up"];
 
 /// The routes.
 pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
@@ -43,12 +46,19 @@ async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Re
     if parts.method != Method::POST {
         return post_only();
     }
+    change(&*api, &parts, body).await
+}
+
+/// Makes the call that a request stands for.
+pub(super) async fn change(api: &dyn OperatorApi, parts: &Parts, body: Body) -> Response<Body> {
+    let path = parts.uri.path_and_query().map_or("", |path| path.as_str()).to_owned();
     let body = match read_body(body).await {
         Ok(body) => body,
         Err(response) => return *response,
     };
     let caller = Caller::of(&parts.extensions);
-    let checked = call_of(endpoint_of(parts.uri.path()), &body)
+    let checked = json_call(&parts.method, parts.uri.path(), &body)
+        .unwrap_or_else(|| call_of(endpoint_of(parts.uri.path()), &body))
         .and_then(|call| check(&call, &caller).map(|kind| (kind, call)));
     let (kind, call) = match checked {
         Ok(checked) => checked,
@@ -64,6 +74,31 @@ async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Re
 fn endpoint_of(path: &str) -> &str {
     let below = path.strip_prefix("/master").unwrap_or(path).trim_start_matches('/');
     below.split('/').next().unwrap_or_default()
+}
+
+/// The call that a request stands for, if its endpoint takes JSON.
+fn json_call(method: &Method, path: &str, body: &[u8]) -> Option<Result<master::Call, ApiError>> {
+    let endpoint = endpoint_of(path);
+    let rest = path.split_once(endpoint).map_or("", |(_, rest)| rest.trim_matches('/'));
+    let (kind, member) = match endpoint {
+        "quota" if method == Method::DELETE => ("REMOVE_QUOTA", "role"),
+        "quota" => ("SET_QUOTA", "quota_request"),
+        "weights" => ("UPDATE_WEIGHTS", "weight_infos"),
+        "maintenance" => ("UPDATE_MAINTENANCE_SCHEDULE", "schedule"),
+        "machine" if rest.starts_with("down") => ("START_MAINTENANCE", "machines"),
+        "machine" => ("STOP_MAINTENANCE", "machines"),
+        _ => return None,
+    };
+    let value = if method == Method::DELETE {
+        Ok(json!(percent_encoding::percent_decode_str(rest).decode_utf8_lossy()))
+    } else {
+        serde_json::from_slice(body).map_err(|error| format!("Expecting the body to be JSON: {error}"))
+    };
+    let call = value.and_then(|value: Value| {
+        let call = json!({ "type": kind, kind.to_ascii_lowercase(): { member: value } });
+        json::from_slice(call.to_string().as_bytes()).map_err(|error| error.to_string())
+    });
+    Some(call.map_err(ApiError::Invalid))
 }
 
 /// The call of the operator API that a form stands for.

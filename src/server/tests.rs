@@ -9,7 +9,7 @@ use axum::body::{Body, Bytes};
 use axum::http::{Request, Response, StatusCode, header};
 use futures_util::stream;
 use mesita_api::access::Permissions;
-use mesita_api::documents::{Document, NO_QUOTA};
+use mesita_api::documents::Document;
 use mesita_api::interfaces::{OperatorApi, Principal, RecordStream, SchedulerApi, SubscriptionStream};
 use mesita_api::negotiate::Encoding;
 use mesita_api::pieces::Pieces;
@@ -311,17 +311,16 @@ async fn legacy_endpoints_read_their_parameters() {
 async fn what_cannot_be_changed_says_why() {
     let fake = Arc::new(Fake::default());
     for (method, path, status) in [
-        ("POST", "/quota", StatusCode::NOT_IMPLEMENTED),
-        ("DELETE", "/quota/web", StatusCode::NOT_IMPLEMENTED),
-        ("PUT", "/master/weights", StatusCode::NOT_IMPLEMENTED),
-        ("POST", "/maintenance/schedule", StatusCode::NOT_IMPLEMENTED),
+        ("POST", "/quota", StatusCode::BAD_REQUEST),
+        ("PUT", "/master/weights", StatusCode::BAD_REQUEST),
+        ("GET", "/machine/down", StatusCode::METHOD_NOT_ALLOWED),
         ("PUT", "/quota", StatusCode::METHOD_NOT_ALLOWED),
         ("POST", "/maintenance/status", StatusCode::METHOD_NOT_ALLOWED),
         ("POST", "/slaves", StatusCode::OK),
     ] {
         assert_eq!(request(&fake, method, path).await.0, status, "{method} {path}");
     }
-    assert_eq!(request(&fake, "POST", "/quota").await.2, NO_QUOTA);
+    assert!(request(&fake, "POST", "/quota").await.2.contains("JSON"));
     assert_eq!(request(&fake, "PUT", "/quota").await.2, "Expecting one of { 'GET', 'POST', 'DELETE' }");
 }
 
@@ -339,7 +338,7 @@ async fn documents_can_be_scripts() {
     let fake = Arc::new(Fake::default());
     let (status, kind, body) = request(&fake, "GET", "/roles?jsonp=page.show").await;
     assert_eq!((status, kind.as_str()), (StatusCode::OK, "text/javascript"));
-    assert_eq!(body, "page.show(\"/roles\");");
+    assert_eq!(body, "page.show(\"/roles\")");
     let (_, kind, body) = request(&fake, "GET", "/version?jsonp=f").await;
     assert!(kind == "text/javascript" && body.starts_with("f({\"version\":"), "{kind} {body}");
     let calls = fake.calls.load(Ordering::Relaxed);

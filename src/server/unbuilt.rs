@@ -11,7 +11,7 @@ use super::error::text;
 type Unbuilt = (&'static str, &'static str);
 
 /// Endpoints of a Mesos master, with or without `/master` before them.
-const MASTER: &[Unbuilt] = &[("/machine", ""), ("/help", "")];
+const MASTER: &[Unbuilt] = &[("/help", "")];
 
 /// Endpoints of a Mesos agent, with or without `/slave(1)` before them.
 const AGENT: &[Unbuilt] = &[("/api/v1/resource_provider", ""), ("/help", "")];
@@ -75,7 +75,7 @@ mod tests {
     #[tokio::test]
     async fn what_mesos_has_and_mesita_has_not_says_so() {
         let (master, agent) = (Router::new().fallback(at_master), Router::new().fallback(at_agent));
-        for path in ["/machine/down", "/master/machine/up", "/help", "/v1/jobs"] {
+        for path in ["/master/help", "/help", "/v1/jobs"] {
             let (status, text) = ask(master.clone(), path).await;
             assert_eq!(status, StatusCode::NOT_IMPLEMENTED, "{path}");
             assert!(text.contains(path), "{text}");

@@ -37,7 +37,7 @@ pub(super) struct Checker {
     gone: BTreeMap<AgentId, u64>,
     /// Frameworks that were removed, whose tasks end.
     removed: BTreeSet<FrameworkId>,
-    offers: OfferTracker,
+    pub(super) offers: OfferTracker,
     history: History,
     pub(super) project: ProjectHistory,
     pub(super) problems: Vec<String>,

@@ -142,6 +142,9 @@ impl World {
             self.with(node, |process, now| process.record(Change::Service(change), now));
         }
         self.operate_drains(node);
+        if self.options.has_sharing && !self.faulty {
+            self.with(node, |process, _| process.end_sharing());
+        }
     }
 
     /// The instances whose volumes were on a machine that lost its data, if the registry does not know its agent any

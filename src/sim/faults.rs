@@ -119,6 +119,7 @@ impl World {
             EventKind::DropFramework => self.drop_framework(pick(draw, self.frameworks.len()), lasts),
             EventKind::TwinFramework => self.subscribe_again(pick(draw, self.frameworks.len())),
             EventKind::Drain => self.begin_drain(host, draw, lasts),
+            EventKind::Share => self.change_sharing(host, draw),
             EventKind::Release => self.release(draw),
             EventKind::Scale | EventKind::Deploy | EventKind::Upgrade | EventKind::Read => {
                 self.client(what, draw)

@@ -7,7 +7,7 @@ use mesita_api::marathon::App;
 use mesita_base::id::{AgentId, TaskId};
 use mesita_base::time::Mono;
 use mesita_definitions::{Command, Plan};
-use mesita_registry::core::{Change, DeactivationChange};
+use mesita_registry::core::{Change, DeactivationChange, MaintenanceChange};
 
 use super::checker::within;
 use super::clients::{HEALTHY_PART, has_data, has_volumes, runs_once};
@@ -107,6 +107,12 @@ impl History {
                 self.drains.0.remove(agent_id);
                 self.drains.1 = Some(now);
             }
+            // Instances leave the machines in the schedule as in a drain.
+            Change::Maintenance(MaintenanceChange::Schedule(schedule)) if schedule.windows.is_empty() => {
+                self.drains.0.remove("the schedule");
+                self.drains.1 = Some(now);
+            }
+            Change::Maintenance(_) => drop(self.drains.0.insert(AgentId::new("the schedule"))),
             Change::Deactivation { agent_id, .. } => drop(self.drains.0.insert(agent_id.clone())),
             Change::Service(Command::RecordInstance(instance)) => {
                 let version = (instance.app_id.clone(), instance.version_ns);

@@ -29,6 +29,7 @@ mod projects;
 mod rest;
 mod rogue;
 mod schedule;
+mod sharing;
 mod shrink;
 mod world;
 

@@ -40,6 +40,8 @@ pub(super) struct OfferTracker {
     streams: BTreeMap<ConnId, StreamOffers>,
     /// The newest stream of each framework at each master. Older ones must get no more events.
     newest: BTreeMap<(u64, String), ConnId>,
+    /// A change of the maintenance schedule ends filters, and schedulers do not always learn of it.
+    pub(super) has_maintenance: bool,
 }
 
 impl OfferTracker {
@@ -69,7 +71,7 @@ impl OfferTracker {
                     let refused = stream.filters.iter().find(|filter| {
                         filter.offer.agent == new.agent && filter.offer.resources.contains(&new.resources)
                     });
-                    if let Some(filter) = refused {
+                    if let Some(filter) = refused.filter(|_| !self.has_maintenance) {
                         problems.push(format!(
                             "{} of {} is offered again, which was declined until {:?}",
                             new.resources,

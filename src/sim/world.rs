@@ -50,6 +50,8 @@ pub struct Options {
     pub has_project: bool,
     /// Whether an operator also drains machines.
     pub has_drains: bool,
+    /// Whether an operator also changes quota, weights and the maintenance schedule.
+    pub has_sharing: bool,
     /// Virtual time with faults. Then the cluster gets time to recover.
     pub duration: Duration,
     /// When the faults end, repair only a majority of the machines, which must be enough for the cluster to work.
@@ -83,6 +85,7 @@ impl Default for Options {
             apps: 3,
             has_project: false,
             has_drains: false,
+            has_sharing: false,
             duration: Duration::from_secs(60),
             only_majority: false,
         }

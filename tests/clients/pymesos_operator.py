@@ -57,30 +57,22 @@ def read_master(master, task_id):
     return agents[0]["agent_info"]["id"]["value"]
 
 
-def is_refused(change, *arguments):
-    """Whether the master says that it does not support a change."""
-    try:
-        change(*arguments)
-    except RuntimeError as error:
-        return "code=501" in str(error)
-    return False
-
-
 def change_master(master, agent_id):
-    """Reserves resources, and asks for what mesita does not support."""
+    """Reserves resources, and changes weights, quota and maintenance."""
     reserved = [{**scalar("cpus", 0.1), "reservations": [{"type": "DYNAMIC", "role": ROLE}]}]
     master.reserveResources(agent_id, reserved)
     master.unreserveResources(agent_id, reserved)
-    assert is_refused(master.updateWeights, [{"role": ROLE, "weight": 2.0}])
-    assert master.getWeights()["type"] == "GET_WEIGHTS"
-    assert is_refused(master.setQuota, {"role": ROLE, "force": True, "guarantee": [scalar("cpus", 0.1)]})
-    assert is_refused(master.removeQuota, ROLE)
-    assert master.getQuota()["get_quota"]["status"] is not None
+    master.updateWeights([{"role": ROLE, "weight": 2.0}])
+    assert master.getWeights()["get_weights"]["weight_infos"] == [{"role": ROLE, "weight": 2.0}]
+    master.setQuota({"role": ROLE, "force": True, "guarantee": [scalar("cpus", 0.1)]})
+    assert master.getQuota()["get_quota"]["status"]["infos"][0]["role"] == ROLE
+    master.removeQuota(ROLE)
     machine = {"hostname": "elsewhere", "ip": "192.0.2.1"}
     window = {"machine_ids": [machine], "unavailability": {"start": {"nanoseconds": 0}}}
-    assert is_refused(master.updateMaintenanceSchedule, [window])
-    assert is_refused(master.startMaintenance, [machine])
-    assert is_refused(master.stopMaintenance, [machine])
+    master.updateMaintenanceSchedule([window])
+    master.startMaintenance([machine])
+    assert master.getMaintenanceStatus()["get_maintenance_status"]["status"]["down_machines"] == [machine]
+    master.stopMaintenance([machine])
     assert master.getMaintenanceSchedule()["get_maintenance_schedule"]["schedule"] is not None
     assert master.getMaintenanceStatus()["get_maintenance_status"]["status"] is not None
 

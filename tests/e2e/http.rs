@@ -94,8 +94,6 @@ fn bad_requests_get_clean_answers_and_the_master_goes_on() {
         }
     }
     assert_eq!(request(&base, "POST", scheduler, &[JSON], b"{\"type\":\"UNKNOWN\"}").0, 501);
-    let quota = b"{\"type\":\"UPDATE_QUOTA\",\"update_quota\":{}}";
-    assert_eq!(request(&base, "POST", "/api/v1", &[JSON], quota).0, 501);
     assert_eq!(request(&base, "GET", scheduler, &[], b"").0, 405);
     assert_eq!(request(&base, "POST", scheduler, &[], b"{}").0, 400, "no content type");
     for other in ["text/plain", "application/recordio", "multipart/form-data; boundary=x"] {

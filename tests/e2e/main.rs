@@ -79,6 +79,7 @@ mod pods;
 mod project_commands;
 mod project_tokens;
 mod projects;
+mod quota;
 mod readme;
 mod reaping;
 mod recovery;

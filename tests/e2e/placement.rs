@@ -7,7 +7,7 @@ use crate::nodes::{Node, agent_node, cli, token};
 use crate::support::{request, signal_process, wait_for};
 
 /// The nodes that run instances of a service, in order.
-fn nodes_of(asked: &Node, service: &str) -> Vec<String> {
+pub(crate) fn nodes_of(asked: &Node, service: &str) -> Vec<String> {
     let read = |path: &str| {
         let (_, body) = request(&asked.master(), "GET", path, &[], b"");
         serde_json::from_slice::<Value>(&body).unwrap_or_default()

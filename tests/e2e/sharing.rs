@@ -46,3 +46,13 @@ fn two_frameworks_finish_their_tasks_on_shared_and_on_split_agents() {
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
     wait_for("everything to be gone", || processes_of(&run_id).is_empty().then_some(()));
 }
+
+#[test]
+fn a_guarantee_holds_while_a_batch_framework_floods_the_cluster() {
+    let script = file("examples/sharing/guarantee.py");
+    let output =
+        crate::support::output_of(program().args(["with", "--", "python3"]).arg(script).stdin(Stdio::null()));
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(printed.contains("offered: 6 tasks") && printed.contains("still runs 2 tasks"), "{printed}");
+}

@@ -14,6 +14,6 @@ pub(super) fn storage_failure(problem: &str) -> Fatal {
 pub(super) fn refused_by_master(reason: &str) -> Fatal {
     Fatal::new(
         format!("the master refused this agent: {reason}"),
-        "Remove the agent's data directory to join as a new agent",
+        "If that is temporary, start the node again afterwards. Otherwise remove the agent's data directory to join as a new agent",
     )
 }

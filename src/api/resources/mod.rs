@@ -7,6 +7,7 @@
 //!
 //! [`conversion()`] says what an offer operation does to resources, such as a reservation or a new volume.
 
+mod amounts;
 pub mod attributes;
 mod converted;
 mod describe;
@@ -27,6 +28,7 @@ mod value;
 mod volumes;
 mod wire;
 
+pub use amounts::Amounts;
 pub use error::{NotContained, ResourceError};
 pub use labelled::{DiskKind, DiskSpace};
 pub use operations::{Conversion, ConversionError, conversion};

@@ -42,6 +42,12 @@ pub fn is_ancestor(ancestor: &str, role: &str) -> bool {
     role.strip_prefix(ancestor).is_some_and(|rest| rest.starts_with('/'))
 }
 
+/// The first component of a role. Quota belongs to it, and covers all roles below.
+#[must_use]
+pub fn top_level(role: &str) -> &str {
+    role.split_once('/').map_or(role, |(first, _)| first)
+}
+
 /// Whether resources reserved for `reserved` may be allocated to `role`.
 #[must_use]
 pub fn serves(reserved: &Role, role: &Role) -> bool {

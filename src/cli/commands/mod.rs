@@ -28,6 +28,7 @@ pub(crate) mod node;
 pub(crate) mod plan;
 pub(crate) mod projects;
 pub(crate) mod ps;
+pub(crate) mod quota;
 pub(crate) mod reap;
 pub(crate) mod releases;
 pub(crate) mod restart;

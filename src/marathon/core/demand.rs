@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_base::id::Role;
+use mesita_base::time::Mono;
+
+use super::turns::Turns;
 
 /// The missing instances of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +43,9 @@ pub(super) struct OfferDemand {
     /// Roles whose last REVIVE brought only a sample of the agents. If the framework declines one of them and still needs
     /// offers, it sends a REVIVE to get the others at once.
     sampled: BTreeSet<Role>,
+    turns: Turns,
+    /// The framework has joined roles, in which the master sends offers without a turn.
+    has_new_roles: bool,
 }
 
 impl OfferDemand {
@@ -75,10 +81,28 @@ impl OfferDemand {
         self.suppressed.clear();
         self.declined.clear();
         self.sampled.clear();
+        (self.turns, self.has_new_roles) = (Turns::default(), true);
+    }
+
+    /// Notes the roles of a group of offers. Returns true if the master has divided the agents among new roles. The
+    /// framework must then suppress all `roles` and decline the offers, so that the roles take turns.
+    pub(super) fn on_offers(&mut self, offered: &BTreeSet<Role>, roles: &BTreeSet<Role>) -> bool {
+        offered.iter().for_each(|role| self.turns.on_offer(role));
+        let is_divided = std::mem::take(&mut self.has_new_roles) && offered.len() > 1;
+        if is_divided {
+            self.suppressed.clone_from(roles);
+        }
+        is_divided
+    }
+
+    /// When the next role has its turn at the latest.
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        self.turns.next_deadline()
     }
 
     /// Forgets the roles that the framework has left.
     pub(super) fn keep_roles(&mut self, roles: &BTreeSet<Role>) {
+        self.has_new_roles = true;
         self.suppressed.retain(|role| roles.contains(role));
         self.declined.retain(|role| roles.contains(role));
         self.sampled.retain(|role| roles.contains(role));
@@ -108,8 +132,14 @@ impl OfferDemand {
     }
 
     /// Returns what the master must learn now. `roles` are those of the framework, and `releasing` those in which it
-    /// has reserved resources to free.
-    pub(super) fn next_calls(&mut self, roles: &BTreeSet<Role>, releasing: &BTreeSet<Role>) -> DemandCalls {
+    /// has reserved resources to free. `holds_offers` is as for [`Turns::next`].
+    pub(super) fn next_calls(
+        &mut self,
+        roles: &BTreeSet<Role>,
+        releasing: &BTreeSet<Role>,
+        holds_offers: bool,
+        now: Mono,
+    ) -> DemandCalls {
         let is_more = |(id, missing): &(&String, &MissingInstances)| {
             self.previously_missing.get(*id).is_none_or(|previous| {
                 previous.version_ns != missing.version_ns || previous.count < missing.count
@@ -133,9 +163,11 @@ impl OfferDemand {
                 }
             } else if is_suppressed || again {
                 calls.revive.insert(role.clone());
-                calls.is_repeated |= !is_suppressed;
             }
         }
+        self.turns.update(std::mem::take(&mut calls.revive), &needed);
+        calls.revive.extend(self.turns.next(holds_offers, now));
+        calls.is_repeated = calls.revive.iter().any(|role| !self.suppressed.contains(role));
         self.accepted.clear();
         self.suppressed.extend(calls.suppress.iter().cloned());
         self.suppressed.retain(|role| !calls.revive.contains(role));

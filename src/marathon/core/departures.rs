@@ -168,6 +168,9 @@ impl Services {
         }
         let mut deadlines = Vec::new();
         for (agent_id, drain) in self.drains.agents.clone() {
+            if self.windows.vacates(&agent_id) {
+                continue;
+            }
             let is_here =
                 |status: &&InstanceStatus| status.instance.agent_id == agent_id && !status.is_over();
             let remaining: Vec<&InstanceStatus> = self.all_statuses().filter(is_here).collect();
@@ -229,7 +232,9 @@ impl Services {
         let running = self.instances_of(id).filter(|(_, status)| !status.killing && !status.is_over());
         let reasons = running.filter_map(|(instance, status)| {
             let (task_id, name) = (&instance.task_id, self.nodes.name_of(&instance.agent_id, &instance.host));
-            let place = if self.drains.agents.contains_key(&instance.agent_id) {
+            let place = if self.windows.vacates(&instance.agent_id) {
+                format!("{name}, which is scheduled for maintenance")
+            } else if self.drains.agents.contains_key(&instance.agent_id) {
                 format!("{name}, which is being drained")
             } else {
                 format!("{name}, which does not fit its placement")

@@ -285,3 +285,40 @@ fn a_one_off_task_finishes_on_a_drained_node_and_does_not_run_twice() {
     nodes.script.exit(&task, 0);
     assert_eq!(nodes.take_drains(), 1);
 }
+
+#[test]
+fn instances_that_can_move_do_so_before_a_maintenance_window() {
+    use mesita_registry::core::{Change, Command, MaintenanceChange, State};
+
+    let on_a = json!({ "constraints": ["node.hostname == node-a"] });
+    let mut nodes = Nodes::running(&[service("/web", 3, &json!({}), json!({})), database(&on_a)]);
+    let start = v1::TimeInfo { nanoseconds: nodes.script.now.wall.after(seconds(700)).nanos() };
+    let unavailability = v1::Unavailability { start, duration: None };
+    let machine_ids = vec![v1::MachineId { hostname: Some("node-a".to_owned()), ip: None }];
+    let windows = vec![v1::maintenance::Window { machine_ids, unavailability }];
+    let change = Change::Maintenance(MaintenanceChange::Schedule(v1::maintenance::Schedule { windows }));
+    let mut registry = State::default();
+    registry.apply(Command { time: nodes.script.now.wall, change });
+    nodes.script.core.refresh_agents(&State::default(), &registry);
+    nodes.script.wait(seconds(99));
+    assert!(!nodes.script.core.reasons("/web", nodes.script.now.mono).concat().contains("maintenance"));
+
+    nodes.script.wait(seconds(1));
+    let offer =
+        v1::Offer { unavailability: Some(unavailability), ..nodes.script.make_offer("a", RESOURCES, &[]) };
+    nodes.script.send_offers(vec![offer]);
+    let reasons = nodes.script.core.reasons("/web", nodes.script.now.mono).join("\n");
+    assert!(
+        reasons.contains("node-a, which is scheduled for") && reasons.contains("AgentMaintenance"),
+        "{reasons}"
+    );
+    nodes.agents.remove("a");
+    assert_eq!(nodes.start_all().len(), 1);
+    assert_eq!(nodes.end_killed(), ["/web on a"]);
+    nodes.script.wait(seconds(1_000));
+    assert_eq!(
+        (nodes.end_killed().len(), nodes.take_drains()),
+        (0, 0),
+        "the database runs until the machine is down"
+    );
+}

@@ -112,6 +112,10 @@ impl PlacementCounts {
 impl Services {
     pub(super) fn on_offers(&mut self, offers: Vec<v1::Offer>, now: Now, effects: &mut Vec<Effect>) {
         offers.iter().for_each(|offer| self.offered_ports.note(offer));
+        if self.demand.on_offers(&offers.iter().map(role_of).collect(), &self.link.roles) {
+            self.call(call::Type::Suppress, |call| call.suppress = Some(call::Suppress::default()), effects);
+            return self.decline(offers.into_iter().map(OpenOffer::new).collect(), false, now, effects);
+        }
         let offers = self.free_released(offers, now, effects);
         let mut open_offers: Vec<OpenOffer> = offers.into_iter().map(OpenOffer::new).collect();
         let missing = self.demand.apps();
@@ -234,6 +238,7 @@ impl Services {
         let forbidden = old
             .forbids(offer)
             .or(without_volumes)
+            .or_else(|| super::maintenance::refusal(&app, offer, now.wall))
             .or_else(|| self.data_elsewhere(&app, host, missing, now.mono))
             .or_else(|| self.lacks_image(app.id(), &offer.agent_id.value, now.mono));
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };

@@ -53,6 +53,8 @@ pub struct Reject {
 pub enum RejectReason {
     /// The agent does not fulfil a constraint, or the app's data is on another machine.
     UnfulfilledConstraint,
+    /// The maintenance of the machine is near.
+    AgentMaintenance,
     /// Too few CPUs are free.
     InsufficientCpus,
     /// Too little memory is free.
@@ -82,6 +84,7 @@ impl RejectReason {
     pub fn name(self) -> Option<&'static str> {
         match self {
             Self::UnfulfilledConstraint => Some("UnfulfilledConstraint"),
+            Self::AgentMaintenance => Some("AgentMaintenance"),
             Self::InsufficientCpus => Some("InsufficientCpus"),
             Self::InsufficientMemory => Some("InsufficientMemory"),
             Self::InsufficientDisk => Some("InsufficientDisk"),

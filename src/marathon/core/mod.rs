@@ -53,6 +53,7 @@ mod launch_tests;
 mod link;
 #[cfg(test)]
 mod link_tests;
+mod maintenance;
 mod matcher;
 mod metrics;
 mod nodes;
@@ -71,6 +72,7 @@ mod pod_tasks;
 #[cfg(test)]
 mod pod_tests;
 mod projects;
+mod quota;
 mod readiness;
 #[cfg(test)]
 mod readiness_tests;
@@ -105,6 +107,7 @@ mod task_group;
 mod task_tests;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod unreachable;
 #[cfg(test)]
 mod unreachable_tests;

@@ -72,6 +72,10 @@ impl Nodes {
         self.agents.get(agent_id)
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &KnownAgent)> {
+        self.agents.iter()
+    }
+
     /// The agents that take new tasks.
     pub(super) fn active(&self) -> impl Iterator<Item = &KnownAgent> {
         self.agents
@@ -128,8 +132,11 @@ fn known_agent(entry: &AgentEntry) -> Option<KnownAgent> {
 }
 
 impl Services {
-    /// Tells the framework how the agents in the registry differ from those in the state that it has seen last.
+    /// Tells the framework how the agents in the registry differ from those in the state that it has seen last, and
+    /// how operators share and maintain them.
     pub fn refresh_agents(&mut self, seen: &State, view: &State) {
+        self.sharing = Arc::clone(view.sharing());
+        self.windows.set_schedule(view.maintenance());
         let present = view.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
         self.set_nodes(present.map(|(_, agent)| agent.node));
         self.set_agents(
@@ -139,6 +146,12 @@ impl Services {
 
     /// Tells the framework which agents have changed, by their ids. `None` means that the agent is gone or has left.
     pub fn set_agents(&mut self, changes: impl Iterator<Item = (String, Option<KnownAgent>)>) {
+        let changes: Vec<_> = changes.collect();
+        changes.iter().for_each(|(id, _)| self.windows.note_agent(id));
+        self.change_agents(changes);
+    }
+
+    pub(super) fn change_agents(&mut self, changes: Vec<(String, Option<KnownAgent>)>) {
         let (mut has_changed, mut is_drain_changed) = (false, false);
         for (id, agent) in changes {
             if self.nodes.agents.get(&id) == agent.as_ref() {

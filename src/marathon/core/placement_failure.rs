@@ -62,7 +62,9 @@ impl Services {
         now: Now,
     ) -> Option<PlacementFailure> {
         let target = self.target_version(id).filter(|target| !target.waits)?;
-        if let Some(failure) = self.secret_failure(id).or_else(|| self.misplacement(id)) {
+        if let Some(failure) =
+            self.secret_failure(id).or_else(|| self.misplacement(id)).or_else(|| self.quota_failure(id))
+        {
             return Some(failure);
         }
         let has_refused_offers = !self.apps.get(id)?.rejects().is_empty();
@@ -117,7 +119,7 @@ impl Services {
 
     /// The instances of an app that keep their places until a user acts. Empty if the app has too many instances, because
     /// some of them are about to end.
-    fn lasting_instances(&self, id: &str) -> Vec<&InstanceStatus> {
+    pub(super) fn lasting_instances(&self, id: &str) -> Vec<&InstanceStatus> {
         let Some(definitions) = self.definitions(id).filter(|_| !self.is_awaited_to_complete(id)) else {
             return Vec::new();
         };

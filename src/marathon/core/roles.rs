@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::resources::roles::DEFAULT;
 use mesita_api::v1::scheduler::call;
 use mesita_base::id::Role;
+use mesita_base::time::Mono;
 
 use super::definitions::AppDefinitions;
 use super::demand::DemandCalls;
@@ -83,10 +84,10 @@ impl Services {
     }
 
     /// Sends a REVIVE for the roles in which instances are missing, and a SUPPRESS for the others.
-    pub(super) fn ask_for_offers(&mut self, effects: &mut Vec<Effect>) {
-        let releasing = self.roles_with_releases();
+    pub(super) fn ask_for_offers(&mut self, now: Mono, effects: &mut Vec<Effect>) {
+        let (releasing, holds_offers) = (self.roles_with_releases(), self.launching().next().is_some());
         let DemandCalls { revive, is_repeated, suppress } =
-            self.demand.next_calls(&self.link.roles, &releasing);
+            self.demand.next_calls(&self.link.roles, &releasing, holds_offers, now);
         if !revive.is_empty() {
             if !is_repeated && releasing.is_empty() {
                 self.request_sample(&revive, effects);

@@ -73,3 +73,31 @@ fn gpus_are_for_apps_that_use_them() {
     assert_eq!(launched_resources(&mut script), ["cpus:0.1;mem:16"]);
     assert!(reasons(&script, "/model").contains("InsufficientGpus: 1 wanted, 0 offered"));
 }
+
+#[test]
+fn roles_take_turns_so_that_each_sees_all_agents() {
+    let revived = |script: &mut Script| -> Vec<String> {
+        script
+            .take_calls(call::Type::Revive)
+            .into_iter()
+            .filter_map(|call| call.revive)
+            .flat_map(|revive| revive.roles)
+            .collect()
+    };
+    let mut script = Script::new();
+    script.put(&["a", "b", "c"].map(|role| app(&format!("/{role}"), 1, json!({ "role": role }))));
+    script.subscribe();
+    let divided = ["a", "b"].map(|role| {
+        let allocation_info = Some(mesita_api::v1::resource::AllocationInfo { role: Some(role.to_owned()) });
+        mesita_api::v1::Offer { allocation_info, ..script.make_offer(role, "cpus:4;mem:64", &[]) }
+    });
+    script.send_offers(divided.to_vec());
+    script.commit();
+    assert_eq!((launched_resources(&mut script).len(), revived(&mut script)), (0, vec!["a".to_owned()]));
+    script.offer_in("a", "big", "cpus:4;mem:64");
+    assert_eq!(revived(&mut script), [""; 0], "the framework still holds the offer");
+    script.commit();
+    assert_eq!(revived(&mut script), ["b"]);
+    script.wait(std::time::Duration::from_millis(100));
+    assert_eq!(revived(&mut script), ["c"], "nothing is free for b");
+}

@@ -320,12 +320,18 @@ impl Script {
             text: Some(v1::value::Text { value: (*value).to_owned() }),
             ..Default::default()
         });
+        // The offer is for the project of the first app that waits, or else in the default role.
+        let waiting = self.core.demand.apps().iter().find_map(|id| self.core.app(id));
+        let role = waiting
+            .filter(|app| app.definition.role == "*")
+            .map_or_else(|| Role::new("*"), |app| app.role.clone());
         v1::Offer {
+            allocation_info: Some(v1::resource::AllocationInfo { role: Some(role.to_string()) }),
             id: v1::OfferId { value: format!("offer-{}", self.offers) },
             framework_id: v1::FrameworkId { value: "framework".to_owned() },
             agent_id: v1::AgentId { value: format!("agent-{host}") },
             hostname: host.to_owned(),
-            resources: resources.allocated_to(&Role::new("*")).to_wire(Format::PostRefinement),
+            resources: resources.allocated_to(&role).to_wire(Format::PostRefinement),
             attributes: attributes.collect(),
             ..Default::default()
         }

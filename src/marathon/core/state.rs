@@ -22,6 +22,7 @@ use super::io::{Effect, Input};
 use super::jobs::JobProgress;
 use super::known_apps::KnownApps;
 use super::link::MasterLink;
+use super::maintenance::Windows;
 use super::nodes::Nodes;
 use super::pending_launches::PendingLaunches;
 use super::projects::ProjectProgress;
@@ -58,6 +59,9 @@ pub struct Services {
     pub(super) link: MasterLink,
     pub(super) nodes: Nodes,
     pub(super) drains: Drains,
+    pub(super) windows: Windows,
+    /// The quota of the roles.
+    pub(super) sharing: Arc<mesita_registry::core::Sharing>,
     pub(super) demand: OfferDemand,
     pub(super) roles_in_use: RolesInUse,
     pub(super) progress: DeploymentProgress,
@@ -104,6 +108,8 @@ impl Services {
             link: MasterLink::new(state.framework_id()),
             nodes: Nodes::default(),
             drains: Drains::default(),
+            windows: Windows::default(),
+            sharing: Arc::default(),
             demand: OfferDemand::default(),
             roles_in_use: RolesInUse::default(),
             progress: DeploymentProgress::default(),
@@ -162,6 +168,7 @@ impl Services {
     /// Removes the differences between desired and actual state. The run loop calls this after each group of inputs.
     pub fn settle(&mut self, now: Now, effects: &mut Vec<Effect>) {
         self.report_damage(effects);
+        self.follow_maintenance(now);
         self.subscribe(now, effects);
         if self.link.is_subscribed() {
             self.confirm_tasks(now, effects);
@@ -171,7 +178,7 @@ impl Services {
             }
             self.settle_dirty_apps(now, effects);
             self.update_roles(effects);
-            self.ask_for_offers(effects);
+            self.ask_for_offers(now.mono, effects);
         } else {
             self.advance_drains(now, effects);
         }
@@ -201,12 +208,19 @@ impl Services {
     /// call.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        let of_apps = self.timers.first().filter(|_| self.link.is_subscribed());
+        let of_apps = self
+            .timers
+            .first()
+            .into_iter()
+            .chain(self.demand.next_deadline())
+            .min()
+            .filter(|_| self.link.is_subscribed());
         of_apps
             .into_iter()
             .chain(self.projects.next_deadline())
             .chain(self.jobs.next_deadline())
             .chain(self.drains.next_deadline())
+            .chain(self.windows.next_deadline())
             .chain(self.link.next_deadline(self.is_needed()))
             .min()
     }

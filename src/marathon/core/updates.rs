@@ -32,6 +32,9 @@ impl Services {
                     self.on_update(update.status, now, effects);
                 }
             }
+            Some(event::Type::InverseOffers) => {
+                self.accept_inverse_offers(event.inverse_offers.unwrap_or_default().inverse_offers, effects);
+            }
             Some(event::Type::Error) => {
                 let message = event.error.map(|error| error.message).unwrap_or_default();
                 self.on_error(&message, now, effects);

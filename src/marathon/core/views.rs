@@ -305,7 +305,7 @@ impl Services {
             format!("{count} to launch, but no offer fits:")
         };
         let of_hosts = rejects.iter().map(|(host, reject)| format!("{}: {reject}", self.nodes.name(host)));
-        std::iter::once(first).chain(of_hosts).collect()
+        std::iter::once(first).chain(of_hosts).chain(self.quota_reason(id).filter(|_| left == 0)).collect()
     }
 
     /// Instances keep their places until they have ended.

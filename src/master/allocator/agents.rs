@@ -95,6 +95,7 @@ impl Allocator {
         for (framework_id, resources) in used {
             self.charge(framework_id, id, resources);
         }
+        self.count_free(id);
         self.dirty.insert(id.clone());
     }
 
@@ -109,6 +110,8 @@ impl Allocator {
             self.sums.count_filters(role, filters.len(), 0);
         }
         self.change_totals(&agent.total, -1);
+        self.count_free(id);
+        self.withheld.forget_agent(id);
         self.dirty.remove(id);
         self.expiries.set(id, None);
     }
@@ -121,6 +124,7 @@ impl Allocator {
         agent.on_report();
         self.change_totals(&old, -1);
         self.change_totals(&total.clone(), 1);
+        self.count_free(id);
         self.dirty.insert(id.clone());
     }
 
@@ -130,6 +134,12 @@ impl Allocator {
         let changed = self.agents.get_mut(id).filter(|agent| agent.attributes != attributes);
         let Some(agent) = changed else { return };
         agent.attributes = attributes;
+        self.drop_filters_of_agent(id);
+    }
+
+    /// Lets all frameworks get offers of an agent again, whatever they have declined there.
+    pub fn drop_filters_of_agent(&mut self, id: &AgentId) {
+        let Some(agent) = self.agents.get_mut(id) else { return };
         for ((_, role), filters) in std::mem::take(&mut agent.filters) {
             self.sums.count_filters(&role, filters.len(), 0);
         }
@@ -141,6 +151,7 @@ impl Allocator {
     pub fn activate_agent(&mut self, id: &AgentId) {
         if let Some(agent) = self.agents.get_mut(id) {
             agent.active = true;
+            self.count_free(id);
             self.dirty.insert(id.clone());
         }
     }
@@ -149,6 +160,7 @@ impl Allocator {
     pub fn deactivate_agent(&mut self, id: &AgentId) {
         if let Some(agent) = self.agents.get_mut(id) {
             agent.active = false;
+            self.count_free(id);
         }
     }
 
@@ -175,6 +187,7 @@ impl Allocator {
         agent.refresh();
         self.account(framework_id, &new, 1);
         self.sums.charged().add(resources);
+        self.count_free(agent_id);
     }
 
     /// Frees resources after a framework declined them, the master rescinded the offer, or the task ended. With
@@ -218,6 +231,7 @@ impl Allocator {
         }
         self.account(framework_id, &freed, -1);
         self.sums.charged().subtract(resources);
+        self.count_free(agent_id);
         self.dirty.insert(agent_id.clone());
     }
 
@@ -228,18 +242,8 @@ impl Allocator {
     }
 
     fn change_totals(&mut self, total: &Resources, sign: i64) {
-        for (name, milli) in total.scalar_sums() {
-            let sum = self.totals.entry(name.to_owned()).or_default();
-            *sum = sum.saturating_add(milli.saturating_mul(sign)).max(0);
-        }
-        if sign > 0 {
-            self.sums.total().add(total)
-        } else {
-            self.sums.total().subtract(total)
-        }
-        self.roles.reorder(&self.totals);
-        for sorter in self.clients.values_mut() {
-            sorter.reorder(&self.totals);
-        }
+        self.roles.change_totals(&total.scalar_sums(), sign);
+        self.account_reservations(total, sign);
+        if sign > 0 { self.sums.total().add(total) } else { self.sums.total().subtract(total) }
     }
 }

@@ -38,6 +38,7 @@ impl Allocator {
     ) -> Result<(), NotContained> {
         let Some(agent) = self.agents.get_mut(agent_id) else { return Resources::new().convert(conversion) };
         let mut charged = agent.charged.get(framework_id).cloned().unwrap_or_default();
+        let old_charge = charged.clone();
         let (mut used, mut total) = (agent.used.clone(), agent.total.clone());
         let unallocated = conversion.unallocated();
         charged.convert(conversion)?;
@@ -45,12 +46,18 @@ impl Allocator {
         total.convert(&unallocated)?;
         // The shares stay as they are: they count the copies of a shared volume once.
         self.sums.charged().add(&charged);
-        if let Some(before) = Arc::make_mut(&mut agent.charged).insert(framework_id.clone(), charged) {
+        if let Some(before) = Arc::make_mut(&mut agent.charged).insert(framework_id.clone(), charged.clone())
+        {
             self.sums.charged().subtract(&before);
         }
         agent.used = used;
-        agent.total = total;
+        let old_total = std::mem::replace(&mut agent.total, total.clone());
         agent.refresh();
+        for (charged, total, sign) in [(&charged, &total, 1), (&old_charge, &old_total, -1)] {
+            self.account_quota(charged, sign);
+            self.account_reservations(total, sign);
+        }
+        self.count_free(agent_id);
         Ok(())
     }
 
@@ -61,8 +68,13 @@ impl Allocator {
     pub fn convert_free(&mut self, agent_id: &AgentId, conversion: &Conversion) -> Result<(), NotContained> {
         let Some(agent) = self.agents.get_mut(agent_id) else { return Resources::new().convert(conversion) };
         agent.free.clone().convert(conversion)?;
+        let old_total = agent.total.clone();
         agent.total.convert(conversion)?;
         agent.refresh();
+        let total = agent.total.clone();
+        self.account_reservations(&total, 1);
+        self.account_reservations(&old_total, -1);
+        self.count_free(agent_id);
         self.dirty.insert(agent_id.clone());
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! One allocation: turns free resources into offers.
 
-use mesita_api::resources::Resources;
+use mesita_api::resources::{Amounts, Resources, roles};
 use mesita_base::id::{AgentId, FrameworkId, Role};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
@@ -8,6 +8,7 @@ use mesita_base::time::Mono;
 
 use super::agents::{Agent, Filter};
 use super::frameworks::Framework;
+use super::quota::Rule;
 use super::state::{Allocator, Grant};
 
 /// Why the allocator offers a framework no resources of an agent in a role.
@@ -24,6 +25,18 @@ pub(super) enum NoOfferReason {
     Filtered,
 }
 
+/// The two passes over the frameworks for each agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Roles get what they lack of their guarantees.
+    Guarantees,
+    /// All roles get the rest.
+    FairShares,
+}
+
+/// The resources of which quota lets a role have less than is free: the name, what it may get, and the rule.
+pub(super) type Cuts = Vec<(String, i64, Rule)>;
+
 impl Allocator {
     /// Grants the free resources of all agents on which something has changed, and charges them to the frameworks.
     pub fn allocate(&mut self, now: Mono) -> Vec<Grant> {
@@ -34,10 +47,14 @@ impl Allocator {
         if !agents.is_empty() {
             self.sums.count_allocation();
         }
+        if !agents.is_empty() || self.withheld.is_due() {
+            self.roles.reorder();
+        }
         let mut grants = Vec::new();
         for agent_id in agents {
             self.allocate_agent(&agent_id, &mut grants);
         }
+        self.offer_withheld(&mut grants);
         grants
     }
 
@@ -56,19 +73,16 @@ impl Allocator {
         }
     }
 
-    fn allocate_agent(&mut self, agent_id: &AgentId, grants: &mut Vec<Grant>) {
-        if self.agents.get(agent_id).is_none_or(|agent| !agent.active || agent.free.is_empty()) {
-            return;
-        }
+    pub(super) fn allocate_agent(&mut self, agent_id: &AgentId, grants: &mut Vec<Grant>) {
+        self.withheld.forget_agent(agent_id);
         // Each run offers a shared volume to one framework.
         let mut shared = Resources::new();
-        for role in self.roles.in_order() {
-            let names = self
-                .clients
-                .get(&role)
-                .map(|sorter| sorter.names().map(FrameworkId::new).collect::<Vec<_>>());
-            for framework_id in names.unwrap_or_default() {
-                let Ok(resources) = self.offerable(agent_id, &framework_id, &role, &shared) else { continue };
+        let first = grants.len();
+        for stage in [Stage::Guarantees, Stage::FairShares] {
+            let mut served = Vec::new();
+            while let Some((role, framework_id, resources)) =
+                self.next_grant(agent_id, stage, &served, &shared)
+            {
                 shared.add(&resources.shared());
                 let allocated = resources.allocated_to(&role);
                 self.give(&framework_id, agent_id, &allocated);
@@ -76,24 +90,93 @@ impl Allocator {
                 if let Some(agent) = self.agents.get_mut(agent_id).filter(|_| planted::has(Bug::OfferTwice)) {
                     agent.free.add(&resources);
                 }
-                grants.push(Grant {
-                    framework_id,
-                    role: role.clone(),
-                    agent_id: agent_id.clone(),
-                    resources: allocated,
-                });
+                served.push((role.clone(), framework_id.clone()));
+                // What a framework gets in both stages is one offer.
+                match grants[first..]
+                    .iter_mut()
+                    .find(|one| one.role == role && one.framework_id == framework_id)
+                {
+                    Some(grant) => grant.resources.add(&allocated),
+                    None => grants.push(Grant {
+                        framework_id,
+                        role,
+                        agent_id: agent_id.clone(),
+                        resources: allocated,
+                    }),
+                }
             }
         }
     }
 
-    /// The resources of an agent that the allocator can offer to a framework in a role, or why there are none. `taken`
-    /// has the shared volumes that the current run has offered already.
+    /// Finds the framework with the smallest share that takes resources of an agent, and has not been `served`.
+    fn next_grant(
+        &mut self,
+        agent_id: &AgentId,
+        stage: Stage,
+        served: &[(Role, FrameworkId)],
+        shared: &Resources,
+    ) -> Option<(Role, FrameworkId, Resources)> {
+        self.agents.get(agent_id).filter(|agent| agent.active && !agent.free.is_empty())?;
+        let mut withheld = Vec::new();
+        let candidates = self.roles.in_order(stage == Stage::Guarantees);
+        let mut candidates =
+            candidates.filter(|(role, id)| !served.iter().any(|one| (&one.0, &one.1) == (*role, *id)));
+        let found = candidates.find_map(|(role, id)| {
+            let mut cuts = Cuts::new();
+            let resources = self.offerable_in(stage, agent_id, (id, role), shared, &mut cuts);
+            let top = || Role::new(roles::top_level(role.as_str()));
+            withheld.extend(
+                cuts.into_iter().filter(|_| stage == Stage::FairShares).map(|(name, ..)| (top(), name)),
+            );
+            Some((role.clone(), id.clone(), resources.ok()?))
+        });
+        drop(candidates);
+        withheld.into_iter().for_each(|(role, name)| self.withheld.note(agent_id, role, name));
+        found
+    }
+
+    /// The part of an agent's resources that quota lets a role have. Adds to `cuts` what is missing.
+    fn within_quota(&self, stage: Stage, role: &Role, resources: Resources, cuts: &mut Cuts) -> Resources {
+        if self.ledger.quotas().is_empty() {
+            return resources;
+        }
+        let role = roles::top_level(role.as_str());
+        let mut free = Amounts::new();
+        resources.open_scalars().for_each(|(name, milli)| super::sorter::add(&mut free, name, milli));
+        let unmet = |name: &str| self.ledger.unmet(role, name).filter(|_| stage == Stage::Guarantees);
+        if stage == Stage::Guarantees && !free.keys().any(|name| unmet(name).is_some_and(|unmet| unmet > 0)) {
+            return Resources::new();
+        }
+        for (name, free) in free {
+            let Some((allowed, rule)) = self.ledger.allowance(role, &name) else { continue };
+            let allowed = allowed.min(unmet(&name).unwrap_or(i64::MAX));
+            cuts.extend((allowed < free).then_some((name, allowed, rule)));
+        }
+        if cuts.is_empty() {
+            return resources;
+        }
+        resources.cut_to(&cuts.iter().map(|(name, allowed, _)| (name.clone(), *allowed)).collect())
+    }
+
+    /// The resources of an agent that the allocator can offer to a framework in a role, or why there are none.
     pub(super) fn offerable(
         &self,
         agent_id: &AgentId,
         framework_id: &FrameworkId,
         role: &Role,
+        cuts: &mut Cuts,
+    ) -> Result<Resources, NoOfferReason> {
+        self.offerable_in(Stage::FairShares, agent_id, (framework_id, role), &Resources::new(), cuts)
+    }
+
+    /// `taken` has the shared volumes that the current run has offered already.
+    fn offerable_in(
+        &self,
+        stage: Stage,
+        agent_id: &AgentId,
+        (framework_id, role): (&FrameworkId, &Role),
         taken: &Resources,
+        cuts: &mut Cuts,
     ) -> Result<Resources, NoOfferReason> {
         let (Some(agent), Some(framework)) = (self.agents.get(agent_id), self.frameworks.get(framework_id))
         else {
@@ -117,7 +200,7 @@ impl Allocator {
         if agent.has_gpus && !framework.spec.capabilities.gpu {
             return Err(NoOfferReason::GpuAgent);
         }
-        let resources = usable(agent, framework, role).without(taken);
+        let resources = self.within_quota(stage, role, usable(agent, framework, role).without(taken), cuts);
         // Shared volumes are always free, so an offer of nothing else could be repeated without end.
         if resources.nonshared().is_empty() {
             return Err(NoOfferReason::NothingFree);

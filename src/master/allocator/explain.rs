@@ -1,11 +1,13 @@
 //! Explains why a framework gets no offers.
 
-use mesita_api::resources::Resources;
+use mesita_api::quota::describe;
+use mesita_api::resources::roles;
 use mesita_base::id::{AgentId, FrameworkId, Role};
 
 use super::agents::Agent;
 use super::cycle::NoOfferReason;
 use super::frameworks::Framework;
+use super::quota::Rule;
 use super::state::Allocator;
 
 /// The reason why a framework gets no offer from an agent in a role.
@@ -28,13 +30,34 @@ impl Allocator {
         let mut all = Vec::new();
         for (agent_id, agent) in &self.agents {
             for role in &framework.spec.roles {
-                if let Err(refusal) = self.offerable(agent_id, framework_id, role, &Resources::new()) {
-                    let reason = reason(refusal, framework, agent, role);
+                let mut cuts = Vec::new();
+                if let Err(refusal) = self.offerable(agent_id, framework_id, role, &mut cuts) {
+                    let rules: Vec<String> = cuts.iter().map(|cut| self.quota_reason(role, cut)).collect();
+                    let reason = if rules.is_empty() {
+                        reason(refusal, framework, agent, role)
+                    } else {
+                        rules.join("; ")
+                    };
                     all.push(Explanation { agent_id: agent_id.clone(), role: role.clone(), reason });
                 }
             }
         }
         all
+    }
+
+    fn quota_reason(&self, role: &Role, (name, allowed, rule): &(String, i64, Rule)) -> String {
+        let (role, left) = (roles::top_level(role.as_str()), describe(name, *allowed));
+        match rule {
+            Rule::Limit => {
+                let limit = self.ledger.quotas().get(role).and_then(|quota| quota.limits.get(name));
+                let limit = describe(name, limit.copied().unwrap_or_default());
+                format!("the quota of {role} limits it to {limit}, which leaves {left}")
+            }
+            Rule::Headroom => format!("the guarantees of other roles leave {left}"),
+            Rule::Recovery => {
+                format!("the quota of {role} limits {name}, and agents have yet to report what it uses")
+            }
+        }
     }
 }
 

@@ -85,9 +85,10 @@ impl Allocator {
     pub fn add_framework(&mut self, id: &FrameworkId, spec: FrameworkSpec, active: bool) {
         self.remove_framework(id);
         for role in &spec.roles {
-            self.add_client(id, role);
+            self.join(role);
         }
         self.frameworks.insert(id.clone(), Framework { spec, active, sample_size: None });
+        self.note_demand(id, &BTreeSet::new());
         self.offer_all_to(id);
     }
 
@@ -97,11 +98,12 @@ impl Allocator {
         let Some(framework) = self.frameworks.get_mut(id) else { return };
         let old = std::mem::replace(&mut framework.spec, spec.clone());
         for role in spec.roles.difference(&old.roles) {
-            self.add_client(id, role);
+            self.join(role);
         }
         for role in old.roles.difference(&spec.roles) {
-            self.remove_client(id, role);
+            self.leave(id, role);
         }
+        self.note_demand(id, &BTreeSet::new());
         let revived: BTreeSet<Role> = old.suppressed.difference(&spec.suppressed).cloned().collect();
         let left = old.roles.difference(&spec.roles).cloned();
         self.drop_filters(id, &revived.iter().cloned().chain(left).collect());
@@ -114,6 +116,7 @@ impl Allocator {
             framework.active = true;
             // The REVIVE that belonged to the request may have been lost with the last connection.
             framework.sample_size = None;
+            self.note_demand(id, &BTreeSet::new());
             self.offer_all_to(id);
         }
     }
@@ -124,6 +127,7 @@ impl Allocator {
         if let Some(framework) = self.frameworks.get_mut(id) {
             framework.active = false;
             let roles = framework.spec.roles.clone();
+            self.note_demand(id, &roles);
             self.drop_filters(id, &roles);
         }
     }
@@ -145,18 +149,21 @@ impl Allocator {
         self.dirty.extend(unfiltered);
         self.deferred.set(id, None);
         for role in &framework.spec.roles {
-            self.remove_client(id, role);
+            self.leave(id, role);
         }
     }
 
     /// Stops offers for these roles (empty: all).
     pub fn suppress(&mut self, id: &FrameworkId, roles: &BTreeSet<Role>) {
         if let Some(framework) = self.frameworks.get_mut(id) {
-            let all = framework.spec.roles.clone();
-            framework.spec.suppressed.extend(if roles.is_empty() { all } else { roles.clone() });
+            framework
+                .spec
+                .suppressed
+                .extend(if roles.is_empty() { &framework.spec.roles } else { roles }.iter().cloned());
             if !framework.wants_offers() {
                 self.deferred.set(id, None);
             }
+            self.note_demand(id, roles);
         }
     }
 
@@ -167,7 +174,9 @@ impl Allocator {
         let roles = if roles.is_empty() { framework.spec.roles.clone() } else { roles.clone() };
         let was_suppressed = !framework.spec.suppressed.is_disjoint(&roles);
         framework.spec.suppressed.retain(|role| !roles.contains(role));
-        if let Some(size) = framework.sample_size.take() {
+        let sample_size = framework.sample_size.take();
+        self.note_demand(id, &roles);
+        if let Some(size) = sample_size {
             self.remove_filters_if(|framework, role| framework == id && roles.contains(role));
             self.offer_sample(id, &roles, size, now);
             return;
@@ -212,40 +221,30 @@ impl Allocator {
         changed
     }
 
-    fn add_client(&mut self, id: &FrameworkId, role: &Role) {
-        let is_new_role = !self.clients.contains_key(role);
-        if is_new_role {
-            self.roles.add(role, &self.totals);
-            self.count_in_tree(role, 1);
-        }
-        self.clients.entry(role.clone()).or_default().add(id.as_str(), &self.totals);
-        // The framework may already use resources in this role, which agents reported before it subscribed.
-        let known: Vec<Resources> =
-            self.agents.values().filter_map(|agent| agent.charged.get(id)).cloned().collect();
-        for charged in known {
-            let Some(part) = charged.by_allocation_role().remove(role) else { continue };
-            if let Some(sorter) = self.clients.get_mut(role) {
-                sorter.charge(id.as_str(), &part.scalar_sums(), 1, &self.totals);
+    /// Counts a framework among the subscribers of a role.
+    fn join(&mut self, role: &Role) {
+        *self.subscribers.entry(role.clone()).or_default() += 1;
+    }
+
+    fn leave(&mut self, id: &FrameworkId, role: &Role) {
+        self.roles.set_active(role, id, false);
+        if let Some(count) = self.subscribers.get_mut(role) {
+            *count -= 1;
+            if *count == 0 {
+                self.subscribers.remove(role);
             }
         }
     }
 
-    fn remove_client(&mut self, id: &FrameworkId, role: &Role) {
-        let Some(sorter) = self.clients.get_mut(role) else { return };
-        sorter.remove(id.as_str());
-        if sorter.is_empty() {
-            self.clients.remove(role);
-            self.count_in_tree(role, -1);
-            self.roles.remove(role);
-        }
-    }
-
-    /// Adds the resources that all frameworks use in a role to the role tree, or removes them.
-    fn count_in_tree(&mut self, role: &Role, sign: i64) {
-        for charged in self.agents.values().flat_map(|agent| agent.charged.values()) {
-            if let Some(part) = charged.by_allocation_role().remove(role) {
-                self.roles.charge(role, &part.scalar_sums(), sign, &self.totals);
-            }
+    /// Tells the tree of roles whether a framework wants offers in these roles (empty: all of its own).
+    fn note_demand(&mut self, id: &FrameworkId, roles: &BTreeSet<Role>) {
+        let Some(Framework { spec, active, .. }) = self.frameworks.get(id) else { return };
+        for role in if roles.is_empty() { &spec.roles } else { roles } {
+            self.roles.set_active(
+                role,
+                id,
+                *active && spec.roles.contains(role) && !spec.suppressed.contains(role),
+            );
         }
     }
 

@@ -55,7 +55,12 @@ fn a_framework_gets_no_offers_in_a_role_that_it_left() {
 
 /// The roles in the order in which the allocator serves them.
 fn order(allocator: &Allocator) -> Vec<String> {
-    allocator.roles.in_order().iter().map(ToString::to_string).collect()
+    let mut allocator = allocator.clone();
+    ["a", "b", "c"].iter().for_each(|name| allocator.activate_framework(&id(name)));
+    allocator.roles.reorder();
+    let mut roles: Vec<String> = allocator.roles.in_order(false).map(|(role, _)| role.to_string()).collect();
+    roles.dedup();
+    roles
 }
 
 #[test]

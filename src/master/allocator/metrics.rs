@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::metrics::{Kind, Metrics, Writer};
-use mesita_api::resources::ScalarTotals;
+use mesita_api::resources::{Scalar, ScalarTotals};
 use mesita_base::id::Role;
 
 use super::state::Allocator;
@@ -36,6 +36,11 @@ impl RunningSums {
         &mut self.total
     }
 
+    /// As [`RunningSums::total`], for reading.
+    pub(super) fn capacity(&self) -> &ScalarTotals {
+        &self.total
+    }
+
     /// The resources that are offered to frameworks or used by them.
     pub(super) fn charged(&mut self) -> &mut ScalarTotals {
         &mut self.charged
@@ -61,6 +66,7 @@ pub struct AllocatorMetrics {
     total: ScalarTotals,
     charged: ScalarTotals,
     roles: Vec<RoleMetrics>,
+    quotas: Vec<QuotaMetrics>,
 }
 
 #[derive(Clone, Debug)]
@@ -68,6 +74,15 @@ struct RoleMetrics {
     role: Role,
     dominant_share: f64,
     filters: usize,
+}
+
+/// The quota of a role for one resource, in thousandths.
+#[derive(Clone, Debug)]
+struct QuotaMetrics {
+    role: Role,
+    resource: String,
+    /// The guarantee, the limit, and what the role consumes or is offered.
+    amounts: [Option<i64>; 3],
 }
 
 impl AllocatorMetrics {
@@ -123,6 +138,21 @@ impl Metrics for AllocatorMetrics {
             let name = ["allocator/mesos/offer_filters/roles/", role, "/active"];
             out.sample(&name, &[("role", role)], one.filters);
         }
+        let parts = [
+            ("guarantee", "Resources that the master keeps free for the role"),
+            ("limit", "The most that the role gets"),
+            ("offered_or_allocated", "Resources that count against the quota of the role"),
+        ];
+        for (index, (suffix, help)) in parts.into_iter().enumerate() {
+            out.family(&format!("allocator_quota_{suffix}"), Kind::Gauge, help);
+            for QuotaMetrics { role, resource, amounts } in &self.quotas {
+                let Some(milli) = amounts[index] else { continue };
+                let name =
+                    ["allocator/mesos/quota/roles/", role.as_str(), "/resources/", resource, "/", suffix];
+                let labels = [("role", role.as_str()), ("resource", resource)];
+                out.sample(&name, &labels, Scalar::from_milli(milli).to_f64());
+            }
+        }
     }
 }
 
@@ -130,13 +160,24 @@ impl Allocator {
     /// The current metrics. Roles have metrics while they have frameworks.
     #[must_use]
     pub fn metrics(&self) -> AllocatorMetrics {
-        let roles = self.clients.keys().filter(|role| role.as_str().len() <= MAX_ROLE_BYTES).take(MAX_ROLES);
+        let roles =
+            self.subscribers.keys().filter(|role| role.as_str().len() <= MAX_ROLE_BYTES).take(MAX_ROLES);
         let roles = roles.map(|role| RoleMetrics {
             role: role.clone(),
             dominant_share: self.roles.share(role),
             filters: self.sums.filters.get(role).copied().unwrap_or(0),
         });
+        let quotas = self.ledger.quotas().iter().take(MAX_ROLES).flat_map(|(role, quota)| {
+            let only_limited = quota.limits.keys().filter(|name| !quota.guarantees.contains_key(*name));
+            quota.guarantees.keys().chain(only_limited).map(move |name| {
+                let consumed = Some(self.ledger.consumed(role.as_str(), name));
+                let amounts =
+                    [quota.guarantees.get(name).copied(), quota.limits.get(name).copied(), consumed];
+                QuotaMetrics { role: role.clone(), resource: name.clone(), amounts }
+            })
+        });
         AllocatorMetrics {
+            quotas: quotas.collect(),
             allocations: self.sums.allocations,
             total: self.sums.total.clone(),
             charged: self.sums.charged.clone(),

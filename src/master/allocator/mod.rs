@@ -4,6 +4,9 @@
 //! the agents on which something has changed. Other frameworks get declined resources at once; the framework that
 //! declined them gets them again after the allocation interval at the earliest. [`Allocator::explain`] says why a
 //! framework gets no offer.
+//!
+//! `cycle` offers an agent first to the roles that have less than their guarantees, and then to all, in the order of
+//! `roles`. `quota` says how much a role may get, and `withheld` returns to the agents on which it got less than was free.
 
 mod agents;
 mod charges;
@@ -20,12 +23,17 @@ mod offer_constraints;
 #[cfg(test)]
 mod offer_constraints_tests;
 mod pattern;
+mod quota;
+#[cfg(test)]
+mod quota_tests;
 mod roles;
 mod sample;
+mod sharing;
 mod sorter;
 mod state;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
 pub use charges::{Charges, ChargesMark};
 pub use explain::Explanation;

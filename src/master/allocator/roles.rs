@@ -1,101 +1,135 @@
-//! The tree of roles. At each node, the children compete for resources. The frameworks of a role compete with its
-//! sub-roles as the child `.`.
+//! The tree of roles, with the frameworks as its leaves. At each node, the children compete for resources. The
+//! frameworks of a role together compete with its sub-roles as one child.
 
 use std::collections::BTreeMap;
 
-use mesita_base::id::Role;
+use mesita_api::resources::Amounts;
+use mesita_base::id::{FrameworkId, Role};
 
-use super::sorter::{Sorter, Sums};
+use super::sorter::{Sorter, add};
 
-/// The child that stands for a role's own frameworks. No role can have this name.
-const OWN_FRAMEWORKS: &str = ".";
+/// A child of a node: a role, or `None` for the node's own frameworks.
+type Child = Option<Role>;
 
-/// Roles ordered by share. Only roles with frameworks have a share.
+/// Roles and their frameworks, ordered by share.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RoleTree {
-    /// The children of each node, by the node's path. The root's path is empty.
-    nodes: BTreeMap<String, Sorter>,
+    /// The children of each role. `None` is the root.
+    nodes: BTreeMap<Option<Role>, Sorter<Child>>,
+    frameworks: BTreeMap<Role, Sorter<FrameworkId>>,
+    /// Sums of the scalar resources of all agents.
+    totals: Amounts,
+    /// The totals have changed since [`RoleTree::reorder`].
+    is_stale: bool,
 }
 
-/// The nodes from the root to a role, each with the next child on the path.
-fn path_to(role: &str) -> impl Iterator<Item = (&str, &str)> {
-    let cuts = role.match_indices('/').map(|(at, _)| at).chain([role.len()]);
-    let mut from = 0;
-    let steps = cuts.map(move |to| {
-        let step = (&role[..from.max(1) - 1], &role[from..to]);
-        from = to + 1;
-        step
-    });
-    steps.chain([(role, OWN_FRAMEWORKS)])
+fn parent_of(role: &Role) -> Option<Role> {
+    role.as_str().rsplit_once('/').map(|(parent, _)| Role::new(parent))
+}
+
+/// The nodes from a role up to the root, each with its child on that path.
+fn path_from(role: &Role) -> impl Iterator<Item = (Option<Role>, Child)> {
+    let up = |(node, _): &(Option<Role>, Child)| node.as_ref().map(|role| (parent_of(role), node.clone()));
+    std::iter::successors(Some((Some(role.clone()), None)), up)
+}
+
+/// Changes a sorter, which exists only while it has clients. Returns whether one of them is active.
+fn change<N: Ord + Clone, K: Ord + Clone>(
+    sorters: &mut BTreeMap<N, Sorter<K>>,
+    node: &N,
+    change: impl FnOnce(&mut Sorter<K>),
+) -> bool {
+    let sorter = sorters.entry(node.clone()).or_default();
+    change(sorter);
+    let has_active = sorter.has_active();
+    if sorter.is_empty() {
+        sorters.remove(node);
+    }
+    has_active
 }
 
 impl RoleTree {
-    pub(super) fn add(&mut self, role: &Role, totals: &Sums) {
-        for (node, child) in path_to(role.as_str()) {
-            self.nodes.entry(node.to_owned()).or_default().add(child, totals);
+    /// Notes whether a framework wants offers in a role.
+    pub(super) fn set_active(&mut self, role: &Role, id: &FrameworkId, is_active: bool) {
+        let totals = &self.totals;
+        let mut has_active =
+            change(&mut self.frameworks, role, |sorter| sorter.set_active(id, is_active, totals));
+        for (node, child) in path_from(role) {
+            has_active =
+                change(&mut self.nodes, &node, |sorter| sorter.set_active(&child, has_active, totals));
         }
     }
 
-    /// Removes a role without frameworks, and the nodes above it that have no other child.
-    pub(super) fn remove(&mut self, role: &Role) {
-        let steps: Vec<(&str, &str)> = path_to(role.as_str()).collect();
-        for (node, child) in steps.into_iter().rev() {
-            let Some(sorter) = self.nodes.get_mut(node) else { return };
-            sorter.remove(child);
-            if !sorter.is_empty() {
-                return;
-            }
-            self.nodes.remove(node);
+    /// Whether a framework in this role, or below it, wants offers.
+    pub(super) fn is_active(&self, role: &Role) -> bool {
+        self.nodes.get(&Some(role.clone())).is_some_and(Sorter::has_active)
+    }
+
+    /// Adds resources to the shares of a framework and of its role, or removes them; `sign` is 1 or −1.
+    pub(super) fn charge(&mut self, role: &Role, id: &FrameworkId, sums: &BTreeMap<&str, i64>, sign: i64) {
+        let totals = &self.totals;
+        change(&mut self.frameworks, role, |sorter| sorter.charge(id, sums, sign, totals));
+        for (node, child) in path_from(role) {
+            change(&mut self.nodes, &node, |sorter| sorter.charge(&child, sums, sign, totals));
         }
     }
 
-    pub(super) fn charge(&mut self, role: &Role, sums: &BTreeMap<&str, i64>, sign: i64, totals: &Sums) {
-        for (node, child) in path_to(role.as_str()) {
-            if let Some(sorter) = self.nodes.get_mut(node) {
-                sorter.charge(child, sums, sign, totals);
-            }
-        }
+    pub(super) fn set_weight(&mut self, role: &Role, weight: Option<f64>) {
+        let child = Some(role.clone());
+        change(&mut self.nodes, &parent_of(role), |sorter| sorter.set_weight(&child, weight, &self.totals));
     }
 
-    pub(super) fn set_weight(&mut self, role: &Role, weight: f64, totals: &Sums) {
-        let steps: Vec<(&str, &str)> = path_to(role.as_str()).collect();
-        // The weight belongs to the role among its siblings, which is the last step but one.
-        if let Some((node, child)) = steps.len().checked_sub(2).and_then(|at| steps.get(at)) {
-            self.nodes.entry((*node).to_owned()).or_default().set_weight(child, weight, totals);
-        }
+    /// Notes whether a top-level role has less than its guarantee.
+    pub(super) fn set_needy(&mut self, role: &Role, is_needy: bool) {
+        change(&mut self.nodes, &None, |sorter| {
+            sorter.set_needy(&Some(role.clone()), is_needy, &self.totals)
+        });
     }
 
     /// The dominant share of a role among its siblings, divided by its weight.
     pub(super) fn share(&self, role: &Role) -> f64 {
-        let steps: Vec<(&str, &str)> = path_to(role.as_str()).collect();
-        // As in `set_weight`, the last step but one leads to the role.
-        let step = steps.len().checked_sub(2).and_then(|at| steps.get(at));
-        step.and_then(|(node, child)| Some(self.nodes.get(*node)?.share_of(child))).unwrap_or(0.0)
+        let siblings = self.nodes.get(&parent_of(role));
+        siblings.map_or(0.0, |sorter| sorter.share_of(&Some(role.clone()), &self.totals))
     }
 
-    pub(super) fn reorder(&mut self, totals: &Sums) {
-        self.nodes.values_mut().for_each(|sorter| sorter.reorder(totals));
+    /// Adds the resources of an agent to the totals, or removes them.
+    pub(super) fn change_totals(&mut self, sums: &BTreeMap<&str, i64>, sign: i64) {
+        sums.iter().for_each(|(name, milli)| add(&mut self.totals, name, milli.saturating_mul(sign)));
+        self.is_stale = true;
     }
 
-    /// Roles with frameworks, smallest share first, parents before or among their children.
-    pub(super) fn in_order(&self) -> Vec<Role> {
-        let mut roles = Vec::new();
-        let mut stack: Vec<(String, String)> = Vec::new();
-        let push = |stack: &mut Vec<(String, String)>, node: &str| {
-            if let Some(sorter) = self.nodes.get(node) {
-                let children: Vec<&str> = sorter.names().collect();
-                stack.extend(children.into_iter().rev().map(|child| (node.to_owned(), child.to_owned())));
-            }
-        };
-        push(&mut stack, "");
-        while let Some((node, child)) = stack.pop() {
-            if child == OWN_FRAMEWORKS {
-                roles.push(Role::new(&node));
-                continue;
-            }
-            let path = if node.is_empty() { child } else { format!("{node}/{child}") };
-            push(&mut stack, &path);
+    /// Sorts everything again if the totals have changed.
+    pub(super) fn reorder(&mut self) {
+        if std::mem::take(&mut self.is_stale) {
+            self.nodes.values_mut().for_each(|sorter| sorter.reorder(&self.totals));
+            self.frameworks.values_mut().for_each(|sorter| sorter.reorder(&self.totals));
         }
-        roles
+    }
+
+    /// The frameworks that want offers, with their roles, smallest share first. With `only_needy`, those whose top-level
+    /// roles have less than their guarantees. The walk costs only as much as the caller reads.
+    pub(super) fn in_order(&self, only_needy: bool) -> impl Iterator<Item = (&Role, &FrameworkId)> {
+        let children = |node: &Option<Role>, only_needy| {
+            self.nodes.get_key_value(node).map(|(node, sorter)| (node, sorter.names(only_needy)))
+        };
+        let mut stack: Vec<_> = children(&None, only_needy).into_iter().collect();
+        let roles = std::iter::from_fn(move || {
+            loop {
+                let (node, remaining) = stack.last_mut()?;
+                let node: &Option<Role> = node;
+                match remaining.next() {
+                    Some(None) => return node.as_ref(),
+                    Some(child) => stack.extend(children(child, false)),
+                    None => drop(stack.pop()),
+                }
+            }
+        });
+        roles.flat_map(|role| {
+            self.frameworks
+                .get(role)
+                .into_iter()
+                .flat_map(|sorter| sorter.names(false))
+                .map(move |id| (role, id))
+        })
     }
 }

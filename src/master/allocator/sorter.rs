@@ -3,99 +3,126 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Amounts of scalar resources by name, in thousandths.
-pub(super) type Sums = BTreeMap<String, i64>;
+use mesita_api::resources::Amounts;
 
 /// The sort key of a client: share over weight (as bits of a float, which sort correctly because it is never
 /// negative), number of allocations, name.
-type Place = (u64, u64, String);
+type Place<K> = (u64, u64, K);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 struct Client {
-    allocated: Sums,
+    allocated: Amounts,
     allocations: u64,
     weight: Option<f64>,
-    place: Option<Place>,
+    /// It wants offers.
+    is_active: bool,
+    /// It has less than its guarantee.
+    is_needy: bool,
+    /// The first two parts of its [`Place`], while it is active.
+    rank: Option<(u64, u64)>,
 }
 
-/// Clients ordered by share.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Sorter {
-    clients: BTreeMap<String, Client>,
-    order: BTreeSet<Place>,
+/// Clients ordered by share. It keeps a client only while that has resources, a weight or a need, or is active.
+#[derive(Clone, Debug)]
+pub(super) struct Sorter<K> {
+    clients: BTreeMap<K, Client>,
+    active: BTreeSet<Place<K>>,
+    /// The active clients that are needy.
+    needy: BTreeSet<Place<K>>,
 }
 
-impl Sorter {
-    /// Adds a client, if it is new.
-    pub(super) fn add(&mut self, name: &str, totals: &Sums) {
-        if !self.clients.contains_key(name) {
-            self.clients.insert(name.to_owned(), Client::default());
-            self.place(name, totals);
-        }
+impl<K> Default for Sorter<K> {
+    fn default() -> Self {
+        Self { clients: BTreeMap::new(), active: BTreeSet::new(), needy: BTreeSet::new() }
     }
+}
 
-    /// Removes a client.
-    pub(super) fn remove(&mut self, name: &str) {
-        if let Some(place) = self.clients.remove(name).and_then(|client| client.place) {
-            self.order.remove(&place);
-        }
-    }
-
+impl<K: Ord + Clone> Sorter<K> {
     /// Whether there is no client.
     pub(super) fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
-    /// Adds `sums` to the resources of a client, or subtracts them; `sign` is 1 or −1. Ignores unknown clients.
-    pub(super) fn charge(&mut self, name: &str, sums: &BTreeMap<&str, i64>, sign: i64, totals: &Sums) {
-        let Some(client) = self.clients.get_mut(name) else { return };
-        for (resource, milli) in sums {
-            let own = client.allocated.entry((*resource).to_owned()).or_default();
-            *own = own.saturating_add(milli.saturating_mul(sign)).max(0);
+    /// Whether a client wants offers.
+    pub(super) fn has_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
+    /// Adds `sums` to the resources of a client, or subtracts them; `sign` is 1 or −1.
+    pub(super) fn charge(&mut self, name: &K, sums: &BTreeMap<&str, i64>, sign: i64, totals: &Amounts) {
+        self.change(name, totals, |client| {
+            for (resource, milli) in sums {
+                add(&mut client.allocated, resource, milli.saturating_mul(sign));
+            }
+            let allocations = client.allocations.saturating_add_signed(sign);
+            client.allocations = if client.allocated.is_empty() { 0 } else { allocations };
+        });
+    }
+
+    /// Sets a client's weight. `None` is the weight one.
+    pub(super) fn set_weight(&mut self, name: &K, weight: Option<f64>, totals: &Amounts) {
+        self.change(name, totals, |client| client.weight = weight);
+    }
+
+    pub(super) fn set_active(&mut self, name: &K, is_active: bool, totals: &Amounts) {
+        self.change(name, totals, |client| client.is_active = is_active);
+    }
+
+    pub(super) fn set_needy(&mut self, name: &K, is_needy: bool, totals: &Amounts) {
+        self.change(name, totals, |client| client.is_needy = is_needy);
+    }
+
+    /// Sorts the clients again after a change of the totals.
+    pub(super) fn reorder(&mut self, totals: &Amounts) {
+        for name in self.names(false).cloned().collect::<Vec<K>>() {
+            self.change(&name, totals, |_| {});
         }
-        client.allocations = client.allocations.saturating_add_signed(sign);
-        self.place(name, totals);
     }
 
-    /// Sets a client's weight. The default is one.
-    pub(super) fn set_weight(&mut self, name: &str, weight: f64, totals: &Sums) {
-        self.clients.entry(name.to_owned()).or_default().weight = Some(weight);
-        self.place(name, totals);
-    }
-
-    /// Sorts all clients again after a change of the totals.
-    pub(super) fn reorder(&mut self, totals: &Sums) {
-        let names: Vec<String> = self.clients.keys().cloned().collect();
-        for name in names {
-            self.place(&name, totals);
-        }
-    }
-
-    /// The clients' names, smallest share first.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
-        self.order.iter().map(|(_, _, name)| name.as_str())
+    /// The active clients, smallest share first.
+    pub(super) fn names(&self, only_needy: bool) -> impl Iterator<Item = &K> {
+        if only_needy { &self.needy } else { &self.active }.iter().map(|(_, _, name)| name)
     }
 
     /// The dominant share of a client, divided by its weight. Zero for unknown clients.
-    pub(super) fn share_of(&self, name: &str) -> f64 {
-        let place = self.clients.get(name).and_then(|client| client.place.as_ref());
-        place.map_or(0.0, |(share, _, _)| f64::from_bits(*share))
+    pub(super) fn share_of(&self, name: &K, totals: &Amounts) -> f64 {
+        self.clients.get(name).map_or(0.0, |client| share(client, totals))
     }
 
-    fn place(&mut self, name: &str, totals: &Sums) {
-        let Some(client) = self.clients.get_mut(name) else { return };
-        if let Some(old) = client.place.take() {
-            self.order.remove(&old);
+    fn change(&mut self, name: &K, totals: &Amounts, change: impl FnOnce(&mut Client)) {
+        let client = self.clients.entry(name.clone()).or_default();
+        if let Some((share, allocations)) = client.rank.take() {
+            let old = (share, allocations, name.clone());
+            self.active.remove(&old);
+            self.needy.remove(&old);
         }
-        let place = (share(client, totals).to_bits(), client.allocations, name.to_owned());
-        client.place = Some(place.clone());
-        self.order.insert(place);
+        change(client);
+        if client.is_active {
+            let place = (share(client, totals).to_bits(), client.allocations, name.clone());
+            client.rank = Some((place.0, place.1));
+            self.needy.extend(client.is_needy.then(|| place.clone()));
+            self.active.insert(place);
+        } else if *client == Client::default() {
+            self.clients.remove(name);
+        }
+    }
+}
+
+/// Adds to an amount, or subtracts from it. An amount of zero has no entry.
+pub(super) fn add(amounts: &mut Amounts, name: &str, milli: i64) {
+    let Some(own) = amounts.get_mut(name) else {
+        amounts.extend((milli != 0).then(|| (name.to_owned(), milli)));
+        return;
+    };
+    *own = own.saturating_add(milli);
+    if *own == 0 {
+        amounts.remove(name);
     }
 }
 
 /// A client's dominant share: its largest part of any resource, divided by its weight.
 #[expect(clippy::cast_precision_loss, reason = "a share is an approximation")]
-fn share(client: &Client, totals: &Sums) -> f64 {
+fn share(client: &Client, totals: &Amounts) -> f64 {
     let parts = client.allocated.iter().filter_map(|(resource, own)| {
         let total = totals.get(resource).copied().filter(|total| *total > 0)?;
         Some(*own as f64 / total as f64)

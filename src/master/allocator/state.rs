@@ -13,8 +13,9 @@ use mesita_base::time::Mono;
 use super::agents::Agent;
 use super::frameworks::Framework;
 use super::metrics::RunningSums;
+use super::quota::Ledger;
 use super::roles::RoleTree;
-use super::sorter::{Sorter, Sums};
+use super::withheld::Withheld;
 
 /// Settings of the allocator.
 #[derive(Clone, Debug)]
@@ -56,11 +57,11 @@ pub struct Allocator {
     pub(super) rng: Rng,
     pub(super) agents: SharedMap<AgentId, Agent>,
     pub(super) frameworks: BTreeMap<FrameworkId, Framework>,
-    /// Sums of the scalar resources of all agents.
-    pub(super) totals: Sums,
     pub(super) roles: RoleTree,
-    /// The frameworks of each role, ordered by share.
-    pub(super) clients: BTreeMap<Role, Sorter>,
+    /// The number of frameworks in each role.
+    pub(super) subscribers: BTreeMap<Role, usize>,
+    pub(super) ledger: Ledger,
+    pub(super) withheld: Withheld,
     /// Agents that may have something new to offer.
     pub(super) dirty: BTreeSet<AgentId>,
     /// For each agent with decline filters, when the first of them ends.
@@ -82,9 +83,10 @@ impl Allocator {
             rng: Rng::new(seed),
             agents: SharedMap::default(),
             frameworks: BTreeMap::new(),
-            totals: Sums::new(),
             roles: RoleTree::default(),
-            clients: BTreeMap::new(),
+            subscribers: BTreeMap::new(),
+            ledger: Ledger::default(),
+            withheld: Withheld::default(),
             dirty: BTreeSet::new(),
             expiries: Deadlines::default(),
             deferred: Deadlines::default(),
@@ -93,17 +95,10 @@ impl Allocator {
         }
     }
 
-    /// Sets a role's weight among its siblings. The default is one. Ignores weights that are not above zero.
-    pub fn set_weight(&mut self, role: &Role, weight: f64) {
-        if weight > 0.0 && weight.is_finite() {
-            self.roles.set_weight(role, weight, &self.totals);
-        }
-    }
-
     /// When the caller must call [`Allocator::allocate`] again if nothing else happens.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<Mono> {
-        let dirty = (!self.dirty.is_empty()).then(Mono::default);
+        let dirty = (!self.dirty.is_empty() || self.withheld.is_due()).then(Mono::default);
         dirty.into_iter().chain(self.expiries.first()).chain(self.deferred.first()).min()
     }
 
@@ -112,18 +107,6 @@ impl Allocator {
     pub fn charged(&self, framework_id: &FrameworkId, agent_id: &AgentId) -> Resources {
         let agent = self.agents.get(agent_id);
         agent.and_then(|agent| agent.charged.get(framework_id)).cloned().unwrap_or_default()
-    }
-
-    /// Adds resources to the shares of a framework and its roles, or removes them; `sign` is 1 or −1. Roles without
-    /// frameworks have no share, because no framework competes for them.
-    pub(super) fn account(&mut self, framework_id: &FrameworkId, resources: &Resources, sign: i64) {
-        for (role, part) in resources.by_allocation_role() {
-            let sums = part.scalar_sums();
-            if let Some(sorter) = self.clients.get_mut(&role) {
-                self.roles.charge(&role, &sums, sign, &self.totals);
-                sorter.charge(framework_id.as_str(), &sums, sign, &self.totals);
-            }
-        }
     }
 
     /// Asserts that no agent has granted more than it has, and that all sums agree.
@@ -154,5 +137,6 @@ impl Allocator {
         let known = self.expiries.keys().count();
         assert_eq!(filtered, known, "the allocator has expiries of agents without filters");
         self.check_sums();
+        self.check_ledger();
     }
 }

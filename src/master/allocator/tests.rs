@@ -253,7 +253,7 @@ fn roles_compete_before_frameworks() {
 #[test]
 fn a_role_with_twice_the_weight_gets_twice_the_resources() {
     let mut allocator = cluster(9, "cpus:1", &[("a", &["x"]), ("b", &["y"])]);
-    allocator.set_weight(&Role::new("x"), 2.0);
+    allocator.set_weight(&Role::new("x"), mesita_api::quota::Weight(2.0_f64.to_bits()));
     let grants = step(&mut allocator, at(0));
     assert_eq!(grants.iter().filter(|grant| grant.role.as_str() == "x").count(), 6);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesita_api::v1::allocator::inverse_offer_status::Status;
 use mesita_api::v1::scheduler::{self, call};
 use mesita_api::{ApiError, offer_sample};
 use mesita_base::id::{FrameworkId, Role};
@@ -55,8 +56,24 @@ impl Master {
                     self.allocator.request_sample(&id, agents);
                 }
             }
-            // The master makes no inverse offers, so their ids are unknown, and Mesos ignores unknown ids.
-            Type::AcceptInverseOffers | Type::DeclineInverseOffers => {}
+            Type::AcceptInverseOffers => {
+                let accept = call.accept_inverse_offers.unwrap_or_default();
+                self.inverse_offers.answer(
+                    &id,
+                    &accept.inverse_offer_ids,
+                    (Status::Accept, accept.filters.as_ref()),
+                    now,
+                );
+            }
+            Type::DeclineInverseOffers => {
+                let decline = call.decline_inverse_offers.unwrap_or_default();
+                self.inverse_offers.answer(
+                    &id,
+                    &decline.inverse_offer_ids,
+                    (Status::Decline, decline.filters.as_ref()),
+                    now,
+                );
+            }
             Type::UpdateFramework => {
                 self.update_framework(reply, &id, call.update_framework.unwrap_or_default(), effects)?;
                 return Ok(Answer::WhenRecorded);
@@ -112,6 +129,7 @@ impl Master {
     fn revive(&mut self, id: &FrameworkId, names: &[String], now: Now) {
         if let Some(roles) = self.named_roles(id, names) {
             self.allocator.revive(id, &roles, now.mono);
+            self.inverse_offers.revive(id, now.mono);
         }
     }
 

@@ -106,10 +106,7 @@ impl Master {
         if !self.agents.is_known(&agent_id) {
             return Err(ApiError::Invalid(format!("Unknown agent {agent_id}")));
         }
-        if self.command_version < DEACTIVATES_AGENTS {
-            let problem = "some masters have an earlier version, which does not know this order: upgrade them, then try again";
-            return Err(ApiError::Conflict(problem.to_owned()));
-        }
+        self.require_version(DEACTIVATES_AGENTS)?;
         self.propose_deactivation(agent_id, change, Some(reply), effects);
         Ok(Answer::WhenRecorded)
     }

@@ -55,6 +55,7 @@ impl Master {
             self.lose_task(id, &framework_id, &task_id, loss, now, effects);
         }
         self.rescind_all(id, now, effects);
+        self.rescind_inverse_offers(id, effects);
         self.lose_operations(id, loss, effects);
         let agent = self.agents.remove(id);
         self.plan_check(id);

@@ -38,6 +38,7 @@ mod framework_check;
 mod frameworks;
 mod history;
 mod ids;
+mod inverse_offers;
 mod io;
 mod kill;
 mod legacy;
@@ -46,6 +47,7 @@ mod legacy_tests;
 #[cfg(test)]
 mod links_tests;
 mod losses;
+mod maintenance;
 mod metrics;
 mod monitoring;
 #[cfg(test)]
@@ -66,6 +68,7 @@ mod role_usage;
 mod sanity_check;
 #[cfg(test)]
 mod script_tests;
+mod sharing;
 mod silence;
 mod snapshot;
 #[cfg(test)]
@@ -81,7 +84,6 @@ mod tasks_tests;
 #[cfg(test)]
 mod tests;
 mod unencoded;
-mod unsupported;
 mod update_framework;
 mod updates;
 mod usage;

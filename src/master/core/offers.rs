@@ -8,7 +8,8 @@ use mesita_api::v1;
 use mesita_api::v1::scheduler::{Event, call, event};
 use mesita_base::id::{AgentId, FrameworkId, OfferId, Role};
 use mesita_base::shared_map::SharedMap;
-use mesita_base::time::{Now, seconds_capped};
+use mesita_base::time::{Mono, Now, seconds_capped};
+use mesita_registry::core::Maintenance;
 
 use super::agents::Agent;
 use super::frameworks::Framework;
@@ -119,8 +120,11 @@ impl Master {
             role: grant.role.clone(),
             resources: grant.resources.clone(),
         };
-        let message = offer_message(&id, &offer, agent, Some(framework));
+        let message = offer_message(&id, &offer, agent, Some(framework), &self.maintenance);
         self.offers.insert(id, offer);
+        if message.unavailability.is_some() {
+            self.inverse_offers.plan_check(&grant.agent_id, Mono::default());
+        }
         Some(message)
     }
 
@@ -218,6 +222,7 @@ pub(super) fn offer_message(
     offer: &Offer,
     agent: &Agent,
     framework: Option<&Framework>,
+    maintenance: &Maintenance,
 ) -> v1::Offer {
     let info = &agent.info;
     let refined = framework.is_none_or(|framework| framework.capabilities.reservation_refinement);
@@ -226,27 +231,27 @@ pub(super) fn offer_message(
     let resources = if allocation { offer.resources.clone() } else { offer.resources.unallocated() };
     let role = Some(offer.role.to_string());
     let executors = agent.executors.of(&offer.framework_id);
-    let address = v1::Address {
-        hostname: Some(info.hostname.clone()),
-        ip: Some(info.hostname.clone()),
-        port: info.port(),
-    };
     v1::Offer {
         id: wire::offer_id(id),
         framework_id: wire::framework_id(&offer.framework_id),
         agent_id: wire::agent_id(&offer.agent_id),
         hostname: info.hostname.clone(),
-        url: Some(v1::Url {
-            scheme: "http".to_owned(),
-            address,
-            path: Some("/slave(1)".to_owned()),
-            ..Default::default()
-        }),
+        url: Some(agent_url(info)),
+        unavailability: maintenance.window_of(info).map(|(_, window)| window),
         domain: info.domain.clone(),
         resources: resources.to_wire(format),
         attributes: info.attributes.clone(),
         executor_ids: executors.map(|executor| executor.info.executor_id.clone()).collect(),
         allocation_info: allocation.then_some(v1::resource::AllocationInfo { role }),
-        ..Default::default()
     }
+}
+
+/// The address of an agent in offers and inverse offers.
+pub(super) fn agent_url(info: &v1::AgentInfo) -> v1::Url {
+    let address = v1::Address {
+        hostname: Some(info.hostname.clone()),
+        ip: Some(info.hostname.clone()),
+        port: info.port(),
+    };
+    v1::Url { scheme: "http".to_owned(), address, path: Some("/slave(1)".to_owned()), ..Default::default() }
 }

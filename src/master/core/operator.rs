@@ -12,7 +12,6 @@ use super::calls::Answer;
 use super::io::{Effect, ReplyId};
 use super::proposals::Pending;
 use super::state::Master;
-use super::unsupported;
 
 /// Whether calls of this type change the cluster, so that they are an [`Input::OperatorCall`](super::Input) rather
 /// than a query.
@@ -69,15 +68,23 @@ impl Master {
             Type::ReactivateAgent => {
                 self.reactivate_agent(reply, &call.reactivate_agent.unwrap_or_default(), effects)
             }
-            Type::UpdateWeights
-            | Type::UpdateQuota
-            | Type::SetQuota
-            | Type::RemoveQuota
-            | Type::UpdateMaintenanceSchedule
-            | Type::StartMaintenance
-            | Type::StopMaintenance => Err(unsupported::refusal(kind, &call)),
+            Type::UpdateWeights | Type::UpdateQuota | Type::SetQuota | Type::RemoveQuota => {
+                self.change_sharing(reply, call, effects)
+            }
+            Type::UpdateMaintenanceSchedule | Type::StartMaintenance | Type::StopMaintenance => {
+                self.change_maintenance(reply, call, effects)
+            }
             other => Err(ApiError::call_not_built(other.as_str_name())),
         }
+    }
+
+    /// Refuses a call that needs this version of the registry's commands, until all masters have it.
+    pub(super) fn require_version(&self, version: u32) -> Result<(), ApiError> {
+        if self.command_version >= version {
+            return Ok(());
+        }
+        let problem = "some masters have an earlier version, which does not know this order: upgrade them, then try again";
+        Err(ApiError::Conflict(problem.to_owned()))
     }
 
     /// TEARDOWN: removes a framework and ends its tasks.

@@ -6,7 +6,7 @@ use mesita_api::ApiError;
 use mesita_api::v1::scheduler::call;
 use mesita_base::id::{AgentId, FrameworkId};
 use mesita_base::time::Now;
-use mesita_registry::core::{Change, DeactivationChange, Reply};
+use mesita_registry::core::{Change, DeactivationChange, MaintenanceChange, Reply, SharingChange};
 
 use super::io::{ConnId, Effect, LinkId, ReplyId};
 use super::state::Master;
@@ -56,6 +56,14 @@ pub(super) enum Pending {
     },
     ForgetAgents {
         agent_ids: Vec<AgentId>,
+    },
+    Sharing {
+        change: SharingChange,
+        reply: ReplyId,
+    },
+    Maintenance {
+        change: MaintenanceChange,
+        reply: ReplyId,
     },
     /// The master does nothing more.
     Nothing,
@@ -127,6 +135,22 @@ impl Master {
             }
             Some(Pending::RemoveAgent { agent_id }) => self.agent_removed(&agent_id, now, effects),
             Some(Pending::ForgetAgents { agent_ids }) => self.agents_forgotten(&agent_ids),
+            Some(Pending::Sharing { reply, .. } | Pending::Maintenance { reply, .. })
+                if refused.is_some() =>
+            {
+                effects.push(Effect::Reply {
+                    reply,
+                    result: Err(ApiError::Invalid(refused.unwrap_or_default())),
+                });
+            }
+            Some(Pending::Sharing { change, reply }) => {
+                let result = self.sharing_changed(&change, now, effects);
+                effects.push(Effect::Reply { reply, result });
+            }
+            Some(Pending::Maintenance { change, reply }) => {
+                let result = self.maintenance_changed(&change, now, effects);
+                effects.push(Effect::Reply { reply, result });
+            }
             Some(Pending::Nothing) | None => {}
         }
     }

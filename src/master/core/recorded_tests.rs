@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::script_tests::{Script, again, events, registered, teardown};
 
-/// Members that only quota and weights bring, which mesita does not have.
+/// Members that only quota brings, which this cluster does not have.
 const MISSING: [&str; 1] = [".roles[].quota.limit.cpus"];
 
 fn recorded(name: &str) -> String {

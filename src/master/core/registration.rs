@@ -14,12 +14,20 @@ use mesita_registry::core::{Change, MOVES_SERVICES};
 use super::agents::Absence;
 use super::io::{Effect, LinkId};
 use super::losses::Loss;
+use super::maintenance::MACHINE_IS_DOWN;
 use super::proposals::Pending;
 use super::state::Master;
 use super::wire::{self, Registration};
 use crate::allocator::AgentAttributes;
 
 impl Master {
+    fn check_registration(&self, registration: &Registration) -> Result<(), String> {
+        if self.maintenance.is_down(&registration.info) {
+            return Err(MACHINE_IS_DOWN.to_owned());
+        }
+        check_agent(registration)
+    }
+
     fn refuse_agent(&mut self, link: LinkId, reason: String, effects: &mut Vec<Effect>) {
         self.connections.end_registration(link);
         let message = Box::new(to_agent::Message::Shutdown(agent_protocol::Shutdown { reason }));
@@ -38,7 +46,7 @@ impl Master {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        if let Err(problem) = check_agent(&registration) {
+        if let Err(problem) = self.check_registration(&registration) {
             return self.refuse_agent(link, problem, effects);
         }
         // An agent of another node is a different agent, even at the same address.
@@ -74,7 +82,7 @@ impl Master {
         let Some(id) = registration.agent_id() else {
             return self.refuse_agent(link, "re-registration without an id".to_owned(), effects);
         };
-        if let Err(problem) = check_agent(&registration) {
+        if let Err(problem) = self.check_registration(&registration) {
             return self.refuse_agent(link, problem, effects);
         }
         #[cfg(planted)]
@@ -216,6 +224,7 @@ impl Master {
         self.send_registered(&id, link, effects);
         let was_unreachable = absence == Some(Absence::Unreachable);
         self.add_reported(&id, link, registration, was_unreachable, now, effects);
+        self.note_maintenance(&id, now);
         if !is_known {
             self.agent_added(&id, effects);
         }
@@ -249,8 +258,10 @@ impl Master {
     pub(super) fn agent_removed(&mut self, id: &AgentId, now: Now, effects: &mut Vec<Effect>) {
         self.agents.forget_owner(id);
         self.agents.set_deactivation(id, None);
-        if let Some(link) = self.agents.get(id).and_then(|agent| agent.link) {
-            let reason = format!("the agent {id} has left");
+        if let Some((link, agent)) = self.agents.get(id).and_then(|agent| Some((agent.link?, agent))) {
+            let is_down = self.maintenance.is_down(&agent.info);
+            let reason =
+                if is_down { MACHINE_IS_DOWN.to_owned() } else { format!("the agent {id} has left") };
             let message = Box::new(to_agent::Message::Shutdown(agent_protocol::Shutdown { reason }));
             effects.push(Effect::SendToAgent { link, message });
         }

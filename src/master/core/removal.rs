@@ -51,6 +51,7 @@ impl Master {
             self.take_back(&offer_id, None, now);
         }
         self.allocator.deactivate_framework(id);
+        self.inverse_offers.forget_framework(id);
         if timeout > Duration::ZERO {
             let deadline = Some(now.wall.after(timeout));
             let change = Change::SetFrameworkDeadline { framework_id: id.clone(), deadline };
@@ -94,6 +95,7 @@ impl Master {
             self.end_offer(&offer_id);
         }
         self.allocator.remove_framework(id);
+        self.inverse_offers.forget_framework(id);
         for link in self.agents.values().filter_map(|agent| agent.link) {
             let message = agent_protocol::ShutdownFramework { framework_id: wire::framework_id(id) };
             let message = Box::new(to_agent::Message::ShutdownFramework(message));

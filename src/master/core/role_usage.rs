@@ -22,8 +22,10 @@ pub(super) struct RoleUsage {
     pub(super) offered: Quantities,
     /// Reserved resources, whether they are used or not.
     pub(super) reserved: Quantities,
-    /// Resources that would count against a quota: reserved ones, and others in use.
+    /// Resources that count against a quota: reserved ones, and others in use.
     pub(super) consumed: Quantities,
+    /// The weight that an operator has set.
+    pub(super) weight: Option<f64>,
 }
 
 impl RoleUsage {
@@ -61,9 +63,14 @@ fn change(roles: &mut BTreeMap<Role, RoleUsage>, role: &Role, change: impl Fn(&m
 }
 
 impl Snapshot {
-    /// The roles that frameworks subscribed in or use, those with reservations, and their ancestors.
+    /// The roles that frameworks subscribed in or use, those with reservations, quota or a weight, and their ancestors.
     pub(super) fn roles(&self) -> BTreeMap<Role, RoleUsage> {
         let mut roles = BTreeMap::new();
+        for role in self.sharing.quotas.keys().chain(self.sharing.weights.keys()) {
+            change(&mut roles, role, |_| {});
+            roles.entry(role.clone()).or_default().weight =
+                self.sharing.weights.get(role).map(|weight| weight.get());
+        }
         for (id, framework) in &self.frameworks {
             for role in &framework.roles {
                 // This also adds the ancestors.

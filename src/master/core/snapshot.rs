@@ -15,9 +15,11 @@ use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
+use mesita_registry::core::{Maintenance, Sharing};
 
 use super::agent_chunks::AgentMap;
 use super::frameworks::Framework;
+use super::inverse_offers::Requests;
 use super::offers::Offers;
 use super::state::Master;
 use crate::allocator::Charges;
@@ -43,6 +45,9 @@ pub struct Snapshot {
     pub(super) completed: VecDeque<Arc<(FrameworkId, Framework)>>,
     pub(super) offers: Offers,
     pub(super) charges: Charges,
+    pub(super) inverse_offers: Requests,
+    pub(super) sharing: Arc<Sharing>,
+    pub(super) maintenance: Arc<Maintenance>,
 }
 
 impl Master {
@@ -61,6 +66,9 @@ impl Master {
             completed: self.frameworks.completed().clone(),
             offers: self.offers.clone(),
             charges: self.allocator.charges(),
+            inverse_offers: self.inverse_offers.requests().clone(),
+            sharing: Arc::clone(&self.sharing),
+            maintenance: Arc::clone(&self.maintenance),
         }
     }
 }

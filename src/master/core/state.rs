@@ -8,13 +8,14 @@ use std::time::Duration;
 use mesita_api::ApiError;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_registry::core::State as Registry;
+use mesita_registry::core::{Maintenance, Sharing, State as Registry};
 
 use super::agents::Agents;
 use super::calls::Answer;
 use super::connections::Connections;
 use super::frameworks::Frameworks;
 use super::ids::Ids;
+use super::inverse_offers::InverseOffers;
 use super::io::{Effect, Input, ReplyId};
 use super::monitoring::Monitoring;
 use super::offers::Offers;
@@ -74,6 +75,10 @@ pub struct Master {
     pub(super) liveness: Liveness,
     pub(super) frameworks: Frameworks,
     pub(super) offers: Offers,
+    pub(super) inverse_offers: InverseOffers,
+    /// Copies of the registry's records.
+    pub(super) sharing: Arc<Sharing>,
+    pub(super) maintenance: Arc<Maintenance>,
     pub(super) proposals: Proposals,
     pub(super) monitoring: Monitoring,
     /// When the master next looks for agents to forget.
@@ -93,6 +98,9 @@ impl Master {
         for (id, framework) in frameworks.iter() {
             allocator.add_framework(id, framework.spec(BTreeSet::new()), false);
         }
+        let sharing = Arc::clone(registry.sharing());
+        sharing.quotas.iter().for_each(|(role, quota)| allocator.set_quota(role, Some(quota.clone())));
+        sharing.weights.iter().for_each(|(role, weight)| allocator.set_weight(role, *weight));
         let agents = Agents::recover(registry);
         Self {
             command_version: registry.version(),
@@ -104,6 +112,9 @@ impl Master {
             agents,
             frameworks,
             offers: Offers::default(),
+            inverse_offers: InverseOffers::default(),
+            sharing,
+            maintenance: Arc::clone(registry.maintenance()),
             proposals: Proposals::default(),
             monitoring: Monitoring::default(),
             next_forget_check: now.mono,
@@ -165,7 +176,9 @@ impl Master {
         self.watch_agents(now, effects);
         self.forget_agents(now, effects);
         self.finish_drains(effects);
+        self.allocator.set_awaits_agents(!self.agents.awaited().is_empty());
         self.make_offers(now, effects);
+        self.watch_maintenance(now, effects);
         self.count_effects(effects.get(first..).unwrap_or_default());
     }
 
@@ -181,7 +194,12 @@ impl Master {
         let frameworks = self.frameworks.values().flat_map(|framework| {
             [framework.conn.map(|_| framework.heartbeat), self.removal_deadline(framework)]
         });
-        let own = [self.watch_deadline(), self.forget_deadline(), self.allocator.next_wakeup()];
+        let own = [
+            self.watch_deadline(),
+            self.forget_deadline(),
+            self.allocator.next_wakeup(),
+            self.inverse_offers.next_deadline(),
+        ];
         frameworks.chain(own).flatten().min()
     }
 }

@@ -156,6 +156,7 @@ impl Master {
             }
             self.rescind_other_roles(&id, &roles, now, effects);
         }
+        self.renew_inverse_offers(&id, now);
         self.send_subscribed(conn, &id, effects);
         self.framework_changed(&id, is_new, effects);
         self.send_info_to_agents(&id, effects);

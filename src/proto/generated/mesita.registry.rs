@@ -6,7 +6,7 @@ pub struct Command {
     pub time_ns: i64,
     #[prost(
         oneof = "command::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29, 30, 31, 32"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -78,6 +78,13 @@ pub mod command {
         /// Since version 9.
         #[prost(message, tag = "29")]
         ChangeDeactivation(super::ChangeDeactivation),
+        /// Since version 11.
+        #[prost(message, tag = "30")]
+        ChangeSharing(super::Sharing),
+        #[prost(message, tag = "31")]
+        SetSchedule(super::super::super::mesos::v1::maintenance::Schedule),
+        #[prost(message, tag = "32")]
+        SetMachinesDown(super::SetMachinesDown),
     }
 }
 impl ::prost::Name for Command {
@@ -765,6 +772,13 @@ pub struct Snapshot {
     pub certified_nodes: ::prost::alloc::vec::Vec<CertifyNode>,
     #[prost(uint64, repeated, packed = "false", tag = "15")]
     pub confirmed_nodes: ::prost::alloc::vec::Vec<u64>,
+    /// Since version 11.
+    #[prost(message, optional, tag = "16")]
+    pub sharing: ::core::option::Option<Sharing>,
+    #[prost(message, optional, tag = "17")]
+    pub schedule: ::core::option::Option<super::super::mesos::v1::maintenance::Schedule>,
+    #[prost(string, repeated, tag = "18")]
+    pub down_machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for Snapshot {
     const NAME: &'static str = "Snapshot";
@@ -774,6 +788,103 @@ impl ::prost::Name for Snapshot {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/mesita.registry.Snapshot".into()
+    }
+}
+/// The quota and the weights of roles. As a command, it leaves the roles that it does not name as they are.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Sharing {
+    #[prost(message, repeated, tag = "1")]
+    pub quotas: ::prost::alloc::vec::Vec<sharing::Quota>,
+    #[prost(message, repeated, tag = "2")]
+    pub weights: ::prost::alloc::vec::Vec<sharing::Weight>,
+    /// Only in commands.
+    #[prost(string, repeated, tag = "3")]
+    pub removed_quotas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Nested message and enum types in `Sharing`.
+pub mod sharing {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Amount {
+        #[prost(string, required, tag = "1")]
+        pub name: ::prost::alloc::string::String,
+        #[prost(int64, required, tag = "2")]
+        pub milli: i64,
+    }
+    impl ::prost::Name for Amount {
+        const NAME: &'static str = "Amount";
+        const PACKAGE: &'static str = "mesita.registry";
+        fn full_name() -> ::prost::alloc::string::String {
+            "mesita.registry.Sharing.Amount".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/mesita.registry.Sharing.Amount".into()
+        }
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Quota {
+        #[prost(string, required, tag = "1")]
+        pub role: ::prost::alloc::string::String,
+        #[prost(message, repeated, tag = "2")]
+        pub guarantees: ::prost::alloc::vec::Vec<Amount>,
+        #[prost(message, repeated, tag = "3")]
+        pub limits: ::prost::alloc::vec::Vec<Amount>,
+    }
+    impl ::prost::Name for Quota {
+        const NAME: &'static str = "Quota";
+        const PACKAGE: &'static str = "mesita.registry";
+        fn full_name() -> ::prost::alloc::string::String {
+            "mesita.registry.Sharing.Quota".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/mesita.registry.Sharing.Quota".into()
+        }
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Weight {
+        #[prost(string, required, tag = "1")]
+        pub role: ::prost::alloc::string::String,
+        /// The bits of a double.
+        #[prost(uint64, required, tag = "2")]
+        pub bits: u64,
+    }
+    impl ::prost::Name for Weight {
+        const NAME: &'static str = "Weight";
+        const PACKAGE: &'static str = "mesita.registry";
+        fn full_name() -> ::prost::alloc::string::String {
+            "mesita.registry.Sharing.Weight".into()
+        }
+        fn type_url() -> ::prost::alloc::string::String {
+            "/mesita.registry.Sharing.Weight".into()
+        }
+    }
+}
+impl ::prost::Name for Sharing {
+    const NAME: &'static str = "Sharing";
+    const PACKAGE: &'static str = "mesita.registry";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.registry.Sharing".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.registry.Sharing".into()
+    }
+}
+/// Begins or ends the maintenance of machines in the schedule.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetMachinesDown {
+    /// Host names in lower case, or addresses.
+    #[prost(string, repeated, tag = "1")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, required, tag = "2")]
+    pub is_down: bool,
+}
+impl ::prost::Name for SetMachinesDown {
+    const NAME: &'static str = "SetMachinesDown";
+    const PACKAGE: &'static str = "mesita.registry";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.registry.SetMachinesDown".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.registry.SetMachinesDown".into()
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

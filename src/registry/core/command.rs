@@ -10,8 +10,10 @@ use prost::Message as _;
 use super::access::AccessChange;
 use super::authority::{Authority, AuthorityChange, ReplacedAuthority};
 use super::deactivation::{self, DeactivationChange};
-use super::joining::{self, TokenEntry};
+use super::joining::{TokenEntry, token_from_wire, token_to_wire};
+use super::maintenance::MaintenanceChange;
 use super::masters::{MasterEntry, node_id, optional_node};
+use super::sharing::SharingChange;
 use super::{KNOWS_MASTERS, VERSION};
 
 /// A replicated command.
@@ -145,6 +147,10 @@ pub enum Change {
     Access(AccessChange),
     /// A step in the replacement of the certificate authority. Since version 7.
     Authority(AuthorityChange),
+    /// Changes quota or weights. Since version 11.
+    Sharing(SharingChange),
+    /// Changes the maintenance schedule, or the mode of machines. Since version 11.
+    Maintenance(MaintenanceChange),
     /// A command of the service framework.
     Service(mesita_definitions::Command),
     /// Every master understands commands of this version from now on.
@@ -197,6 +203,7 @@ impl Change {
         use wire::command::Command as Wire;
 
         let agent_id = AgentId::to_string;
+        let put_token = |digest, entry| wire::PutToken { token: token_to_wire(digest, entry) };
         match self {
             Self::CreateCluster { cluster_id, version } => Wire::CreateCluster(wire::CreateCluster {
                 cluster_id: cluster_id.clone(),
@@ -247,9 +254,7 @@ impl Change {
             Self::SetAuthority(authority) => {
                 Wire::SetAuthority(wire::SetAuthority { authority: authority.to_wire() })
             }
-            Self::PutToken { digest, entry } => {
-                Wire::PutToken(wire::PutToken { token: joining::token_to_wire(digest, entry) })
-            }
+            Self::PutToken { digest, entry } => Wire::PutToken(put_token(digest, entry)),
             Self::SpendToken { digest } => Wire::SpendToken(wire::SpendToken { digest: digest.clone() }),
             Self::Join { token, join_request_digest, master } => Wire::Join(wire::Join {
                 token: token.clone(),
@@ -258,6 +263,8 @@ impl Change {
             }),
             Self::Access(change) => change.to_wire(),
             Self::Authority(change) => change.to_wire(),
+            Self::Sharing(change) => Wire::ChangeSharing(change.to_wire()),
+            Self::Maintenance(change) => change.to_wire(),
             Self::Service(command) => Wire::Service(command.encode()),
             Self::RaiseVersion(version) => Wire::RaiseVersion(wire::RaiseVersion { version: *version }),
         }
@@ -289,9 +296,7 @@ impl Change {
                 framework_id: set.framework_id.into(),
                 deadline: set.deadline_ns.map(Timestamp::from_nanos),
             },
-            Wire::RemoveFramework(remove) => {
-                Self::RemoveFramework { framework_id: remove.framework_id.into() }
-            }
+            Wire::RemoveFramework(it) => Self::RemoveFramework { framework_id: it.framework_id.into() },
             Wire::ForgetAgents(forget) => {
                 Self::ForgetAgents { agent_ids: forget.agent_ids.into_iter().map(AgentId::from).collect() }
             }
@@ -303,7 +308,7 @@ impl Change {
             Wire::RemoveNode(remove) => Self::RemoveNode { id: node_id(remove.node_id)? },
             Wire::SetAuthority(set) => Self::SetAuthority(Authority::from_wire(set.authority)),
             Wire::PutToken(put) => {
-                let (digest, entry) = joining::token_from_wire(put.token);
+                let (digest, entry) = token_from_wire(put.token);
                 Self::PutToken { digest, entry }
             }
             Wire::SpendToken(spend) => Self::SpendToken { digest: spend.digest },
@@ -327,6 +332,9 @@ impl Change {
                 Self::Authority(AuthorityChange::Confirm { id: node_id(confirm.node_id)? })
             }
             Wire::FinishAuthorityReplacement(_) => Self::Authority(AuthorityChange::Finish),
+            Wire::ChangeSharing(change) => Self::Sharing(SharingChange::from_wire(change)),
+            Wire::SetSchedule(schedule) => Self::Maintenance(MaintenanceChange::Schedule(schedule)),
+            Wire::SetMachinesDown(set) => Self::Maintenance(MaintenanceChange::from_wire(set)),
             Wire::Service(bytes) => Self::Service(mesita_definitions::Command::decode(&bytes)?),
             Wire::RaiseVersion(raise) => Self::RaiseVersion(check_version(raise.version)?),
         })

@@ -10,7 +10,9 @@ mod backup;
 mod command;
 mod deactivation;
 mod joining;
+mod maintenance;
 mod masters;
+mod sharing;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -21,7 +23,9 @@ pub use backup::Backup;
 pub use command::{Change, Command, DecodeError, Reply};
 pub use deactivation::{Deactivation, DeactivationChange, Drain};
 pub use joining::TokenEntry;
+pub use maintenance::{Maintenance, MaintenanceChange};
 pub use masters::MasterEntry;
+pub use sharing::{Sharing, SharingChange};
 pub use state::{AgentEntry, FrameworkEntry, MAX_REMOVED_FRAMEWORKS, Standing, State};
 
 /// The newest version of commands and snapshots that this program knows.
@@ -48,3 +52,5 @@ pub const COMPLETES_SERVICES: u32 = 10;
 pub const RECORDS_PROJECTS: u32 = 11;
 /// The first version with [`DeactivationChange::MoveServices`].
 pub const MOVES_SERVICES: u32 = 11;
+/// The first version with quota, weights and maintenance schedules.
+pub const SHARES_BY_QUOTA: u32 = 11;

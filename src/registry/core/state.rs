@@ -1,22 +1,25 @@
 //! The state of the registry.
 
+mod snapshot;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesita_api::{registry as wire, v1};
+use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
-use prost::Message as _;
 
 use super::access::{ApiAccess, ApiToken};
-use super::authority::{Authority, ReplacedAuthority, Replacement};
-use super::command::{Change, Command, DecodeError, Reply};
+use super::authority::{Authority, ReplacedAuthority};
+use super::command::{Change, Command, Reply};
 use super::deactivation::{Deactivation, DeactivationChange};
 use super::joining::{Joining, TokenEntry};
-use super::masters::{MasterEntry, Masters, optional_node};
+use super::maintenance::Maintenance;
+use super::masters::{MasterEntry, Masters};
+use super::sharing::Sharing;
 use super::{KNOWS_API_TOKENS, VERSION};
 
 /// The registry remembers at most this many removed frameworks, whose ids stay refused.
@@ -72,6 +75,8 @@ pub struct State {
     masters: Arc<Masters>,
     joining: Arc<Joining>,
     access: Arc<ApiAccess>,
+    sharing: Arc<Sharing>,
+    maintenance: Arc<Maintenance>,
 }
 
 impl State {
@@ -192,6 +197,18 @@ impl State {
         self.joining.joined.iter().any(|joined| joined == join_request_digest)
     }
 
+    /// The quota and the weights of roles.
+    #[must_use]
+    pub fn sharing(&self) -> &Arc<Sharing> {
+        &self.sharing
+    }
+
+    /// The planned maintenance of machines.
+    #[must_use]
+    pub fn maintenance(&self) -> &Arc<Maintenance> {
+        &self.maintenance
+    }
+
     /// The state of the service framework.
     #[must_use]
     pub fn service(&self) -> &Arc<mesita_definitions::State> {
@@ -245,6 +262,15 @@ impl State {
                 self.join(&token, join_request_digest, master, time)
             }
             Change::Access(change) => Arc::make_mut(&mut self.access).apply(change, time),
+            Change::Sharing(change) => {
+                Arc::make_mut(&mut self.sharing).apply(&change).map_or_else(Reply::Refused, |()| Reply::Done)
+            }
+            Change::Maintenance(change) => {
+                self.maintenance.after(&change).map_or_else(Reply::Refused, |new| {
+                    self.maintenance = Arc::new(new);
+                    Reply::Done
+                })
+            }
             Change::Service(command) => Reply::Service(Arc::make_mut(&mut self.service).apply(command, time)),
             Change::RaiseVersion(version) => {
                 self.version = self.version.max(version);
@@ -470,118 +496,6 @@ impl State {
             frameworks.remove(id);
         }
         Reply::Done
-    }
-
-    /// Encodes the whole state as protobuf.
-    #[must_use]
-    pub fn snapshot(&self) -> Vec<u8> {
-        use wire::agent::Standing as Wire;
-
-        let agents = self.agents.values().map(|entry| wire::Agent {
-            agent_info: (*entry.info).clone(),
-            standing: match entry.standing {
-                Standing::Admitted => Wire::Admitted,
-                Standing::Unreachable => Wire::Unreachable,
-                Standing::Gone => Wire::Gone,
-            }
-            .into(),
-            since_ns: entry.since.nanos(),
-            node_id: entry.node.map(NodeId::get),
-            deactivation: entry.deactivation.map(Deactivation::to_wire),
-        });
-        let frameworks = self.frameworks.values().map(|entry| wire::Framework {
-            framework_info: (*entry.info).clone(),
-            registered_ns: entry.registered.nanos(),
-            deadline_ns: entry.deadline.map(Timestamp::nanos),
-            removed_ns: entry.removed.map(Timestamp::nanos),
-        });
-        let replacement = self.joining.replacement.as_ref();
-        let snapshot = wire::Snapshot {
-            // Masters with an older program must be able to read the snapshot, so its format is not newer than the
-            // commands.
-            format: self.version,
-            command_version: self.version,
-            cluster_id: Some(self.cluster_id.clone()),
-            agents: agents.collect(),
-            frameworks: frameworks.collect(),
-            service: Some(self.service.encode()),
-            masters: self.masters.to_wire(),
-            authority: self.authority().map(Authority::to_wire),
-            replaced_authority: self.replaced_authority().map(ReplacedAuthority::to_wire),
-            certified_nodes: replacement.map(Replacement::certified_to_wire).unwrap_or_default(),
-            confirmed_nodes: replacement.map(Replacement::confirmed_to_wire).unwrap_or_default(),
-            tokens: self.joining.tokens_to_wire(),
-            joined: self.joining.joined.iter().cloned().collect(),
-            requires_api_tokens: Some(self.access.is_required),
-            api_tokens: self.api_tokens().map(|(name, token)| token.to_wire(name)).collect(),
-        };
-        snapshot.encode_to_vec()
-    }
-
-    /// Decodes a snapshot of [`State::snapshot`]. Empty bytes are the state before the first command.
-    ///
-    /// # Errors
-    /// The bytes are malformed, or a later version wrote the snapshot.
-    pub fn restore(bytes: &[u8]) -> Result<Self, DecodeError> {
-        if bytes.is_empty() {
-            return Ok(Self::default());
-        }
-        let snapshot = wire::Snapshot::decode(bytes).map_err(|error| DecodeError(error.to_string()))?;
-        if snapshot.format > VERSION {
-            return Err(DecodeError(format!(
-                "the snapshot has format {}, this version knows {VERSION}",
-                snapshot.format
-            )));
-        }
-        let mut agents = SharedMap::default();
-        for agent in snapshot.agents {
-            let standing = match wire::agent::Standing::try_from(agent.standing) {
-                Ok(wire::agent::Standing::Admitted) => Standing::Admitted,
-                Ok(wire::agent::Standing::Unreachable) => Standing::Unreachable,
-                Ok(wire::agent::Standing::Gone) => Standing::Gone,
-                Err(_) => return Err(DecodeError("the status of an agent is not known".to_owned())),
-            };
-            let since = Timestamp::from_nanos(agent.since_ns);
-            let info = Arc::new(agent.agent_info);
-            let id = agent_id(&info).ok_or_else(|| DecodeError("an agent has no id".to_owned()))?;
-            let (node, deactivation) = (optional_node(agent.node_id)?, agent.deactivation);
-            let deactivation = deactivation.map(Deactivation::from_wire);
-            agents.insert(id, AgentEntry { info, standing, since, node, deactivation });
-        }
-        let mut frameworks = SharedMap::default();
-        for framework in snapshot.frameworks {
-            let id = framework.framework_info.id.as_ref().map(|id| FrameworkId::new(&id.value));
-            let id = id.ok_or_else(|| DecodeError("a framework has no id".to_owned()))?;
-            // Snapshots of earlier versions have the whole info of removed frameworks.
-            let is_removed = framework.removed_ns.is_some();
-            let entry = FrameworkEntry {
-                info: if is_removed { tombstone(&id) } else { Arc::new(framework.framework_info) },
-                registered: Timestamp::from_nanos(framework.registered_ns),
-                deadline: framework.deadline_ns.map(Timestamp::from_nanos),
-                removed: framework.removed_ns.map(Timestamp::from_nanos),
-            };
-            frameworks.insert(id, entry);
-        }
-        let access = ApiAccess {
-            is_required: snapshot.requires_api_tokens.unwrap_or_default(),
-            tokens: snapshot.api_tokens.into_iter().map(ApiToken::from_wire).collect(),
-        };
-        let replacement = snapshot
-            .replaced_authority
-            .map(|it| Replacement::from_wire(it, snapshot.certified_nodes, snapshot.confirmed_nodes))
-            .transpose()?;
-        let joining = Joining::from_wire(snapshot.authority, replacement, snapshot.tokens, snapshot.joined);
-        let service = mesita_definitions::State::decode(&snapshot.service.unwrap_or_default())?;
-        Ok(Self {
-            cluster_id: snapshot.cluster_id.unwrap_or_default(),
-            version: snapshot.command_version,
-            agents,
-            frameworks,
-            service: Arc::new(service),
-            masters: Arc::new(Masters::from_wire(snapshot.masters)?),
-            joining: Arc::new(joining),
-            access: Arc::new(access),
-        })
     }
 }
 

@@ -206,6 +206,7 @@ impl Services {
         let waits = |id: &String| {
             self.apps.get(id).is_some_and(|app| !app.rejects().is_empty())
                 || self.secret_failure(id).is_some()
+                || self.quota_failure(id).is_some()
         };
         self.projects.open.values().any(|release| release.order.started.iter().any(waits))
     }

@@ -216,7 +216,7 @@ pub(super) fn task(task: &TaskView<'_>) -> Value {
         "version": stamp(instance.version_ns),
         "healthCheckResults": results.collect::<Vec<_>>(),
         "localVolumes": local_volumes(instance),
-        "role": task.app.map_or("*", |app| app.definition.role.as_str()),
+        "role": task.app.map_or("*", |app| app.role.as_str()),
     });
     if let Some(started) = task.started() {
         shown["startedAt"] = json!(started.rfc3339_millis());

@@ -10,9 +10,10 @@ mod summary;
 mod tasks;
 
 use mesita_api::documents::LegacyDocument;
-use mesita_api::json::Writer;
+use mesita_api::json::{self, Writer};
 
 use super::snapshot::Snapshot;
+use super::views::{quota_status, weight_infos};
 
 impl Snapshot {
     /// Writes the JSON of an endpoint.
@@ -28,11 +29,12 @@ impl Snapshot {
             }
             LegacyDocument::Tasks(selection) => self.write_selected_tasks(selection, w),
             LegacyDocument::Roles => self.write_roles(w),
-            // Operators cannot set any of these yet (see `unsupported`), so nothing is set.
-            LegacyDocument::Weights => w.raw("[]"),
-            LegacyDocument::Quota
-            | LegacyDocument::MaintenanceStatus
-            | LegacyDocument::MaintenanceSchedule => w.raw("{}"),
+            LegacyDocument::Weights => {
+                w.array(&weight_infos(&self.sharing), |w, info| w.raw(&json::to_string(info)))
+            }
+            LegacyDocument::Quota => w.raw(&json::to_string(&quota_status(&self.sharing))),
+            LegacyDocument::MaintenanceStatus => w.raw(&json::to_string(&self.maintenance_status())),
+            LegacyDocument::MaintenanceSchedule => w.raw(&json::to_string(self.maintenance.schedule())),
         }
         writer
     }

@@ -16,13 +16,13 @@ impl Snapshot {
             w.array(&roles, |w, (role, usage)| {
                 w.object(|w| {
                     text(w, "name", role.as_str());
-                    number(w, "weight", 1.0);
+                    number(w, "weight", usage.weight.unwrap_or(1.0));
                     w.key("quota");
                     w.object(|w| {
                         text(w, "role", role.as_str());
-                        // Operators cannot set quota yet.
-                        quantities(w, "guarantee", &Quantities::new());
-                        quantities(w, "limit", &Quantities::new());
+                        let quota = self.sharing.quotas.get(role).cloned().unwrap_or_default();
+                        quantities(w, "guarantee", &quota.guarantees);
+                        quantities(w, "limit", &quota.limits);
                         quantities(w, "consumed", &usage.consumed);
                     });
                     quantities(w, "resources", &usage.charged());

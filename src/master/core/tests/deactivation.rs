@@ -20,7 +20,7 @@ use crate::core::{Effect, Input, LinkId, ReplyId};
 const LONG: Duration = Duration::from_secs(600);
 
 /// A master whose cluster uses this version of commands.
-fn env(version: u32) -> TestEnv {
+pub(super) fn env(version: u32) -> TestEnv {
     let mut registry = Registry::default();
     let time = Timestamp::from_nanos(1);
     registry.apply(Command { time, change: Change::RaiseVersion(version) });

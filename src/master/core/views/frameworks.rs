@@ -44,7 +44,7 @@ impl Snapshot {
         let offers = framework.offers.iter().filter_map(|offer_id| {
             let offer = self.offers.get(offer_id)?;
             let agent = self.agents.get(&offer.agent_id)?;
-            Some(offer_message(offer_id, offer, agent, None))
+            Some(offer_message(offer_id, offer, agent, None, &self.maintenance))
         });
         get_frameworks::Framework {
             framework_info: (*framework.info).clone(),
@@ -55,11 +55,11 @@ impl Snapshot {
             reregistered_time: Some(wire::time_info(framework.reregistered)),
             unregistered_time: framework.unregistered.map(wire::time_info),
             offers: offers.collect(),
+            inverse_offers: self.inverse_offers.open_of(id).cloned().collect(),
             allocated_resources: share.used.to_wire(Format::Endpoint),
             offered_resources: share.offered.to_wire(Format::Endpoint),
             // Mesos always writes them, even if the framework has none.
             offer_constraints: Some(framework.constraints.clone().unwrap_or_default()),
-            ..Default::default()
         }
     }
 }

@@ -20,6 +20,7 @@ use mesita_api::v1::master::call::Type as CallType;
 use mesita_api::v1::master::response::{self, Type};
 use mesita_api::v1::master::{Call, Response};
 use mesita_api::{ApiError, v1};
+pub(super) use roles::{quota_status, weight_infos};
 
 use super::snapshot::Snapshot;
 use super::state::Master;
@@ -49,7 +50,7 @@ impl Master {
             hostname: Some(hostname.clone()),
             version: Some(MESOS_VERSION.to_owned()),
             address: Some(v1::Address { hostname: Some(hostname), ip: Some(ip), port: i32::from(port) }),
-            capabilities: [Type::AgentUpdate, Type::AgentDraining].map(capability).to_vec(),
+            capabilities: [Type::AgentUpdate, Type::AgentDraining, Type::QuotaV2].map(capability).to_vec(),
             ..Default::default()
         }
     }
@@ -81,19 +82,26 @@ impl Master {
                 }),
                 ..response(Type::GetMaster)
             },
-            // Operators cannot set weights, quota and maintenance yet (see `unsupported`), so nothing is set.
             CallType::GetWeights => {
-                Response { get_weights: Some(response::GetWeights::default()), ..response(Type::GetWeights) }
+                let weight_infos = weight_infos(&self.sharing);
+                // Mesos leaves the member out if it is empty.
+                let get_weights = (!weight_infos.is_empty()).then_some(response::GetWeights { weight_infos });
+                Response { get_weights, ..response(Type::GetWeights) }
             }
-            CallType::GetQuota => {
-                Response { get_quota: Some(response::GetQuota::default()), ..response(Type::GetQuota) }
-            }
+            CallType::GetQuota => Response {
+                get_quota: Some(response::GetQuota { status: quota_status(&self.sharing) }),
+                ..response(Type::GetQuota)
+            },
             CallType::GetMaintenanceStatus => Response {
-                get_maintenance_status: Some(response::GetMaintenanceStatus::default()),
+                get_maintenance_status: Some(response::GetMaintenanceStatus {
+                    status: self.snapshot().maintenance_status(),
+                }),
                 ..response(Type::GetMaintenanceStatus)
             },
             CallType::GetMaintenanceSchedule => Response {
-                get_maintenance_schedule: Some(response::GetMaintenanceSchedule::default()),
+                get_maintenance_schedule: Some(response::GetMaintenanceSchedule {
+                    schedule: self.maintenance.schedule().clone(),
+                }),
                 ..response(Type::GetMaintenanceSchedule)
             },
             other => {

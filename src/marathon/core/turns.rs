@@ -1,0 +1,62 @@
+//! Lets the roles of the framework ask for offers one after another.
+//!
+//! The master divides the agents among the roles that want offers at the same time. Each project has a role, and could not
+//! spread its replicas over the machines that others are offered. So a role sends its REVIVE when the role before it has
+//! got its offers, and has answered them.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use mesita_base::id::Role;
+use mesita_base::time::Mono;
+
+/// Longest time for which other roles wait, because a role gets no offer if nothing is free for it.
+const MAX_TURN: Duration = Duration::from_millis(100);
+
+/// The roles that wait for their REVIVE.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    waiting: VecDeque<Role>,
+    current: Option<Turn>,
+}
+
+#[derive(Debug)]
+struct Turn {
+    role: Role,
+    until: Mono,
+    has_offers: bool,
+}
+
+impl Turns {
+    pub(super) fn on_offer(&mut self, role: &Role) {
+        if let Some(turn) = self.current.as_mut().filter(|turn| turn.role == *role) {
+            turn.has_offers = true;
+        }
+    }
+
+    /// Adds the roles that want a REVIVE, and forgets those that need no offers any more.
+    pub(super) fn update(&mut self, mut new: BTreeSet<Role>, needed: &BTreeSet<&Role>) {
+        self.waiting.retain(|role| {
+            new.remove(role);
+            needed.contains(role)
+        });
+        self.waiting.extend(new);
+    }
+
+    /// The role that may send its REVIVE now. `holds_offers` says whether launches wait for the registry.
+    pub(super) fn next(&mut self, holds_offers: bool, now: Mono) -> Option<Role> {
+        let first = self.waiting.front()?;
+        let is_over =
+            |turn: &Turn| turn.role == *first || turn.until <= now || turn.has_offers && !holds_offers;
+        if !self.current.as_ref().is_none_or(is_over) {
+            return None;
+        }
+        let role = self.waiting.pop_front()?;
+        self.current = Some(Turn { role: role.clone(), until: now.after(MAX_TURN), has_offers: false });
+        Some(role)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        self.current.as_ref().filter(|_| !self.waiting.is_empty()).map(|turn| turn.until)
+    }
+}

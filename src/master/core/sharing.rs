@@ -1,0 +1,171 @@
+//! Quota and weights: UPDATE_QUOTA, SET_QUOTA, REMOVE_QUOTA and UPDATE_WEIGHTS (Mesos operator API).
+//!
+//! The master checks a call and proposes it. When the registry has recorded it, `sharing_changed` tells the allocator, and
+//! rescinds the offers that are in the way. Tasks always run on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mesita_api::ApiError;
+use mesita_api::quota::{self, Quota, Weight, describe};
+use mesita_api::resources::roles;
+use mesita_api::v1::master::{Call, call};
+use mesita_base::id::{OfferId, Role};
+use mesita_base::time::Now;
+use mesita_registry::core::{Change, SHARES_BY_QUOTA, SharingChange};
+
+use super::calls::Answer;
+use super::io::{Effect, ReplyId};
+use super::proposals::Pending;
+use super::state::Master;
+
+impl Master {
+    /// Handles one of the four calls.
+    pub(super) fn change_sharing(
+        &mut self,
+        reply: ReplyId,
+        call: Call,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Answer, ApiError> {
+        let mut change = SharingChange::default();
+        match call.r#type() {
+            call::Type::UpdateQuota => {
+                change.set.quotas = self.updated_quotas(&call.update_quota.unwrap_or_default())?
+            }
+            call::Type::SetQuota => {
+                change.set.quotas = self.new_quota(&call.set_quota.unwrap_or_default())?
+            }
+            call::Type::RemoveQuota => {
+                let role = Role::new(call.remove_quota.unwrap_or_default().role);
+                quota::check_role(role.as_str()).map_err(ApiError::Invalid)?;
+                if !self.sharing.quotas.contains_key(&role) {
+                    return Err(ApiError::Invalid(format!("The role {role:?} has no quota")));
+                }
+                change.removed_quotas.insert(role);
+            }
+            _ => {
+                for info in call.update_weights.unwrap_or_default().weight_infos {
+                    let weight = Weight::from_info(&info).map_err(ApiError::Invalid)?;
+                    change.set.weights.insert(Role::new(info.role.unwrap_or_default()), weight);
+                }
+            }
+        }
+        self.require_version(SHARES_BY_QUOTA)?;
+        self.propose(Change::Sharing(change.clone()), Pending::Sharing { change, reply }, effects);
+        Ok(Answer::WhenRecorded)
+    }
+
+    fn updated_quotas(&self, update: &call::UpdateQuota) -> Result<BTreeMap<Role, Quota>, ApiError> {
+        let read = |config| {
+            Ok((Quota::from_config(config)?, Role::new(&config.role))).map(|(quota, role)| (role, quota))
+        };
+        let quotas = update
+            .quota_configs
+            .iter()
+            .map(read)
+            .collect::<Result<_, String>>()
+            .map_err(ApiError::Invalid)?;
+        if !update.force() {
+            self.check_limits(&quotas)
+                .and_then(|()| self.check_capacity(&quotas))
+                .map_err(ApiError::Invalid)?;
+        }
+        Ok(quotas)
+    }
+
+    fn new_quota(&self, set: &call::SetQuota) -> Result<BTreeMap<Role, Quota>, ApiError> {
+        let request = &set.quota_request;
+        let role = Role::new(request.role());
+        quota::check_role(role.as_str()).map_err(ApiError::Invalid)?;
+        let quota = Quota::from_guarantee(&request.guarantee).map_err(ApiError::Invalid)?;
+        if self.sharing.quotas.contains_key(&role) {
+            return Err(ApiError::Invalid(format!("The role {role:?} has quota already: use UPDATE_QUOTA")));
+        }
+        let quotas = [(role, quota)].into();
+        if !request.force() {
+            self.check_capacity(&quotas).map_err(ApiError::Conflict)?;
+        }
+        Ok(quotas)
+    }
+
+    /// Checks that no role uses more than its new limit already. Offers do not count, because the master rescinds them.
+    fn check_limits(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
+        let mut offered: BTreeMap<(&str, &str), i64> = BTreeMap::new();
+        for (_, offer) in self.offers.iter() {
+            for (name, milli) in offer.resources.open_scalars() {
+                *offered.entry((roles::top_level(offer.role.as_str()), name)).or_default() += milli;
+            }
+        }
+        for (role, quota) in quotas {
+            for (name, limit) in &quota.limits {
+                let offered = offered.get(&(role.as_str(), name.as_str())).copied().unwrap_or(0);
+                let used = self.allocator.consumed(role.as_str(), name) - offered;
+                if used > *limit {
+                    let (used, limit) = (describe(name, used), describe(name, *limit));
+                    return Err(format!(
+                        "{role} uses {used}, more than the limit of {limit}; with 'force', its tasks run on, and it gets no more"
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the agents have enough for all guarantees.
+    fn check_capacity(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
+        let mut sums = self.allocator.guaranteed().clone();
+        for (role, quota) in quotas {
+            for (quota, sign) in [(self.sharing.quotas.get(role), -1), (Some(quota), 1)] {
+                for (name, milli) in quota.into_iter().flat_map(|quota| &quota.guarantees) {
+                    let sum = sums.entry(name.clone()).or_default();
+                    *sum = sum.saturating_add(milli * sign);
+                }
+            }
+        }
+        // A cluster that has shrunk must not keep operators from lowering guarantees.
+        let has_grown =
+            |name: &String, sum: i64| self.allocator.guaranteed().get(name).is_none_or(|old| sum > *old);
+        let Some((name, sum)) =
+            sums.iter().find(|(name, sum)| **sum > self.allocator.capacity(name) && has_grown(name, **sum))
+        else {
+            return Ok(());
+        };
+        let (sum, capacity) = (describe(name, *sum), describe(name, self.allocator.capacity(name)));
+        Err(format!(
+            "All guarantees would add up to {sum}, but the agents have {capacity}; 'force' sets it anyway"
+        ))
+    }
+
+    /// The registry has recorded a change.
+    pub(super) fn sharing_changed(
+        &mut self,
+        change: &SharingChange,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), ApiError> {
+        // This cannot fail, because the registry has applied the same change to the same state.
+        Arc::make_mut(&mut self.sharing).apply(change).map_err(ApiError::Internal)?;
+        change.removed_quotas.iter().for_each(|role| self.allocator.set_quota(role, None));
+        change
+            .set
+            .quotas
+            .iter()
+            .for_each(|(role, quota)| self.allocator.set_quota(role, Some(quota.clone())));
+        change.set.weights.iter().for_each(|(role, weight)| self.allocator.set_weight(role, *weight));
+        let is_in_use = |weighted: &Role| {
+            self.frameworks
+                .values()
+                .any(|framework| framework.roles.iter().any(|role| roles::serves(weighted, role)))
+        };
+        let reorders_all = change.set.weights.keys().any(is_in_use);
+        for id in self.offers.iter().map(|(id, _)| id.clone()).collect::<Vec<OfferId>>() {
+            let offer = self.offers.get(&id);
+            if reorders_all
+                || offer.is_some_and(|offer| self.allocator.violates_quota(&offer.role, &offer.resources))
+            {
+                self.rescind(&id, now, effects);
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,94 @@
+//! Tests of maintenance schedules and inverse offers.
+
+use std::time::Duration;
+
+use mesita_api::agent_protocol::to_agent;
+use mesita_api::v1::scheduler::{call, event};
+use mesita_api::{ApiError, v1};
+use mesita_registry::core::VERSION;
+use serde_json::{Value, json};
+
+use super::deactivation::env;
+use super::sharing::{operate, read};
+use super::support::*;
+
+fn schedule(env: &mut TestEnv, machines: &Value, start: i64) -> Result<(), ApiError> {
+    let window = json!({ "machine_ids": machines, "unavailability": { "start": { "nanoseconds": start } } });
+    operate(env, "UPDATE_MAINTENANCE_SCHEDULE", &json!({ "schedule": { "windows": [window] } }))
+}
+
+fn inverse_offer(env: &mut TestEnv, scheduler: &Scheduler) -> v1::InverseOffer {
+    env.event(scheduler.conn, event::Type::InverseOffers)
+        .inverse_offers
+        .expect("its content")
+        .inverse_offers
+        .remove(0)
+}
+
+#[test]
+fn frameworks_are_asked_to_leave_a_machine_in_the_schedule() {
+    let mut env = env(VERSION);
+    let (scheduler, ..) = env.one_offer(&framework_info(&[]), "cpus:1");
+    let answer = |env: &TestEnv| {
+        read(env, "GET_MAINTENANCE_STATUS")["status"]["draining_machines"][0]["statuses"][0]["status"].take()
+    };
+    schedule(&mut env, &json!([{ "hostname": "One" }]), 7).expect("set");
+    env.event(scheduler.conn, event::Type::Rescind);
+    assert_eq!(env.offer(scheduler.conn).unavailability.map(|window| window.start.nanoseconds), Some(7));
+    let asked = inverse_offer(&mut env, &scheduler);
+    assert_eq!(answer(&env), "UNKNOWN");
+    let decline = call::DeclineInverseOffers { inverse_offer_ids: vec![asked.id], filters: None };
+    env.call(&scheduler, call::Type::DeclineInverseOffers, |call| {
+        call.decline_inverse_offers = Some(decline)
+    })
+    .expect("accepted");
+    env.wait(Duration::from_secs(4));
+    env.silence();
+    assert_eq!(answer(&env), "DECLINE");
+    env.wait(Duration::from_secs(1));
+    let again = inverse_offer(&mut env, &scheduler);
+
+    schedule(&mut env, &json!([{ "hostname": "another" }]), 7).expect("set");
+    env.event(scheduler.conn, event::Type::Rescind);
+    let rescinded = env.event(scheduler.conn, event::Type::RescindInverseOffer).rescind_inverse_offer;
+    assert_eq!(rescinded.map(|rescinded| rescinded.inverse_offer_id), Some(again.id));
+    assert_eq!(env.offer(scheduler.conn).unavailability, None);
+    env.silence();
+}
+
+#[test]
+fn the_agents_of_a_machine_that_is_down_stay_out() {
+    let mut env = env(VERSION);
+    let (scheduler, mut agent) = env.running(&framework_info(&[]), "t");
+    let (one, other) = (json!([{ "hostname": "one", "ip": "10.0.0.1" }]), json!([{ "ip": "10.0.0.2" }]));
+    let change = |env: &mut TestEnv, kind: &str| operate(env, kind, &json!({ "machines": one }));
+    assert!(change(&mut env, "START_MAINTENANCE").is_err(), "it is not in the schedule");
+    for wrong in [
+        json!([]),
+        json!([{}]),
+        json!([{ "ip": "10.0.0" }]),
+        json!([{ "hostname": "a" }, { "hostname": "A" }]),
+    ] {
+        assert!(matches!(schedule(&mut env, &wrong, 0), Err(ApiError::Invalid(_))), "{wrong}");
+    }
+    schedule(&mut env, &one, 0).expect("set");
+    inverse_offer(&mut env, &scheduler);
+    assert!(change(&mut env, "STOP_MAINTENANCE").is_err(), "it is not down");
+    change(&mut env, "START_MAINTENANCE").expect("down");
+    assert!(
+        matches!(env.tell(agent.link), to_agent::Message::Shutdown(order) if order.reason.contains("maintenance"))
+    );
+    env.update(scheduler.conn, "t", v1::TaskState::TaskLost);
+    env.event(scheduler.conn, event::Type::RescindInverseOffer);
+
+    env.fail_over();
+    assert_eq!(read(&env, "GET_MAINTENANCE_STATUS"), json!({ "status": { "down_machines": one } }));
+    assert!(schedule(&mut env, &other, 0).is_err(), "it must stay in the schedule");
+    env.come_back(&mut agent, &[], &[]);
+    assert!(matches!(env.tell(agent.link), to_agent::Message::Shutdown(_)));
+    env.effects.clear();
+    change(&mut env, "STOP_MAINTENANCE").expect("up");
+    assert_eq!(read(&env, "GET_MAINTENANCE_SCHEDULE"), json!({ "schedule": {} }));
+    env.come_back(&mut agent, &[], &[]);
+    assert_eq!(env.registered(agent.link), agent.id);
+}

@@ -1,0 +1,139 @@
+//! The whole state of the registry as protobuf.
+
+use std::sync::Arc;
+
+use mesita_api::registry as wire;
+use mesita_base::id::{FrameworkId, NodeId};
+use mesita_base::shared_map::SharedMap;
+use mesita_base::time::Timestamp;
+use prost::Message as _;
+
+use super::{AgentEntry, FrameworkEntry, Standing, State, agent_id, tombstone};
+use crate::core::access::{ApiAccess, ApiToken};
+use crate::core::authority::{Authority, ReplacedAuthority, Replacement};
+use crate::core::joining::Joining;
+use crate::core::masters::{Masters, optional_node};
+use crate::core::{Deactivation, DecodeError, Maintenance, Sharing, VERSION};
+
+impl State {
+    /// Encodes the whole state as protobuf.
+    #[must_use]
+    pub fn snapshot(&self) -> Vec<u8> {
+        use wire::agent::Standing as Wire;
+
+        let agents = self.agents.values().map(|entry| wire::Agent {
+            agent_info: (*entry.info).clone(),
+            standing: match entry.standing {
+                Standing::Admitted => Wire::Admitted,
+                Standing::Unreachable => Wire::Unreachable,
+                Standing::Gone => Wire::Gone,
+            }
+            .into(),
+            since_ns: entry.since.nanos(),
+            node_id: entry.node.map(NodeId::get),
+            deactivation: entry.deactivation.map(Deactivation::to_wire),
+        });
+        let frameworks = self.frameworks.values().map(|entry| wire::Framework {
+            framework_info: (*entry.info).clone(),
+            registered_ns: entry.registered.nanos(),
+            deadline_ns: entry.deadline.map(Timestamp::nanos),
+            removed_ns: entry.removed.map(Timestamp::nanos),
+        });
+        let replacement = self.joining.replacement.as_ref();
+        let snapshot = wire::Snapshot {
+            // Masters with an older program must be able to read the snapshot, so its format is not newer than the
+            // commands.
+            format: self.version,
+            command_version: self.version,
+            cluster_id: Some(self.cluster_id.clone()),
+            agents: agents.collect(),
+            frameworks: frameworks.collect(),
+            service: Some(self.service.encode()),
+            masters: self.masters.to_wire(),
+            authority: self.authority().map(Authority::to_wire),
+            replaced_authority: self.replaced_authority().map(ReplacedAuthority::to_wire),
+            certified_nodes: replacement.map(Replacement::certified_to_wire).unwrap_or_default(),
+            confirmed_nodes: replacement.map(Replacement::confirmed_to_wire).unwrap_or_default(),
+            tokens: self.joining.tokens_to_wire(),
+            joined: self.joining.joined.iter().cloned().collect(),
+            requires_api_tokens: Some(self.access.is_required),
+            api_tokens: self.api_tokens().map(|(name, token)| token.to_wire(name)).collect(),
+            sharing: (*self.sharing != Sharing::default()).then(|| self.sharing.to_wire()),
+            schedule: Some(self.maintenance.schedule().clone())
+                .filter(|schedule| !schedule.windows.is_empty()),
+            down_machines: self.maintenance.down().iter().cloned().collect(),
+        };
+        snapshot.encode_to_vec()
+    }
+
+    /// Decodes a snapshot of [`State::snapshot`]. Empty bytes are the state before the first command.
+    ///
+    /// # Errors
+    /// The bytes are malformed, or a later version wrote the snapshot.
+    pub fn restore(bytes: &[u8]) -> Result<Self, DecodeError> {
+        if bytes.is_empty() {
+            return Ok(Self::default());
+        }
+        let snapshot = wire::Snapshot::decode(bytes).map_err(|error| DecodeError(error.to_string()))?;
+        if snapshot.format > VERSION {
+            return Err(DecodeError(format!(
+                "the snapshot has format {}, this version knows {VERSION}",
+                snapshot.format
+            )));
+        }
+        let mut agents = SharedMap::default();
+        for agent in snapshot.agents {
+            let standing = match wire::agent::Standing::try_from(agent.standing) {
+                Ok(wire::agent::Standing::Admitted) => Standing::Admitted,
+                Ok(wire::agent::Standing::Unreachable) => Standing::Unreachable,
+                Ok(wire::agent::Standing::Gone) => Standing::Gone,
+                Err(_) => return Err(DecodeError("the status of an agent is not known".to_owned())),
+            };
+            let since = Timestamp::from_nanos(agent.since_ns);
+            let info = Arc::new(agent.agent_info);
+            let id = agent_id(&info).ok_or_else(|| DecodeError("an agent has no id".to_owned()))?;
+            let (node, deactivation) = (optional_node(agent.node_id)?, agent.deactivation);
+            let deactivation = deactivation.map(Deactivation::from_wire);
+            agents.insert(id, AgentEntry { info, standing, since, node, deactivation });
+        }
+        let mut frameworks = SharedMap::default();
+        for framework in snapshot.frameworks {
+            let id = framework.framework_info.id.as_ref().map(|id| FrameworkId::new(&id.value));
+            let id = id.ok_or_else(|| DecodeError("a framework has no id".to_owned()))?;
+            // Snapshots of earlier versions have the whole info of removed frameworks.
+            let is_removed = framework.removed_ns.is_some();
+            let entry = FrameworkEntry {
+                info: if is_removed { tombstone(&id) } else { Arc::new(framework.framework_info) },
+                registered: Timestamp::from_nanos(framework.registered_ns),
+                deadline: framework.deadline_ns.map(Timestamp::from_nanos),
+                removed: framework.removed_ns.map(Timestamp::from_nanos),
+            };
+            frameworks.insert(id, entry);
+        }
+        let access = ApiAccess {
+            is_required: snapshot.requires_api_tokens.unwrap_or_default(),
+            tokens: snapshot.api_tokens.into_iter().map(ApiToken::from_wire).collect(),
+        };
+        let replacement = snapshot
+            .replaced_authority
+            .map(|it| Replacement::from_wire(it, snapshot.certified_nodes, snapshot.confirmed_nodes))
+            .transpose()?;
+        let joining = Joining::from_wire(snapshot.authority, replacement, snapshot.tokens, snapshot.joined);
+        let service = mesita_definitions::State::decode(&snapshot.service.unwrap_or_default())?;
+        Ok(Self {
+            cluster_id: snapshot.cluster_id.unwrap_or_default(),
+            version: snapshot.command_version,
+            agents,
+            frameworks,
+            service: Arc::new(service),
+            masters: Arc::new(Masters::from_wire(snapshot.masters)?),
+            joining: Arc::new(joining),
+            access: Arc::new(access),
+            sharing: Arc::new(Sharing::from_wire(snapshot.sharing.unwrap_or_default())),
+            maintenance: Arc::new(Maintenance::new(
+                snapshot.schedule.unwrap_or_default(),
+                snapshot.down_machines.into_iter().collect(),
+            )),
+        })
+    }
+}
