@@ -115,6 +115,10 @@ pub(super) fn add_status(task: &mut v1::Task, status: &v1::TaskStatus) {
     status.data = None;
     match task.statuses.last_mut().filter(|last| last.state == status.state) {
         Some(last) => *last = status,
-        None => task.statuses.push(status),
+        None => {
+            // A vector would make room for four, and a status is large.
+            task.statuses.reserve_exact(1);
+            task.statuses.push(status);
+        }
     }
 }
