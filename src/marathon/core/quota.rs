@@ -2,6 +2,7 @@
 
 use mesita_api::quota::describe;
 use mesita_api::resources::roles::top_level;
+use mesita_api::task_labels::ONE_OFF;
 use mesita_definitions::AppSpec;
 
 use super::instance_status::InstanceStatus;
@@ -9,16 +10,15 @@ use super::placement_failure::PlacementFailure;
 use super::state::Services;
 
 impl Services {
-    /// The limit that leaves no room for another instance of an app, beside the instances that count.
-    fn exceeded_limit(
+    /// The limit that leaves no room for another instance of an app, beside the instances of `holders`.
+    fn exceeded_limit<'a>(
         &self,
         app: &AppSpec,
-        counts: impl Fn(&InstanceStatus) -> bool,
+        holders: impl Iterator<Item = &'a InstanceStatus>,
     ) -> Option<PlacementFailure> {
         let role = top_level(app.role.as_str());
         let limits = &self.sharing.quotas.get(role)?.limits;
-        let holders = self.all_statuses().filter(|status| !status.is_over() && counts(status));
-        let holders = holders.filter_map(|status| status.app.as_deref());
+        let holders = holders.filter(|status| !status.is_over()).filter_map(|status| status.app.as_deref());
         let holders: Vec<&AppSpec> = holders.filter(|other| top_level(other.role.as_str()) == role).collect();
         limits.iter().find_map(|(name, limit)| {
             let used: i64 = holders.iter().map(|other| other.resources.milli(name)).sum();
@@ -36,7 +36,7 @@ impl Services {
     /// Why quota keeps the missing instances of an app from starting now.
     pub(super) fn quota_reason(&self, id: &str) -> Option<String> {
         let app = self.target_version(id)?.app;
-        if let Some(failure) = self.exceeded_limit(&app, |_| true) {
+        if let Some(failure) = self.exceeded_limit(&app, self.all_statuses()) {
             return Some(failure.to_string());
         }
         let own = top_level(app.role.as_str());
@@ -58,16 +58,11 @@ impl Services {
             return None;
         }
         let app = self.target_version(id).filter(|target| !target.waits)?.app;
-        self.exceeded_limit(&app, |status| {
-            let (owner, instance) = (&status.instance.app_id, &status.instance.instance_id);
-            let is_temporary = self
-                .app(owner)
-                .is_none_or(|app| app.definition.labels.contains_key(mesita_api::task_labels::ONE_OFF));
-            !is_temporary
-                && self
-                    .lasting_instances(owner)
-                    .iter()
-                    .any(|lasting| lasting.instance.instance_id == *instance)
-        })
+        let competes = |other: &&AppSpec| {
+            top_level(other.role.as_str()) == top_level(app.role.as_str())
+                && !other.definition.labels.contains_key(ONE_OFF)
+        };
+        let apps = self.apps.keys().filter_map(|id| self.app(id)).filter(competes);
+        self.exceeded_limit(&app, apps.flat_map(|other| self.lasting_instances(other.id())))
     }
 }
