@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_base::id::Role;
 use mesita_base::time::Mono;
 
-use super::turns::Turns;
+use super::turns::ReviveQueue;
 
 /// The missing instances of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) struct OfferDemand {
     /// Roles whose last REVIVE brought only a sample of the agents. If the framework declines one of them and still needs
     /// offers, it sends a REVIVE to get the others at once.
     sampled: BTreeSet<Role>,
-    turns: Turns,
+    revives: ReviveQueue,
     /// The framework has joined roles, in which the master sends offers without a turn.
     has_new_roles: bool,
 }
@@ -81,13 +81,13 @@ impl OfferDemand {
         self.suppressed.clear();
         self.declined.clear();
         self.sampled.clear();
-        (self.turns, self.has_new_roles) = (Turns::default(), true);
+        (self.revives, self.has_new_roles) = (ReviveQueue::default(), true);
     }
 
     /// Notes the roles of a group of offers. Returns true if the master has divided the agents among new roles. The
     /// framework must then suppress all `roles` and decline the offers, so that the roles take turns.
     pub(super) fn on_offers(&mut self, offered: &BTreeSet<Role>, roles: &BTreeSet<Role>) -> bool {
-        offered.iter().for_each(|role| self.turns.on_offer(role));
+        offered.iter().for_each(|role| self.revives.on_offer(role));
         let is_divided = std::mem::take(&mut self.has_new_roles) && offered.len() > 1;
         if is_divided {
             self.suppressed.clone_from(roles);
@@ -97,7 +97,7 @@ impl OfferDemand {
 
     /// When the next role has its turn at the latest.
     pub(super) fn next_deadline(&self) -> Option<Mono> {
-        self.turns.next_deadline()
+        self.revives.next_deadline()
     }
 
     /// Forgets the roles that the framework has left.
@@ -132,7 +132,7 @@ impl OfferDemand {
     }
 
     /// Returns what the master must learn now. `roles` are those of the framework, and `releasing` those in which it
-    /// has reserved resources to free. `holds_offers` is as for [`Turns::next`].
+    /// has reserved resources to free. `holds_offers` is as for [`ReviveQueue::next`].
     pub(super) fn next_calls(
         &mut self,
         roles: &BTreeSet<Role>,
@@ -165,8 +165,8 @@ impl OfferDemand {
                 calls.revive.insert(role.clone());
             }
         }
-        self.turns.update(std::mem::take(&mut calls.revive), &needed);
-        calls.revive.extend(self.turns.next(holds_offers, now));
+        self.revives.update(std::mem::take(&mut calls.revive), &needed);
+        calls.revive.extend(self.revives.next(holds_offers, now));
         calls.is_repeated = calls.revive.iter().any(|role| !self.suppressed.contains(role));
         self.accepted.clear();
         self.suppressed.extend(calls.suppress.iter().cloned());

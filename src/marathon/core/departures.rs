@@ -88,6 +88,12 @@ impl InstanceStatus {
     }
 }
 
+/// Whether a new instance of an app cannot take over on another machine. Machines may share a host path over the network, so
+/// two instances must not write to it at the same time.
+pub(super) fn keeps_data_in_one_place(app: &AppSpec) -> bool {
+    app.has_exclusive_volume() || writes_to_host(app) && !app.overlaps_on_data()
+}
+
 impl Services {
     /// Decides which instances of an app must leave their agents.
     pub(super) fn note_departures(&mut self, id: &str) {
@@ -130,10 +136,7 @@ impl Services {
         if app.definition.labels.contains_key(ONE_OFF) || self.is_awaited_to_complete(app.id()) {
             return is_drained.then_some(Departure::Finishes);
         }
-        // Machines may share a host path over the network, so two instances must not write to it at the same time.
-        let has_data = has_data_on_machine(&self.state, instance)
-            || app.has_exclusive_volume()
-            || writes_to_host(app) && !app.overlaps_on_data();
+        let has_data = has_data_on_machine(&self.state, instance) || keeps_data_in_one_place(app);
         Some(match (has_data && !app.is_global, is_drained) {
             (false, _) => Departure::Moves,
             (true, true) => Departure::Stops,

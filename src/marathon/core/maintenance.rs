@@ -12,9 +12,10 @@ use mesita_api::maintenance::period;
 use mesita_api::v1;
 use mesita_api::v1::scheduler::call;
 use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{AppSpec, writes_to_host};
+use mesita_definitions::AppSpec;
 use mesita_registry::core::Maintenance;
 
+use super::departures::keeps_data_in_one_place;
 use super::io::Effect;
 use super::launch::DECLINE_DURATION;
 use super::matcher::{Reject, RejectReason};
@@ -26,7 +27,7 @@ const LEAD_TIME: Duration = Duration::from_secs(600);
 
 /// The maintenance schedule, and the agents that the framework leaves for it.
 #[derive(Debug, Default)]
-pub(super) struct Windows {
+pub(super) struct MaintenanceWindows {
     maintenance: Arc<Maintenance>,
     /// What the registry records of these agents, by their ids.
     vacated: BTreeMap<String, KnownAgent>,
@@ -36,7 +37,7 @@ pub(super) struct Windows {
     is_stale: bool,
 }
 
-impl Windows {
+impl MaintenanceWindows {
     pub(super) fn set_schedule(&mut self, maintenance: &Arc<Maintenance>) {
         self.is_stale |= !Arc::ptr_eq(&self.maintenance, maintenance) && self.maintenance != *maintenance;
         self.maintenance = Arc::clone(maintenance);
@@ -70,7 +71,7 @@ fn state_at(window: &v1::Unavailability, now: Timestamp) -> (bool, Option<Durati
 /// Refuses the offer of a machine whose maintenance is near. A service with data takes it, because it cannot move.
 pub(super) fn refusal(app: &AppSpec, offer: &v1::Offer, now: Timestamp) -> Option<Reject> {
     let window = offer.unavailability.filter(|window| state_at(window, now).0)?;
-    let has_data = !app.is_global && (app.has_exclusive_volume() || writes_to_host(app));
+    let has_data = !app.is_global && keeps_data_in_one_place(app);
     let details =
         format!("the machine is scheduled for maintenance from {}", period(&window).0.rfc3339_millis());
     (!has_data).then(|| RejectReason::AgentMaintenance.because(details))

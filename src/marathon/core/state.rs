@@ -22,7 +22,7 @@ use super::io::{Effect, Input};
 use super::jobs::JobProgress;
 use super::known_apps::KnownApps;
 use super::link::MasterLink;
-use super::maintenance::Windows;
+use super::maintenance::MaintenanceWindows;
 use super::nodes::Nodes;
 use super::pending_launches::PendingLaunches;
 use super::projects::ProjectProgress;
@@ -59,7 +59,7 @@ pub struct Services {
     pub(super) link: MasterLink,
     pub(super) nodes: Nodes,
     pub(super) drains: Drains,
-    pub(super) windows: Windows,
+    pub(super) windows: MaintenanceWindows,
     /// The quota of the roles.
     pub(super) sharing: Arc<mesita_registry::core::Sharing>,
     pub(super) demand: OfferDemand,
@@ -108,7 +108,7 @@ impl Services {
             link: MasterLink::new(state.framework_id()),
             nodes: Nodes::default(),
             drains: Drains::default(),
-            windows: Windows::default(),
+            windows: MaintenanceWindows::default(),
             sharing: Arc::default(),
             demand: OfferDemand::default(),
             roles_in_use: RolesInUse::default(),

@@ -15,7 +15,7 @@ const MAX_TURN: Duration = Duration::from_millis(100);
 
 /// The roles that wait for their REVIVE.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct ReviveQueue {
     waiting: VecDeque<Role>,
     current: Option<Turn>,
 }
@@ -27,7 +27,7 @@ struct Turn {
     has_offers: bool,
 }
 
-impl Turns {
+impl ReviveQueue {
     pub(super) fn on_offer(&mut self, role: &Role) {
         if let Some(turn) = self.current.as_mut().filter(|turn| turn.role == *role) {
             turn.has_offers = true;

@@ -9,6 +9,7 @@ use mesita_base::id::{AgentId, FrameworkId, Role};
 use mesita_base::time::Mono;
 
 use super::offer_constraints::AgentAttributes;
+use super::quota::QuotaUsage;
 use super::state::Allocator;
 
 /// Maximum number of filters of one framework in one role on one agent. A further filter replaces the one that ends
@@ -43,7 +44,9 @@ pub(super) struct Agent {
 
 impl Agent {
     pub(super) fn compute_free(&self) -> Resources {
-        self.total.without(&self.used.nonshared())
+        let used = self.used.nonshared();
+        // A whole agent is the usual offer.
+        if used == self.total { Resources::new() } else { self.total.without(&used) }
     }
 
     /// When the first filter ends.
@@ -51,16 +54,31 @@ impl Agent {
         self.filters.values().flatten().map(|filter| filter.until).min()
     }
 
-    pub(super) fn refresh(&mut self) {
-        // Only an agent's report can make `used` exceed `total`; grants never do.
-        self.overcommitted = self.overcommitted && !self.total.suffices_for(&self.used);
-        self.free = self.compute_free();
+    /// Adds what is free to the sum from which guarantees are met, or removes it. An inactive agent helps no guarantee.
+    pub(super) fn count_free(&self, usage: &mut QuotaUsage, sign: i64) {
+        if self.active {
+            usage.count_free(&self.free, sign);
+        }
     }
 
-    /// Handles new information from the agent about its total resources or its running tasks.
+    fn set_active(&mut self, is_active: bool, usage: &mut QuotaUsage) {
+        self.count_free(usage, -1);
+        self.active = is_active;
+        self.count_free(usage, 1);
+    }
+
+    /// Computes what is free, after a change of `total` or `used`.
+    pub(super) fn refresh(&mut self, usage: &mut QuotaUsage) {
+        // Only an agent's report can make `used` exceed `total`; grants never do.
+        self.overcommitted = self.overcommitted && !self.total.suffices_for(&self.used);
+        self.count_free(usage, -1);
+        self.free = self.compute_free();
+        self.count_free(usage, 1);
+    }
+
+    /// Notes that the agent has reported its total resources or its running tasks.
     fn on_report(&mut self) {
-        self.overcommitted = true;
-        self.refresh();
+        self.overcommitted = !self.total.suffices_for(&self.used);
     }
 }
 
@@ -89,13 +107,12 @@ impl Allocator {
             has_gpus: total.milli("gpus") > 0,
             ..Agent::default()
         };
-        agent.refresh();
+        agent.refresh(&mut self.quota);
         self.agents.insert(id.clone(), agent);
         self.change_totals(&total.clone(), 1);
         for (framework_id, resources) in used {
             self.charge(framework_id, id, resources);
         }
-        self.count_free(id);
         self.dirty.insert(id.clone());
     }
 
@@ -110,7 +127,7 @@ impl Allocator {
             self.sums.count_filters(role, filters.len(), 0);
         }
         self.change_totals(&agent.total, -1);
-        self.count_free(id);
+        agent.count_free(&mut self.quota, -1);
         self.withheld.forget_agent(id);
         self.dirty.remove(id);
         self.expiries.set(id, None);
@@ -122,9 +139,9 @@ impl Allocator {
         let old = std::mem::replace(&mut agent.total, total.clone());
         agent.has_gpus = total.milli("gpus") > 0;
         agent.on_report();
+        agent.refresh(&mut self.quota);
         self.change_totals(&old, -1);
         self.change_totals(&total.clone(), 1);
-        self.count_free(id);
         self.dirty.insert(id.clone());
     }
 
@@ -150,8 +167,7 @@ impl Allocator {
     /// Starts offers from an agent again.
     pub fn activate_agent(&mut self, id: &AgentId) {
         if let Some(agent) = self.agents.get_mut(id) {
-            agent.active = true;
-            self.count_free(id);
+            agent.set_active(true, &mut self.quota);
             self.dirty.insert(id.clone());
         }
     }
@@ -159,8 +175,7 @@ impl Allocator {
     /// Stops offers from an agent.
     pub fn deactivate_agent(&mut self, id: &AgentId) {
         if let Some(agent) = self.agents.get_mut(id) {
-            agent.active = false;
-            self.count_free(id);
+            agent.set_active(false, &mut self.quota);
         }
     }
 
@@ -173,21 +188,26 @@ impl Allocator {
         }
     }
 
-    /// Charges a framework for free resources that the allocator grants.
-    pub(super) fn give(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, resources: &Resources) {
-        let Some(agent) = self.agents.get_mut(agent_id) else { return };
-        if resources.is_empty() {
-            return;
-        }
+    /// Charges a framework for free resources that the allocator grants. Returns whether the agent has more.
+    pub(super) fn give(
+        &mut self,
+        framework_id: &FrameworkId,
+        agent_id: &AgentId,
+        resources: &Resources,
+    ) -> bool {
+        let Some(agent) = self.agents.get_mut(agent_id).filter(|_| !resources.is_empty()) else {
+            return false;
+        };
         let charged = Arc::make_mut(&mut agent.charged).entry(framework_id.clone()).or_default();
         // Further copies of a shared volume do not increase the share of the framework.
         let new = resources.without_shared_of(charged);
         charged.add(resources);
         agent.used.add(&resources.unallocated());
-        agent.refresh();
+        agent.refresh(&mut self.quota);
+        let has_more = !agent.free.is_empty();
         self.account(framework_id, &new, 1);
         self.sums.charged().add(resources);
-        self.count_free(agent_id);
+        has_more
     }
 
     /// Frees resources after a framework declined them, the master rescinded the offer, or the task ended. With
@@ -216,7 +236,7 @@ impl Allocator {
             // Impossible, because `used` is the sum of `charged` (see `sanity_check`).
             agent.used = Resources::new();
         }
-        agent.refresh();
+        agent.refresh(&mut self.quota);
         if let Some(refuse) = refuse {
             let until = now.after(refuse.max(self.config.allocation_interval));
             for (role, part) in resources.by_allocation_role() {
@@ -231,7 +251,6 @@ impl Allocator {
         }
         self.account(framework_id, &freed, -1);
         self.sums.charged().subtract(resources);
-        self.count_free(agent_id);
         self.dirty.insert(agent_id.clone());
     }
 

@@ -52,12 +52,11 @@ impl Allocator {
         }
         agent.used = used;
         let old_total = std::mem::replace(&mut agent.total, total.clone());
-        agent.refresh();
+        agent.refresh(&mut self.quota);
         for (charged, total, sign) in [(&charged, &total, 1), (&old_charge, &old_total, -1)] {
             self.account_quota(charged, sign);
             self.account_reservations(total, sign);
         }
-        self.count_free(agent_id);
         Ok(())
     }
 
@@ -70,11 +69,10 @@ impl Allocator {
         agent.free.clone().convert(conversion)?;
         let old_total = agent.total.clone();
         agent.total.convert(conversion)?;
-        agent.refresh();
+        agent.refresh(&mut self.quota);
         let total = agent.total.clone();
         self.account_reservations(&total, 1);
         self.account_reservations(&old_total, -1);
-        self.count_free(agent_id);
         self.dirty.insert(agent_id.clone());
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! One allocation: turns free resources into offers.
 
-use mesita_api::resources::{Amounts, Resources, roles};
+use mesita_api::resources::{Resources, Value, roles};
 use mesita_base::id::{AgentId, FrameworkId, Role};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
@@ -8,7 +8,7 @@ use mesita_base::time::Mono;
 
 use super::agents::{Agent, Filter};
 use super::frameworks::Framework;
-use super::quota::Rule;
+use super::quota::QuotaBound;
 use super::state::{Allocator, Grant};
 
 /// Why the allocator offers a framework no resources of an agent in a role.
@@ -34,8 +34,8 @@ enum Stage {
     FairShares,
 }
 
-/// The resources of which quota lets a role have less than is free: the name, what it may get, and the rule.
-pub(super) type Cuts = Vec<(String, i64, Rule)>;
+/// The resources of which quota lets a role have less than is free: the name, what it may get, and the bound.
+pub(super) type Cuts = Vec<(String, i64, QuotaBound)>;
 
 impl Allocator {
     /// Grants the free resources of all agents on which something has changed, and charges them to the frameworks.
@@ -85,7 +85,7 @@ impl Allocator {
             {
                 shared.add(&resources.shared());
                 let allocated = resources.allocated_to(&role);
-                self.give(&framework_id, agent_id, &allocated);
+                let has_more = self.give(&framework_id, agent_id, &allocated);
                 #[cfg(planted)]
                 if let Some(agent) = self.agents.get_mut(agent_id).filter(|_| planted::has(Bug::OfferTwice)) {
                     agent.free.add(&resources);
@@ -104,6 +104,11 @@ impl Allocator {
                         resources: allocated,
                     }),
                 }
+                #[cfg(planted)]
+                let has_more = has_more || planted::has(Bug::OfferTwice);
+                if !has_more {
+                    return;
+                }
             }
         }
     }
@@ -116,14 +121,14 @@ impl Allocator {
         served: &[(Role, FrameworkId)],
         shared: &Resources,
     ) -> Option<(Role, FrameworkId, Resources)> {
-        self.agents.get(agent_id).filter(|agent| agent.active && !agent.free.is_empty())?;
+        let agent = self.agents.get(agent_id).filter(|agent| agent.active && !agent.free.is_empty())?;
         let mut withheld = Vec::new();
         let candidates = self.roles.in_order(stage == Stage::Guarantees);
         let mut candidates =
             candidates.filter(|(role, id)| !served.iter().any(|one| (&one.0, &one.1) == (*role, *id)));
         let found = candidates.find_map(|(role, id)| {
             let mut cuts = Cuts::new();
-            let resources = self.offerable_in(stage, agent_id, (id, role), shared, &mut cuts);
+            let resources = self.offerable_in(stage, agent, (id, role), shared, &mut cuts);
             let top = || Role::new(roles::top_level(role.as_str()));
             withheld.extend(
                 cuts.into_iter().filter(|_| stage == Stage::FairShares).map(|(name, ..)| (top(), name)),
@@ -137,20 +142,26 @@ impl Allocator {
 
     /// The part of an agent's resources that quota lets a role have. Adds to `cuts` what is missing.
     fn within_quota(&self, stage: Stage, role: &Role, resources: Resources, cuts: &mut Cuts) -> Resources {
-        if self.ledger.quotas().is_empty() {
+        let usage = self.quota.of(role.as_str());
+        if usage.quota.is_none() && self.quota.guaranteed().is_empty() {
             return resources;
         }
-        let role = roles::top_level(role.as_str());
-        let mut free = Amounts::new();
-        resources.open_scalars().for_each(|(name, milli)| super::sorter::add(&mut free, name, milli));
-        let unmet = |name: &str| self.ledger.unmet(role, name).filter(|_| stage == Stage::Guarantees);
-        if stage == Stage::Guarantees && !free.keys().any(|name| unmet(name).is_some_and(|unmet| unmet > 0)) {
+        let mut free: Vec<(&str, i64)> = resources.open_scalars().collect();
+        free.dedup_by(|next, sum| {
+            let is_same = next.0 == sum.0;
+            sum.1 = sum.1.saturating_add(if is_same { next.1 } else { 0 });
+            is_same
+        });
+        let unmet = |name: &str| usage.unmet(name).filter(|_| stage == Stage::Guarantees);
+        if stage == Stage::Guarantees
+            && !free.iter().any(|(name, _)| unmet(name).is_some_and(|unmet| unmet > 0))
+        {
             return Resources::new();
         }
         for (name, free) in free {
-            let Some((allowed, rule)) = self.ledger.allowance(role, &name) else { continue };
-            let allowed = allowed.min(unmet(&name).unwrap_or(i64::MAX));
-            cuts.extend((allowed < free).then_some((name, allowed, rule)));
+            let Some((allowed, bound)) = self.quota.allowance(usage, name) else { continue };
+            let allowed = allowed.min(unmet(name).unwrap_or(i64::MAX));
+            cuts.extend((allowed < free).then(|| (name.to_owned(), allowed, bound)));
         }
         if cuts.is_empty() {
             return resources;
@@ -161,27 +172,24 @@ impl Allocator {
     /// The resources of an agent that the allocator can offer to a framework in a role, or why there are none.
     pub(super) fn offerable(
         &self,
-        agent_id: &AgentId,
+        agent: &Agent,
         framework_id: &FrameworkId,
         role: &Role,
         cuts: &mut Cuts,
     ) -> Result<Resources, NoOfferReason> {
-        self.offerable_in(Stage::FairShares, agent_id, (framework_id, role), &Resources::new(), cuts)
+        self.offerable_in(Stage::FairShares, agent, (framework_id, role), &Resources::new(), cuts)
     }
 
     /// `taken` has the shared volumes that the current run has offered already.
     fn offerable_in(
         &self,
         stage: Stage,
-        agent_id: &AgentId,
+        agent: &Agent,
         (framework_id, role): (&FrameworkId, &Role),
         taken: &Resources,
         cuts: &mut Cuts,
     ) -> Result<Resources, NoOfferReason> {
-        let (Some(agent), Some(framework)) = (self.agents.get(agent_id), self.frameworks.get(framework_id))
-        else {
-            return Err(NoOfferReason::NothingFree);
-        };
+        let framework = self.frameworks.get(framework_id).ok_or(NoOfferReason::FrameworkInactive)?;
         if !agent.active {
             return Err(NoOfferReason::AgentInactive);
         }
@@ -239,6 +247,8 @@ fn usable(agent: &Agent, framework: &Framework, role: &Role) -> Resources {
 
 /// Whether the resources hold at least the scalars in `minimum`. Reservations do not matter.
 fn reaches(resources: &Resources, minimum: &Resources) -> bool {
-    let has = resources.scalar_sums();
-    minimum.scalar_sums().iter().all(|(name, milli)| has.get(name).is_some_and(|own| own >= milli))
+    let mut wanted = minimum.named_amounts();
+    wanted.all(|(name, _, value)| {
+        !matches!(value, Value::Scalar(_)) || resources.milli(name) >= minimum.milli(name)
+    })
 }

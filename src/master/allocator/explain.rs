@@ -7,7 +7,7 @@ use mesita_base::id::{AgentId, FrameworkId, Role};
 use super::agents::Agent;
 use super::cycle::NoOfferReason;
 use super::frameworks::Framework;
-use super::quota::Rule;
+use super::quota::QuotaBound;
 use super::state::Allocator;
 
 /// The reason why a framework gets no offer from an agent in a role.
@@ -31,7 +31,7 @@ impl Allocator {
         for (agent_id, agent) in &self.agents {
             for role in &framework.spec.roles {
                 let mut cuts = Vec::new();
-                if let Err(refusal) = self.offerable(agent_id, framework_id, role, &mut cuts) {
+                if let Err(refusal) = self.offerable(agent, framework_id, role, &mut cuts) {
                     let rules: Vec<String> = cuts.iter().map(|cut| self.quota_reason(role, cut)).collect();
                     let reason = if rules.is_empty() {
                         reason(refusal, framework, agent, role)
@@ -45,16 +45,15 @@ impl Allocator {
         all
     }
 
-    fn quota_reason(&self, role: &Role, (name, allowed, rule): &(String, i64, Rule)) -> String {
+    fn quota_reason(&self, role: &Role, (name, allowed, bound): &(String, i64, QuotaBound)) -> String {
         let (role, left) = (roles::top_level(role.as_str()), describe(name, *allowed));
-        match rule {
-            Rule::Limit => {
-                let limit = self.ledger.quotas().get(role).and_then(|quota| quota.limits.get(name));
-                let limit = describe(name, limit.copied().unwrap_or_default());
+        match bound {
+            QuotaBound::Limit => {
+                let limit = describe(name, self.quota.of(role).limit(name).unwrap_or_default());
                 format!("the quota of {role} limits it to {limit}, which leaves {left}")
             }
-            Rule::Headroom => format!("the guarantees of other roles leave {left}"),
-            Rule::Recovery => {
+            QuotaBound::Headroom => format!("the guarantees of other roles leave {left}"),
+            QuotaBound::Recovery => {
                 format!("the quota of {role} limits {name}, and agents have yet to report what it uses")
             }
         }

@@ -167,10 +167,10 @@ impl Allocator {
             dominant_share: self.roles.share(role),
             filters: self.sums.filters.get(role).copied().unwrap_or(0),
         });
-        let quotas = self.ledger.quotas().iter().take(MAX_ROLES).flat_map(|(role, quota)| {
+        let quotas = self.quota.quotas().take(MAX_ROLES).flat_map(|(role, quota)| {
             let only_limited = quota.limits.keys().filter(|name| !quota.guarantees.contains_key(*name));
             quota.guarantees.keys().chain(only_limited).map(move |name| {
-                let consumed = Some(self.ledger.consumed(role.as_str(), name));
+                let consumed = Some(self.consumed(role.as_str(), name));
                 let amounts =
                     [quota.guarantees.get(name).copied(), quota.limits.get(name).copied(), consumed];
                 QuotaMetrics { role: role.clone(), resource: name.clone(), amounts }

@@ -80,9 +80,9 @@ impl RoleTree {
     }
 
     /// Notes whether a top-level role has less than its guarantee.
-    pub(super) fn set_needy(&mut self, role: &Role, is_needy: bool) {
+    pub(super) fn set_below_guarantee(&mut self, role: &Role, is_below_guarantee: bool) {
         change(&mut self.nodes, &None, |sorter| {
-            sorter.set_needy(&Some(role.clone()), is_needy, &self.totals)
+            sorter.set_below_guarantee(&Some(role.clone()), is_below_guarantee, &self.totals)
         });
     }
 
@@ -106,13 +106,13 @@ impl RoleTree {
         }
     }
 
-    /// The frameworks that want offers, with their roles, smallest share first. With `only_needy`, those whose top-level
+    /// The frameworks that want offers, with their roles, smallest share first. With `only_below_guarantee`, those whose top-level
     /// roles have less than their guarantees. The walk costs only as much as the caller reads.
-    pub(super) fn in_order(&self, only_needy: bool) -> impl Iterator<Item = (&Role, &FrameworkId)> {
-        let children = |node: &Option<Role>, only_needy| {
-            self.nodes.get_key_value(node).map(|(node, sorter)| (node, sorter.names(only_needy)))
+    pub(super) fn in_order(&self, only_below_guarantee: bool) -> impl Iterator<Item = (&Role, &FrameworkId)> {
+        let children = |node: &Option<Role>, only_below_guarantee| {
+            self.nodes.get_key_value(node).map(|(node, sorter)| (node, sorter.names(only_below_guarantee)))
         };
-        let mut stack: Vec<_> = children(&None, only_needy).into_iter().collect();
+        let mut stack: Vec<_> = children(&None, only_below_guarantee).into_iter().collect();
         let roles = std::iter::from_fn(move || {
             loop {
                 let (node, remaining) = stack.last_mut()?;

@@ -25,7 +25,8 @@ impl Allocator {
         let last = self.last_sampled.take().unwrap_or_else(|| AgentId::new(""));
         let in_turn = self.agents.keys_after(&last).chain(self.agents.keys().take_while(|one| **one <= last));
         let has_offer = |agent_id: &&AgentId| {
-            roles.iter().any(|role| self.offerable(agent_id, id, role, &mut Vec::new()).is_ok())
+            let Some(agent) = self.agents.get(*agent_id) else { return false };
+            roles.iter().any(|role| self.offerable(agent, id, role, &mut Vec::new()).is_ok())
         };
         let sample: Vec<AgentId> = in_turn.filter(has_offer).take(size).cloned().collect();
         self.last_sampled = sample.last().cloned();

@@ -17,23 +17,23 @@ struct Client {
     /// It wants offers.
     is_active: bool,
     /// It has less than its guarantee.
-    is_needy: bool,
+    is_below_guarantee: bool,
     /// The first two parts of its [`Place`], while it is active.
     rank: Option<(u64, u64)>,
 }
 
-/// Clients ordered by share. It keeps a client only while that has resources, a weight or a need, or is active.
+/// Clients ordered by share. It keeps a client only while that has resources or a weight, lacks its guarantee, or is active.
 #[derive(Clone, Debug)]
 pub(super) struct Sorter<K> {
     clients: BTreeMap<K, Client>,
     active: BTreeSet<Place<K>>,
-    /// The active clients that are needy.
-    needy: BTreeSet<Place<K>>,
+    /// The active clients that have less than their guarantees.
+    below_guarantee: BTreeSet<Place<K>>,
 }
 
 impl<K> Default for Sorter<K> {
     fn default() -> Self {
-        Self { clients: BTreeMap::new(), active: BTreeSet::new(), needy: BTreeSet::new() }
+        Self { clients: BTreeMap::new(), active: BTreeSet::new(), below_guarantee: BTreeSet::new() }
     }
 }
 
@@ -68,8 +68,8 @@ impl<K: Ord + Clone> Sorter<K> {
         self.change(name, totals, |client| client.is_active = is_active);
     }
 
-    pub(super) fn set_needy(&mut self, name: &K, is_needy: bool, totals: &Amounts) {
-        self.change(name, totals, |client| client.is_needy = is_needy);
+    pub(super) fn set_below_guarantee(&mut self, name: &K, is_below_guarantee: bool, totals: &Amounts) {
+        self.change(name, totals, |client| client.is_below_guarantee = is_below_guarantee);
     }
 
     /// Sorts the clients again after a change of the totals.
@@ -80,8 +80,10 @@ impl<K: Ord + Clone> Sorter<K> {
     }
 
     /// The active clients, smallest share first.
-    pub(super) fn names(&self, only_needy: bool) -> impl Iterator<Item = &K> {
-        if only_needy { &self.needy } else { &self.active }.iter().map(|(_, _, name)| name)
+    pub(super) fn names(&self, only_below_guarantee: bool) -> impl Iterator<Item = &K> {
+        if only_below_guarantee { &self.below_guarantee } else { &self.active }
+            .iter()
+            .map(|(_, _, name)| name)
     }
 
     /// The dominant share of a client, divided by its weight. Zero for unknown clients.
@@ -94,13 +96,15 @@ impl<K: Ord + Clone> Sorter<K> {
         if let Some((share, allocations)) = client.rank.take() {
             let old = (share, allocations, name.clone());
             self.active.remove(&old);
-            self.needy.remove(&old);
+            if client.is_below_guarantee {
+                self.below_guarantee.remove(&old);
+            }
         }
         change(client);
         if client.is_active {
             let place = (share(client, totals).to_bits(), client.allocations, name.clone());
             client.rank = Some((place.0, place.1));
-            self.needy.extend(client.is_needy.then(|| place.clone()));
+            self.below_guarantee.extend(client.is_below_guarantee.then(|| place.clone()));
             self.active.insert(place);
         } else if *client == Client::default() {
             self.clients.remove(name);

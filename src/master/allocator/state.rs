@@ -13,9 +13,9 @@ use mesita_base::time::Mono;
 use super::agents::Agent;
 use super::frameworks::Framework;
 use super::metrics::RunningSums;
-use super::quota::Ledger;
+use super::quota::QuotaUsage;
 use super::roles::RoleTree;
-use super::withheld::Withheld;
+use super::withheld::WithheldResources;
 
 /// Settings of the allocator.
 #[derive(Clone, Debug)]
@@ -60,8 +60,8 @@ pub struct Allocator {
     pub(super) roles: RoleTree,
     /// The number of frameworks in each role.
     pub(super) subscribers: BTreeMap<Role, usize>,
-    pub(super) ledger: Ledger,
-    pub(super) withheld: Withheld,
+    pub(super) quota: QuotaUsage,
+    pub(super) withheld: WithheldResources,
     /// Agents that may have something new to offer.
     pub(super) dirty: BTreeSet<AgentId>,
     /// For each agent with decline filters, when the first of them ends.
@@ -85,8 +85,8 @@ impl Allocator {
             frameworks: BTreeMap::new(),
             roles: RoleTree::default(),
             subscribers: BTreeMap::new(),
-            ledger: Ledger::default(),
-            withheld: Withheld::default(),
+            quota: QuotaUsage::default(),
+            withheld: WithheldResources::default(),
             dirty: BTreeSet::new(),
             expiries: Deadlines::default(),
             deferred: Deadlines::default(),
@@ -137,6 +137,6 @@ impl Allocator {
         let known = self.expiries.keys().count();
         assert_eq!(filtered, known, "the allocator has expiries of agents without filters");
         self.check_sums();
-        self.check_ledger();
+        self.check_quota_usage();
     }
 }

@@ -13,7 +13,7 @@ use super::state::{Allocator, Grant};
 
 /// What quota has withheld, and from whom.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Withheld {
+pub(super) struct WithheldResources {
     agents: BTreeSet<AgentId>,
     /// The agent at which the last turn ended.
     last: Option<AgentId>,
@@ -25,7 +25,7 @@ pub(super) struct Withheld {
     surplus: Amounts,
 }
 
-impl Withheld {
+impl WithheldResources {
     pub(super) fn note(&mut self, agent_id: &AgentId, role: Role, name: String) {
         self.agents.insert(agent_id.clone());
         self.names.entry(role).or_default().insert(name);
@@ -65,7 +65,7 @@ impl Allocator {
     /// Offers withheld resources to the roles that have room for them again.
     pub(super) fn offer_withheld(&mut self, grants: &mut Vec<Grant>) {
         let has_grown =
-            |(name, before): (&String, &i64)| self.ledger.surplus(name).is_none_or(|now| now > *before);
+            |(name, before): (&String, &i64)| self.quota.surplus(name).is_none_or(|now| now > *before);
         if self.withheld.surplus.iter().any(has_grown) {
             self.withheld.regain_all();
         }
@@ -76,8 +76,9 @@ impl Allocator {
                 continue;
             }
             for _ in 0..self.withheld.agents.len() {
-                let is_used_up =
-                    |name: &String| matches!(self.ledger.allowance(role.as_str(), name), Some((0, _)));
+                let is_used_up = |name: &String| {
+                    matches!(self.quota.allowance(self.quota.of(role.as_str()), name), Some((0, _)))
+                };
                 if names.iter().all(is_used_up) {
                     self.withheld.names.entry(role).or_default().extend(names);
                     break;
@@ -86,7 +87,7 @@ impl Allocator {
                 self.allocate_agent(&agent_id, grants);
             }
         }
-        let surplus = |name: &String| Some((name.clone(), self.ledger.surplus(name)?.max(0)));
-        self.withheld.surplus = self.ledger.guaranteed().keys().filter_map(surplus).collect();
+        let surplus = |name: &String| Some((name.clone(), self.quota.surplus(name)?.max(0)));
+        self.withheld.surplus = self.quota.guaranteed().keys().filter_map(surplus).collect();
     }
 }

@@ -13,6 +13,7 @@ use mesita_api::discovery::{
 };
 use mesita_api::docker::{MESOS_BRIDGE, Parameter};
 use mesita_api::ingress::TaskIngress;
+use mesita_api::resources::Resources;
 use mesita_api::service_names::{NetworkNames, network_names};
 use mesita_api::task_labels::{HOST_IP, NETWORKS, ONE_OFF, PROJECT, SERVICE, host_address, networks};
 use mesita_api::v1::{self, TaskState};
@@ -22,8 +23,6 @@ use mesita_registry::core::{AgentEntry, Standing, State as Registry};
 use super::agents::Agent;
 use super::frameworks::Framework;
 use super::state::Master;
-use super::tasks::Task;
-use super::wire;
 
 /// Maximum number of ports of a task without DiscoveryInfo that the directory knows. A task with more has a range for
 /// its own use, and no client looks for all of them.
@@ -188,31 +187,31 @@ impl Master {
     fn endpoint(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<Endpoint> {
         let framework = self.frameworks.get(framework_id)?;
         let task = framework.tasks.get(task_id)?;
-        let is_running = |status: &&v1::TaskStatus| status.state == i32::from(TaskState::TaskRunning);
-        let status = task.wire.statuses.iter().rfind(is_running);
-        let is_stopping = match wire::state_of(&task.wire) {
+        let status = task.last_status(Some(TaskState::TaskRunning));
+        let is_stopping = match task.state() {
             TaskState::TaskRunning => false,
             // Its connections may finish within its grace period.
             TaskState::TaskKilling if status.is_some() => true,
             _ => return None,
         };
-        let addresses = own_addresses(status, self.agents.get(&task.agent_id));
+        let (agent_id, resources, task) = (&task.agent_id, &task.resources, &task.definition());
+        let addresses = own_addresses(status.as_ref(), self.agents.get(agent_id));
         let healthy = status.and_then(|status| status.healthy);
-        let discovery = task.wire.discovery.as_ref();
+        let discovery = task.discovery.as_ref();
         let discovery_name = discovery.and_then(|discovery| discovery.name.clone());
-        let service = project_service(task.wire.labels.as_ref());
-        let ports = ports(task, addresses.is_empty());
-        let labels = task.wire.labels.iter().flat_map(|labels| &labels.labels);
+        let service = project_service(task.labels.as_ref());
+        let ports = ports(task, resources, addresses.is_empty());
+        let labels = task.labels.iter().flat_map(|labels| &labels.labels);
         let labels = labels.filter_map(|label| Some((label.key.as_str(), label.value.as_deref()?)));
         // A task with a health check is ready only after the first success.
-        let is_healthy = healthy == Some(true) || (healthy.is_none() && task.wire.health_check.is_none());
+        let is_healthy = healthy == Some(true) || (healthy.is_none() && task.health_check.is_none());
         Some(Endpoint {
             task_id: task_id.clone(),
             framework_id: framework_id.clone(),
             framework: framework.info.name.clone(),
             has_discovery_name: discovery_name.is_some(),
-            name: discovery_name.unwrap_or_else(|| task.wire.name.clone()),
-            agent_id: task.agent_id.clone(),
+            name: discovery_name.unwrap_or_else(|| task.name.clone()),
+            agent_id: agent_id.clone(),
             ingress: TaskIngress::of(labels, &ports, !addresses.is_empty()),
             ports,
             addresses,
@@ -258,11 +257,10 @@ fn own_addresses(status: Option<&v1::TaskStatus>, agent: Option<&Agent>) -> Vec<
 
 /// Whether a task is in the default bridge of its engine, or in bridges that its agent creates for it. Networks that the
 /// operator has created may reach other machines.
-fn is_in_bridge(task: &Task) -> bool {
-    let Some(container) = &task.wire.container else { return false };
+fn is_in_bridge(task: &v1::Task) -> bool {
+    let Some(container) = &task.container else { return false };
     let network = container.docker.as_ref().and_then(|docker| docker.network);
-    if let Some(Ok(own)) = task.wire.labels.as_ref().and_then(|labels| label(labels, NETWORKS)).map(networks)
-    {
+    if let Some(Ok(own)) = task.labels.as_ref().and_then(|labels| label(labels, NETWORKS)).map(networks) {
         return own.values().all(|settings| settings.driver.as_deref().is_none_or(|name| name == "bridge"));
     }
     network == Some(v1::container_info::docker_info::Network::Bridge.into())
@@ -281,19 +279,19 @@ fn label<'a>(labels: &'a v1::Labels, name: &str) -> Option<&'a str> {
 }
 
 /// The parameters of a task's Docker container.
-fn docker_parameters(task: &Task) -> impl Iterator<Item = Parameter> {
-    let docker = task.wire.container.iter().filter_map(|container| container.docker.as_ref());
+fn docker_parameters(task: &v1::Task) -> impl Iterator<Item = Parameter> {
+    let docker = task.container.iter().filter_map(|container| container.docker.as_ref());
     let parameters = docker.flat_map(|docker| &docker.parameters);
     parameters.filter_map(|parameter| Parameter::parse(&parameter.key, &parameter.value).ok())
 }
 
-fn names_in_networks(task: &Task) -> NetworkNames {
+fn names_in_networks(task: &v1::Task) -> NetworkNames {
     network_names(docker_parameters(task).collect::<Vec<_>>().iter())
 }
 
 /// The ports in the task's own network to which ports of its host lead, by the numbers and protocols of those.
-fn mapped_ports(task: &Task) -> BTreeMap<(u32, Protocol), u32> {
-    let container = task.wire.container.as_ref();
+fn mapped_ports(task: &v1::Task) -> BTreeMap<(u32, Protocol), u32> {
+    let container = task.container.as_ref();
     let docker = container.and_then(|container| container.docker.as_ref());
     let of_docker = docker.into_iter().flat_map(|docker| &docker.port_mappings);
     let of_networks = container
@@ -321,17 +319,17 @@ fn protocol_of(name: Option<&str>) -> Protocol {
 }
 
 /// The ports in the task's DiscoveryInfo, or else its host ports.
-fn ports(task: &Task, uses_host_network: bool) -> Vec<EndpointPort> {
+fn ports(task: &v1::Task, resources: &Resources, uses_host_network: bool) -> Vec<EndpointPort> {
     let mapped = mapped_ports(task);
     // Some frameworks name no protocol.
     let find_mapped = |number: u32, protocol: Protocol| {
         let of_other = || Protocol::ALL.into_iter().find_map(|other| mapped.get(&(number, other)));
         mapped.get(&(number, protocol)).or_else(of_other).copied()
     };
-    let reserved = task.resources.ranges("ports");
+    let reserved = resources.ranges("ports");
     let is_reserved =
         |number: u32| reserved.iter().any(|(begin, end)| (*begin..=*end).contains(&u64::from(number)));
-    let Some(discovery) = &task.wire.discovery else {
+    let Some(discovery) = &task.discovery else {
         let numbers = reserved.iter().flat_map(|(begin, end)| *begin..=*end).take(MAX_PORTS);
         let numbers = numbers.filter_map(|number| u32::try_from(number).ok());
         return numbers
@@ -346,7 +344,7 @@ fn ports(task: &Task, uses_host_network: bool) -> Vec<EndpointPort> {
             })
             .collect();
     };
-    let is_of_project = project_service(task.wire.labels.as_ref()).is_some();
+    let is_of_project = project_service(task.labels.as_ref()).is_some();
     let ports = discovery.ports.iter().flat_map(|ports| &ports.ports);
     ports
         .map(|port| {

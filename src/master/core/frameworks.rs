@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::resources::Resources;
 use mesita_api::v1;
 use mesita_base::id::{FrameworkId, OfferId, Role, TaskId};
 use mesita_base::shared_map::SharedMap;
@@ -66,6 +67,11 @@ impl Frameworks {
 
     pub(super) fn contains(&self, id: &FrameworkId) -> bool {
         self.active.contains_key(id)
+    }
+
+    /// The id of a framework that runs. It shares its text with the framework's own.
+    pub(super) fn id_of(&self, text: &str) -> Option<FrameworkId> {
+        self.active.get_key_value(text).map(|(id, _)| id.clone())
     }
 
     pub(super) fn get(&self, id: &FrameworkId) -> Option<&Framework> {
@@ -169,6 +175,8 @@ pub(super) struct Framework {
     /// Change it with `add_task`, `remove_task` and `take_tasks`, which also count the tasks.
     pub(super) tasks: Tasks,
     pub(super) completed: EndedTasks,
+    /// The resources of the newest task. The next one shares them if it has the same.
+    pub(super) last_resources: Resources,
     /// Tasks on agents that are unreachable, and may return.
     pub(super) unreachable: Tasks,
     /// Only `offers` changes this list.
@@ -201,6 +209,7 @@ impl Framework {
             heartbeat: now.mono,
             tasks: Tasks::default(),
             completed: EndedTasks::default(),
+            last_resources: Resources::new(),
             unreachable: Tasks::default(),
             offers: BTreeSet::new(),
             principal: None,
@@ -233,7 +242,7 @@ impl Framework {
         }
     }
 
-    pub(super) fn add_completed(&mut self, task: v1::Task) {
+    pub(super) fn add_completed(&mut self, task: Task) {
         let number = self.completed.last_key().map_or(0, |last| last + 1);
         self.completed.insert(number, task);
         let oldest = self.completed.keys().next().copied();
@@ -247,7 +256,7 @@ impl Framework {
     pub(super) fn add_unreachable(&mut self, id: TaskId, task: Task) {
         self.unreachable.insert(id, task);
         if self.unreachable.len() > MAX_UNREACHABLE_TASKS {
-            let since = |task: &Task| task.wire.statuses.last().and_then(|status| status.timestamp);
+            let since = |task: &Task| task.timestamps().next_back();
             let oldest = self.unreachable.iter().min_by(|(_, one), (_, other)| {
                 since(one).unwrap_or(0.0).total_cmp(&since(other).unwrap_or(0.0))
             });

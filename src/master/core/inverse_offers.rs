@@ -20,7 +20,7 @@ use super::wire;
 
 /// What the master has asked one framework about one agent.
 #[derive(Clone, Debug)]
-struct Request {
+struct InverseOfferRecord {
     /// The key of the agent's machine in the schedule.
     machine: String,
     /// The inverse offer that awaits an answer.
@@ -32,18 +32,18 @@ struct Request {
 
 /// The requests to all frameworks. Copies are cheap.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Requests(SharedMap<AgentId, BTreeMap<FrameworkId, Request>>);
+pub(super) struct InverseOfferRecords(SharedMap<AgentId, BTreeMap<FrameworkId, InverseOfferRecord>>);
 
 /// The requests, and when the master makes further ones.
 #[derive(Debug, Default)]
 pub(super) struct InverseOffers {
-    requests: Requests,
+    requests: InverseOfferRecords,
     /// The agents of the open inverse offers.
     agents: BTreeMap<OfferId, AgentId>,
     checks: Deadlines<AgentId>,
 }
 
-impl Requests {
+impl InverseOfferRecords {
     /// The open inverse offers of a framework.
     pub(super) fn open_of<'a>(&'a self, id: &'a FrameworkId) -> impl Iterator<Item = &'a v1::InverseOffer> {
         self.0.values().filter_map(move |requests| requests.get(id)?.open.as_ref())
@@ -51,7 +51,7 @@ impl Requests {
 
     pub(super) fn statuses_by_machine(&self) -> BTreeMap<&str, Vec<InverseOfferStatus>> {
         let mut all: BTreeMap<&str, Vec<InverseOfferStatus>> = BTreeMap::new();
-        for (id, Request { machine, answer: (status, time), .. }) in self.0.values().flatten() {
+        for (id, InverseOfferRecord { machine, answer: (status, time), .. }) in self.0.values().flatten() {
             let (framework_id, timestamp) = (wire::framework_id(id), wire::time_info(*time));
             all.entry(machine).or_default().push(InverseOfferStatus {
                 status: (*status).into(),
@@ -64,7 +64,7 @@ impl Requests {
 }
 
 impl InverseOffers {
-    pub(super) fn requests(&self) -> &Requests {
+    pub(super) fn requests(&self) -> &InverseOfferRecords {
         &self.requests
     }
 
@@ -92,8 +92,9 @@ impl InverseOffers {
         for offer_id in offers {
             let Some(agent_id) = self.agents.get(offer_id.value.as_str()).cloned() else { continue };
             let request = self.requests.0.get_mut(&agent_id).and_then(|requests| requests.get_mut(id));
-            let is_asked =
-                |request: &&mut Request| request.open.as_ref().is_some_and(|open| open.id == *offer_id);
+            let is_asked = |request: &&mut InverseOfferRecord| {
+                request.open.as_ref().is_some_and(|open| open.id == *offer_id)
+            };
             let Some(request) = request.filter(is_asked) else { continue };
             // A refusal of zero seconds would repeat the request without end.
             let until = now.mono.after(refuse_duration(filters).max(std::time::Duration::from_secs(1)));
@@ -105,7 +106,7 @@ impl InverseOffers {
 
     /// Lets the master ask a framework again at once, after its REVIVE.
     pub(super) fn revive(&mut self, id: &FrameworkId, now: Mono) {
-        let is_refused = |requests: &BTreeMap<FrameworkId, Request>| {
+        let is_refused = |requests: &BTreeMap<FrameworkId, InverseOfferRecord>| {
             requests.get(id).is_some_and(|one| one.refused_until.is_some())
         };
         let agents =
@@ -155,7 +156,7 @@ impl Master {
         let all = &mut self.inverse_offers;
         for (id, _) in self.allocator.charges().on(agent_id) {
             let Some(conn) = self.frameworks.get(id).and_then(|framework| framework.conn) else { continue };
-            let unknown = || Request {
+            let unknown = || InverseOfferRecord {
                 machine: machine.to_owned(),
                 open: None,
                 answer: (Status::Unknown, now.wall),

@@ -27,7 +27,7 @@ impl Master {
         }
         // Keep the call: if the agent is disconnected or loses the message, the master repeats it when the agent
         // returns.
-        task.kill = Some(kill.clone());
+        task.kill = Some(Box::new(kill.clone()));
         #[cfg(planted)]
         if planted::has(Bug::ReleaseEarly) && std::mem::take(&mut task.charged) {
             self.allocator.release(id, &task.agent_id, &task.resources, None, now.mono);

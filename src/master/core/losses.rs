@@ -94,14 +94,14 @@ impl Master {
             task.charged = false;
             self.allocator.release(framework_id, id, &task.resources, None, now.mono);
         }
-        if wire::is_terminal(wire::state_of(&task.wire)) {
-            framework.add_completed(task.wire);
+        if task.has_ended() {
+            framework.add_completed(task);
             return;
         }
         let is_aware = framework.capabilities.partition_aware;
         let status = loss_status(id, task_id, loss, is_aware, now);
-        task.wire.state = status.state;
-        super::updates::add_status(&mut task.wire, &status);
+        task.state = status.state;
+        task.add_status(&status);
         let (counts, state) = (&mut framework.metrics, status.state());
         self.monitoring.task_changed(counts, framework_id, state, &status, effects);
         if let Some(conn) = framework.conn {
@@ -110,7 +110,7 @@ impl Master {
         if loss == Loss::Unreachable || (loss == Loss::Gone && !is_aware) {
             framework.add_unreachable(task_id.clone(), task);
         } else {
-            framework.add_completed(task.wire);
+            framework.add_completed(task);
         }
     }
 
@@ -139,15 +139,15 @@ impl Master {
             for task_id in here {
                 let Some(mut task) = framework.unreachable.remove(&task_id) else { continue };
                 let status = loss_status(id, &task_id, Loss::Gone, true, now);
-                task.wire.state = status.state;
-                super::updates::add_status(&mut task.wire, &status);
-                let framework_id = FrameworkId::new(&task.wire.framework_id.value);
+                task.state = status.state;
+                task.add_status(&status);
+                let framework_id = FrameworkId::new(task.definition().framework_id.value);
                 let (counts, state) = (&mut framework.metrics, status.state());
                 self.monitoring.task_changed(counts, &framework_id, state, &status, effects);
                 if let Some(conn) = framework.conn {
                     effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) });
                 }
-                framework.add_completed(task.wire);
+                framework.add_completed(task);
             }
         }
     }

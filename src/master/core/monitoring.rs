@@ -15,6 +15,7 @@ use super::io::Effect;
 use super::losses::Loss;
 use super::metrics::{FrameworkMetrics, Metrics};
 use super::state::Master;
+use super::tasks::Task;
 use super::views::agent_message;
 use super::wire;
 
@@ -39,9 +40,9 @@ impl Monitoring {
     }
 
     /// The master has accepted a task, or an agent has reported one that the master did not know.
-    pub(super) fn task_added(&mut self, task: &v1::Task, effects: &mut Vec<Effect>) {
-        self.directory.note_task(&FrameworkId::new(&task.framework_id.value), &task.task_id.value);
-        let added = || event::TaskAdded { task: task.clone() };
+    pub(super) fn task_added(&mut self, framework_id: &FrameworkId, task: &Task, effects: &mut Vec<Effect>) {
+        self.directory.note_task(framework_id, task.id.as_str());
+        let added = || event::TaskAdded { task: task.message() };
         self.publish(|| Event { task_added: Some(added()), ..event(event::Type::TaskAdded) }, effects);
     }
 

@@ -8,7 +8,6 @@ use mesita_api::legacy_json::{attributes, count, flag, number, text, texts};
 use mesita_api::page::{AgentSelection, OfferRefusal, PageDocument};
 use mesita_api::resources::{Resources, Scalar};
 use mesita_api::tasks::sandbox;
-use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId, Role, TaskId};
 
 use super::agent_chunks::usage_of_frameworks;
@@ -16,7 +15,7 @@ use super::agents::Agent;
 use super::frameworks::Framework;
 use super::snapshot::Snapshot;
 use super::state::Master;
-use super::tasks::TaskRecord;
+use super::tasks::Task;
 use super::usage::Share;
 
 /// Maximum number of frameworks in the overview, so that it stays short. Those that are connected come first.
@@ -96,29 +95,29 @@ impl Snapshot {
     fn write_task_details(&self, task_id: &str, w: &mut Writer) {
         w.object(|w| {
             let Some((framework, task)) = self.find_task(task_id) else { return };
+            let message = task.message();
             text(w, "framework", &framework.info.name);
-            if let Some(path) = sandbox(task) {
+            if let Some(path) = sandbox(&message) {
                 text(w, "sandbox", &path);
             }
-            let agent_id = AgentId::from(task.agent_id.value.as_str());
-            if let Some(agent) = self.agents.get(&agent_id) {
+            if let Some(agent) = self.agents.get(&task.agent_id) {
                 let names = AgentNames::of(self.agents.values().map(|agent| &*agent.info));
                 text(w, "agent", &names.name(&agent.info));
             }
             w.key("task");
-            w.message(task);
+            w.message(&message);
         });
     }
 
-    fn find_task(&self, task_id: &str) -> Option<(&Framework, &v1::Task)> {
+    fn find_task(&self, task_id: &str) -> Option<(&Framework, &Task)> {
         let id = TaskId::from(task_id);
         let live = self.all_frameworks().find_map(|framework| {
             let task = framework.tasks.get(&id).or_else(|| framework.unreachable.get(&id))?;
-            Some((framework, task.message()))
+            Some((framework, task))
         });
         live.or_else(|| {
             self.all_frameworks().find_map(|framework| {
-                let ended = framework.completed.values().filter(|task| task.task_id.value == task_id);
+                let ended = framework.completed.values().filter(|task| task.id == id);
                 Some((framework, ended.last()?))
             })
         })

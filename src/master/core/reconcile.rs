@@ -71,20 +71,20 @@ impl Master {
 
 /// The state of a known task. If an update awaits its acknowledgement, this is the state in that update.
 fn latest_status(task: &Task, time: Timestamp) -> v1::TaskStatus {
-    let state = task.wire.status_update_state.unwrap_or(task.wire.state);
-    let last = task.wire.statuses.last();
+    let state = task.update_state.unwrap_or(task.state);
+    let (last, task) = (task.last_status(None), task.definition());
     v1::TaskStatus {
-        task_id: task.wire.task_id.clone(),
+        task_id: task.task_id,
         state,
         message: Some("Reconciliation: Latest task state".to_owned()),
         source: Some(v1::task_status::Source::Master.into()),
         reason: Some(v1::task_status::Reason::Reconciliation.into()),
-        agent_id: Some(task.wire.agent_id.clone()),
-        executor_id: task.wire.executor_id.clone(),
+        agent_id: Some(task.agent_id),
+        executor_id: task.executor_id,
         timestamp: Some(time.seconds()),
-        healthy: last.and_then(|last| last.healthy),
-        check_status: last.and_then(|last| last.check_status),
-        container_status: last.and_then(|last| last.container_status.clone()),
+        healthy: last.as_ref().and_then(|last| last.healthy),
+        check_status: last.as_ref().and_then(|last| last.check_status),
+        container_status: last.and_then(|last| last.container_status),
         ..Default::default()
     }
 }

@@ -110,17 +110,16 @@ impl Master {
         }
         let tasks = framework.take_tasks();
         let unreachable = std::mem::take(&mut framework.unreachable);
-        for task in tasks.into_values().chain(unreachable.into_values()) {
-            let mut task = task.wire;
-            if !wire::is_terminal(wire::state_of(&task)) {
+        for mut task in tasks.into_values().chain(unreachable.into_values()) {
+            if !task.has_ended() {
                 let state = v1::TaskState::TaskKilled;
                 task.state = state.into();
                 let reason = v1::task_status::Reason::FrameworkRemoved;
-                let (task_id, agent_id) = (task.task_id.clone(), Some(task.agent_id.clone()));
+                let (task_id, agent_id) = (wire::task_id(&task.id), Some(wire::agent_id(&task.agent_id)));
                 let message = format!("Framework {id} removed");
                 let status = wire::master_status(task_id, agent_id, state, reason, message, now.wall);
                 self.monitoring.task_changed(&mut framework.metrics, id, state, &status, effects);
-                task.statuses.push(status);
+                task.add_status(&status);
             }
             framework.add_completed(task);
         }

@@ -51,8 +51,11 @@ impl Master {
         self.add_reported_operations(id, registration.operations, now, effects);
         let mut reported = BTreeSet::new();
         for task in registration.tasks {
-            let key = (FrameworkId::new(&task.framework_id.value), TaskId::new(&task.task_id.value));
-            if self.frameworks.contains(&key.0) {
+            let key = self
+                .frameworks
+                .id_of(&task.framework_id.value)
+                .map(|id| (id, TaskId::new(&task.task_id.value)));
+            if let Some(key) = key {
                 reported.insert(key.clone());
                 self.add_reported_task(id, key.0, key.1, task, was_unreachable, now, effects);
             }
@@ -88,8 +91,8 @@ impl Master {
             } else if known.charged && wire::is_terminal(state) {
                 known.charged = false;
                 let resources = known.resources.clone();
-                let before = wire::state_of(&known.wire);
-                known.wire.state = state.into();
+                let before = known.state();
+                known.state = state.into();
                 let counts = &mut framework.metrics;
                 Arc::make_mut(counts).move_task(before, state);
                 let status = last_status(&wire_task, state);
@@ -102,8 +105,7 @@ impl Master {
             framework.unreachable.remove(&task_id);
         }
         let resources = Resources::from_wire(&wire_task.resources).unwrap_or_default();
-        let charged = !wire::is_terminal(state);
-        if charged {
+        if !wire::is_terminal(state) {
             self.allocator.charge(&id, agent_id, &resources);
         }
         if let (true, Some(conn)) = (was_unreachable, framework.conn) {
@@ -119,9 +121,9 @@ impl Master {
                 wire_task.statuses.last().and_then(|last| last.container_status.clone());
             effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) });
         }
-        let task = Task { wire: wire_task, agent_id: agent_id.clone(), resources, charged, kill: None };
-        self.monitoring.task_added(&task.wire, effects);
-        framework.add_task(task_id.clone(), task);
+        let task = Task::new(task_id.clone(), wire_task, agent_id, resources);
+        self.monitoring.task_added(&id, &task, effects);
+        framework.add_task(task);
         if let Some(agent) = self.agents.get_mut(agent_id) {
             agent.tasks.insert((id, task_id));
         }
@@ -250,7 +252,7 @@ impl Master {
         let Some(agent) = self.agents.get(id) else { return };
         for (framework_id, task_id) in &agent.tasks {
             let task = self.frameworks.get(framework_id).and_then(|framework| framework.tasks.get(task_id));
-            let live = task.filter(|task| !wire::is_terminal(wire::state_of(&task.wire)));
+            let live = task.filter(|task| !task.has_ended());
             if let Some(kill) = live.and_then(|task| task.kill.as_ref()) {
                 effects.push(self.tell_kill(link, framework_id, task_id, kill.kill_policy));
             }

@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::resources::{Resources, Value};
+use mesita_api::resources::{Amounts, Resources, Value};
 use mesita_base::id::{FrameworkId, Role};
 
 use super::snapshot::Snapshot;
 use super::usage::FrameworkShare;
-
-/// Amounts by name, in thousandths. Ranges and sets count their elements.
-pub(super) type Quantities = BTreeMap<String, i64>;
 
 /// A role, with the resources of its sub-roles.
 #[derive(Debug, Default)]
@@ -17,20 +14,20 @@ pub(super) struct RoleUsage {
     /// The frameworks that subscribed in this role or use its resources.
     pub(super) frameworks: BTreeSet<FrameworkId>,
     /// Resources that tasks and executors use.
-    pub(super) allocated: Quantities,
+    pub(super) allocated: Amounts,
     /// Resources in offers.
-    pub(super) offered: Quantities,
+    pub(super) offered: Amounts,
     /// Reserved resources, whether they are used or not.
-    pub(super) reserved: Quantities,
+    pub(super) reserved: Amounts,
     /// Resources that count against a quota: reserved ones, and others in use.
-    pub(super) consumed: Quantities,
+    pub(super) consumed: Amounts,
     /// The weight that an operator has set.
     pub(super) weight: Option<f64>,
 }
 
 impl RoleUsage {
     /// Resources that are used or offered.
-    pub(super) fn charged(&self) -> Quantities {
+    pub(super) fn charged(&self) -> Amounts {
         let mut sum = self.allocated.clone();
         for (name, amount) in &self.offered {
             let own = sum.entry(name.clone()).or_default();
@@ -41,7 +38,7 @@ impl RoleUsage {
 }
 
 /// Adds resources to quantities.
-fn add(sum: &mut Quantities, resources: &Resources) {
+fn add(sum: &mut Amounts, resources: &Resources) {
     for (name, _, value) in resources.named_amounts() {
         let thousandths = |count: u64| i64::try_from(count).unwrap_or(i64::MAX).saturating_mul(1_000);
         let amount = match value {

@@ -90,6 +90,12 @@ impl Master {
 
     /// Checks that no role uses more than its new limit already. Offers do not count, because the master rescinds them.
     fn check_limits(&self, quotas: &BTreeMap<Role, Quota>) -> Result<(), String> {
+        let exceeds = |role: &Role, (name, limit): (&String, &i64)| {
+            self.allocator.consumed(role.as_str(), name) > *limit
+        };
+        if !quotas.iter().any(|(role, quota)| quota.limits.iter().any(|limit| exceeds(role, limit))) {
+            return Ok(());
+        }
         let mut offered: BTreeMap<(&str, &str), i64> = BTreeMap::new();
         for (_, offer) in self.offers.iter() {
             for (name, milli) in offer.resources.open_scalars() {
@@ -158,6 +164,10 @@ impl Master {
                 .any(|framework| framework.roles.iter().any(|role| roles::serves(weighted, role)))
         };
         let reorders_all = change.set.weights.keys().any(is_in_use);
+        let mut changed = change.set.quotas.keys().chain(&change.removed_quotas);
+        if !reorders_all && !changed.any(|role| self.allocator.may_violate_quota(role)) {
+            return Ok(());
+        }
         for id in self.offers.iter().map(|(id, _)| id.clone()).collect::<Vec<OfferId>>() {
             let offer = self.offers.get(&id);
             if reorders_all

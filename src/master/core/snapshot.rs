@@ -19,7 +19,7 @@ use mesita_registry::core::{Maintenance, Sharing};
 
 use super::agent_chunks::AgentMap;
 use super::frameworks::Framework;
-use super::inverse_offers::Requests;
+use super::inverse_offers::InverseOfferRecords;
 use super::offers::Offers;
 use super::state::Master;
 use crate::allocator::Charges;
@@ -45,7 +45,7 @@ pub struct Snapshot {
     pub(super) completed: VecDeque<Arc<(FrameworkId, Framework)>>,
     pub(super) offers: Offers,
     pub(super) charges: Charges,
-    pub(super) inverse_offers: Requests,
+    pub(super) inverse_offers: InverseOfferRecords,
     pub(super) sharing: Arc<Sharing>,
     pub(super) maintenance: Arc<Maintenance>,
 }

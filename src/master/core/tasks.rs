@@ -1,19 +1,23 @@
 //! Tasks as the master knows them.
+//!
+//! A decoded message has room for all its optional parts, and takes ten times the memory of its encoding. So a task keeps
+//! its message and its statuses encoded, beside the few fields that the master decides on.
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use mesita_api::resources::Resources;
-use mesita_api::tasks::task_message;
-use mesita_api::v1;
+use mesita_api::tasks::{is_terminal, task_message};
 use mesita_api::v1::scheduler::call;
+use mesita_api::v1::{self, TaskState};
 use mesita_base::id::{AgentId, FrameworkId, TaskId};
 use mesita_base::shared_map::SharedMap;
+use prost::Message;
 
 /// Tasks of a framework that have not ended, or whose end it has not acknowledged.
 pub(super) type Tasks = SharedMap<TaskId, Task, TaskEncodings>;
 /// The ended tasks of a framework, numbered in the order in which they ended.
-pub(super) type EndedTasks = SharedMap<u64, v1::Task, TaskEncodings>;
+pub(super) type EndedTasks = SharedMap<u64, Task, TaskEncodings>;
 
 /// Encodings of a few tasks. The first reader makes them, and later documents contain them without copying them, until
 /// one of the tasks changes: encoding all tasks of a large cluster takes much longer.
@@ -30,36 +34,47 @@ pub(super) struct TaskEncodings {
     pub(super) legacy: OnceLock<Arc<str>>,
 }
 
-/// A record about a task.
-pub(super) trait TaskRecord {
-    /// The task as the API shows it.
-    fn message(&self) -> &v1::Task;
-}
-
-impl TaskRecord for Task {
-    fn message(&self) -> &v1::Task {
-        &self.wire
-    }
-}
-
-impl TaskRecord for v1::Task {
-    fn message(&self) -> &v1::Task {
-        self
-    }
-}
-
 /// A task as the API shows it, and the resources that it is charged.
 #[derive(Clone, Debug)]
 pub(super) struct Task {
-    /// The API message: `state` is the newest known state, `statuses` is the history.
-    pub(super) wire: v1::Task,
+    pub(super) id: TaskId,
     pub(super) agent_id: AgentId,
+    /// The number of the newest known state. A later version of the API may define more states.
+    pub(super) state: i32,
+    /// The state and the uuid of the update that awaits its acknowledgement.
+    pub(super) update_state: Option<i32>,
+    pub(super) update_uuid: Option<Vec<u8>>,
     /// Resources of the task, including the role that they are allocated to.
     pub(super) resources: Resources,
     /// Whether the framework is still charged for the resources.
     pub(super) charged: bool,
     /// The latest KILL call of the scheduler for this task.
-    pub(super) kill: Option<call::Kill>,
+    pub(super) kill: Option<Box<call::Kill>>,
+    /// The encoded message, without the statuses and the update.
+    definition: Box<[u8]>,
+    statuses: Vec<Status>,
+}
+
+/// A status in the history of a task.
+#[derive(Clone, Debug)]
+struct Status {
+    state: i32,
+    timestamp: f64,
+    encoded: Box<[u8]>,
+}
+
+impl Status {
+    fn new(status: &v1::TaskStatus) -> Self {
+        Self { state: status.state, timestamp: status.timestamp(), encoded: status.encode_to_vec().into() }
+    }
+}
+
+/// Decodes what this module has encoded. That fails only for container ids that are nested more than a hundred times, and
+/// the message then lacks its remaining fields.
+fn decode<M: Message + Default>(encoded: &[u8]) -> M {
+    let mut message = M::default();
+    drop(message.merge(encoded));
+    message
 }
 
 impl Task {
@@ -70,7 +85,105 @@ impl Task {
         agent_id: &AgentId,
         resources: Resources,
     ) -> Self {
-        let wire = task_message(framework_id, info);
-        Self { wire, agent_id: agent_id.clone(), resources, charged: true, kill: None }
+        Self::new(TaskId::new(&info.task_id.value), task_message(framework_id, info), agent_id, resources)
+    }
+
+    /// The task of a message. It is charged unless it has ended.
+    pub(super) fn new(id: TaskId, mut message: v1::Task, agent_id: &AgentId, resources: Resources) -> Self {
+        Self {
+            id,
+            agent_id: agent_id.clone(),
+            state: message.state,
+            update_state: message.status_update_state.take(),
+            update_uuid: message.status_update_uuid.take(),
+            resources,
+            charged: !is_terminal(message.state()),
+            kill: None,
+            statuses: std::mem::take(&mut message.statuses).iter().map(Status::new).collect(),
+            definition: message.encode_to_vec().into(),
+        }
+    }
+
+    /// The task as the API shows it.
+    pub(super) fn message(&self) -> v1::Task {
+        v1::Task {
+            statuses: self.statuses.iter().map(|status| decode(&status.encoded)).collect(),
+            status_update_state: self.update_state,
+            status_update_uuid: self.update_uuid.clone(),
+            ..self.definition()
+        }
+    }
+
+    /// As [`Task::message`], without the statuses and the update.
+    pub(super) fn definition(&self) -> v1::Task {
+        v1::Task { state: self.state, ..decode(&self.definition) }
+    }
+
+    /// The newest known state.
+    pub(super) fn state(&self) -> TaskState {
+        TaskState::try_from(self.state).unwrap_or(TaskState::TaskUnknown)
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        is_terminal(self.state())
+    }
+
+    /// Whether the update that awaits its acknowledgement ends the task.
+    pub(super) fn is_ending(&self) -> bool {
+        self.update_state.is_some_and(|state| TaskState::try_from(state).is_ok_and(is_terminal))
+    }
+
+    /// The timestamps of the statuses, oldest first.
+    pub(super) fn timestamps(&self) -> impl DoubleEndedIterator<Item = f64> {
+        self.statuses.iter().map(|status| status.timestamp)
+    }
+
+    /// The last status with this state, or with any.
+    pub(super) fn last_status(&self, state: Option<TaskState>) -> Option<v1::TaskStatus> {
+        let is_wanted = |status: &&Status| state.is_none_or(|state| status.state == i32::from(state));
+        self.statuses.iter().rfind(is_wanted).map(|status| decode(&status.encoded))
+    }
+
+    /// Adds a status to the history, which keeps the latest one of consecutive statuses with the same state, without its
+    /// data.
+    pub(super) fn add_status(&mut self, status: &v1::TaskStatus) {
+        let status = match status.data {
+            Some(_) => Status::new(&v1::TaskStatus { data: None, ..status.clone() }),
+            None => Status::new(status),
+        };
+        self.statuses.pop_if(|last| last.state == status.state);
+        // A vector would make room for four.
+        self.statuses.reserve_exact(1);
+        self.statuses.push(status);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_shows_the_message_that_it_was_made_of() {
+        let status = |state: TaskState, timestamp| v1::TaskStatus {
+            state: state.into(),
+            timestamp: Some(timestamp),
+            ..Default::default()
+        };
+        let mut message = v1::Task {
+            name: "web".to_owned(),
+            // A state of a later version.
+            state: 99,
+            user: Some("nobody".to_owned()),
+            statuses: vec![status(TaskState::TaskStarting, 1.0), status(TaskState::TaskRunning, 2.0)],
+            status_update_state: Some(TaskState::TaskRunning.into()),
+            status_update_uuid: Some(vec![7; 16]),
+            ..Default::default()
+        };
+        let mut task = Task::new(TaskId::new("t"), message.clone(), &AgentId::new("a"), Resources::new());
+        assert_eq!((task.message(), task.state()), (message.clone(), TaskState::TaskUnknown));
+        message.statuses[1] = status(TaskState::TaskRunning, 3.0);
+        task.add_status(&v1::TaskStatus { data: Some(vec![1]), ..message.statuses[1].clone() });
+        assert_eq!(task.message(), message);
+        assert_eq!(task.last_status(Some(TaskState::TaskStarting)).as_ref(), message.statuses.first());
     }
 }

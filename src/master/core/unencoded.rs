@@ -8,7 +8,7 @@ use mesita_base::shared_map::SharedMap;
 use super::agent_chunks::AgentChunk;
 use super::snapshot::Snapshot;
 use super::task_chunks::{self, TaskList};
-use super::tasks::{TaskEncodings, TaskRecord};
+use super::tasks::{Task, TaskEncodings};
 
 /// Encodes a part of a document. The result stays with the state.
 pub type EncodePart<'a> = Box<dyn Fn() + Send + Sync + 'a>;
@@ -74,9 +74,9 @@ impl AgentChunk<'_> {
     }
 }
 
-fn add_tasks<'a, K: Sync, V: TaskRecord + Send + Sync>(
+fn add_tasks<'a, K: Sync>(
     parts: &mut Vec<EncodePart<'a>>,
-    tasks: &'a SharedMap<K, V, TaskEncodings>,
+    tasks: &'a SharedMap<K, Task, TaskEncodings>,
     list: TaskList,
     form: Form,
 ) {

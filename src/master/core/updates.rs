@@ -33,22 +33,22 @@ impl Master {
         let mut freed = None;
         if let Some(task) = framework.tasks.get_mut(&task_id).filter(|task| task.agent_id == agent_id) {
             self.monitoring.directory.note_task(&id, task_id.as_str());
-            let before = wire::state_of(&task.wire);
+            let before = task.state();
             let ended = wire::is_terminal(before);
             // An agent that lost its data does not know how the task ended, but the master does.
             if ended && update.status.reason() == Reason::Reconciliation {
-                update.status.state = task.wire.state;
+                update.status.state = task.state;
             }
             if !ended {
-                task.wire.state = latest.into();
+                task.state = latest.into();
             }
-            let is_repeated = task.wire.status_update_uuid == update.status.uuid;
+            let is_repeated = task.update_uuid == update.status.uuid;
             // Do not record an update that arrives out of order after the terminal one: the scheduler must still
             // acknowledge the terminal update.
-            if !wire::is_ending(&task.wire) || wire::is_terminal(update.status.state()) {
-                add_status(&mut task.wire, &update.status);
-                task.wire.status_update_state = Some(update.status.state);
-                task.wire.status_update_uuid.clone_from(&update.status.uuid);
+            if !task.is_ending() || wire::is_terminal(update.status.state()) {
+                task.add_status(&update.status);
+                task.update_state = Some(update.status.state);
+                task.update_uuid.clone_from(&update.status.uuid);
             }
             if task.charged && wire::is_terminal(latest) {
                 task.charged = false;
@@ -84,8 +84,8 @@ impl Master {
         let Some(framework) = self.frameworks.get_mut(id) else { return };
         let is_last = framework.tasks.get(&task_id).is_some_and(|task| {
             task.agent_id == agent_id
-                && wire::is_ending(&task.wire)
-                && task.wire.status_update_uuid.as_deref() == Some(acknowledge.uuid.as_slice())
+                && task.is_ending()
+                && task.update_uuid.as_deref() == Some(acknowledge.uuid.as_slice())
         });
         let message = agent_protocol::Acknowledge {
             framework_id: wire::framework_id(id),
@@ -95,7 +95,7 @@ impl Master {
         effects
             .push(Effect::SendToAgent { link, message: Box::new(to_agent::Message::Acknowledge(message)) });
         if is_last && let Some(task) = framework.remove_task(&task_id) {
-            framework.add_completed(task.wire);
+            framework.add_completed(task);
             if let Some(agent) = self.agents.get_mut(&agent_id) {
                 agent.tasks.remove(&(id.clone(), task_id));
             }
@@ -106,19 +106,4 @@ impl Master {
 /// Whether a status reports the result of a check. Operators see it even if the state of the task stays the same.
 fn is_check(status: &v1::TaskStatus) -> bool {
     matches!(status.reason(), Reason::TaskCheckStatusUpdated | Reason::TaskHealthCheckStatusUpdated)
-}
-
-/// Adds a status to the task's history, which keeps the latest one of consecutive statuses with the same state,
-/// without its data.
-pub(super) fn add_status(task: &mut v1::Task, status: &v1::TaskStatus) {
-    let mut status = status.clone();
-    status.data = None;
-    match task.statuses.last_mut().filter(|last| last.state == status.state) {
-        Some(last) => *last = status,
-        None => {
-            // A vector would make room for four, and a status is large.
-            task.statuses.reserve_exact(1);
-            task.statuses.push(status);
-        }
-    }
 }

@@ -121,12 +121,6 @@ pub(super) fn error(message: impl Into<String>) -> Event {
     Event { error: Some(event::Error { message: message.into() }), ..event(event::Type::Error) }
 }
 
-/// Whether the status update that awaits its acknowledgement ends the task.
-pub(super) fn is_ending(task: &v1::Task) -> bool {
-    let in_flight = task.status_update_state.and_then(|state| v1::TaskState::try_from(state).ok());
-    in_flight.is_some_and(is_terminal)
-}
-
 /// A status that the master itself creates. It has no uuid, so schedulers do not acknowledge it.
 pub(super) fn master_status(
     task_id: v1::TaskId,

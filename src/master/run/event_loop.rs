@@ -15,7 +15,7 @@ use mesita_base::spawn::Shutdown;
 use mesita_base::time::Clock;
 use mesita_registry::core::{Command, Reply};
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::metrics::{LeaderMetrics, LoopMeasurements};
 use super::operator_streams::{OperatorStreams, Subscription};
@@ -24,6 +24,11 @@ use crate::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId, Snapsh
 
 /// Maximum number of requests or messages that the loop handles before it makes offers.
 const MAX_BATCH_SIZE: usize = 512;
+/// Maximum size of the registrations in the loop's queue, in tasks. Further ones wait outside of it. After an election all
+/// agents return at once, and commits and calls must not wait behind them. This many take a few milliseconds.
+const MAX_WAITING_REGISTRATION_SIZE: u32 = 1_000;
+/// An agent costs as much as this many tasks.
+const AGENT_SIZE: usize = 5;
 
 /// Receives the encoded answer of an agent to an API call.
 type AgentAnswer = oneshot::Sender<Result<Vec<u8>, ApiError>>;
@@ -92,7 +97,8 @@ pub(super) enum Request {
 
 /// An event for the master's loop, except requests.
 pub(super) enum LoopEvent {
-    Agent(LinkId, Box<agent_protocol::FromAgent>),
+    /// A registration holds its part of [`MAX_WAITING_REGISTRATION_SIZE`] until the loop has handled it.
+    Agent(LinkId, Box<agent_protocol::FromAgent>, Option<OwnedSemaphorePermit>),
     AgentGone(LinkId),
     SchedulerGone(ConnId),
     Committed(u64, Reply),
@@ -116,6 +122,8 @@ struct Term {
     directory: Option<DirectoryAnswer>,
     measurements: LoopMeasurements,
     events: mpsc::UnboundedSender<LoopEvent>,
+    /// The room for registrations among `events`.
+    registrations: Arc<Semaphore>,
     proposals: mpsc::UnboundedSender<(u64, Command)>,
 }
 
@@ -304,6 +312,7 @@ impl MasterLoop {
             directory: None,
             measurements: LoopMeasurements::new(self.clock.now().mono.since(now.mono)),
             events,
+            registrations: Arc::new(Semaphore::new(MAX_WAITING_REGISTRATION_SIZE as usize)),
             proposals,
         }
     }
@@ -321,7 +330,7 @@ impl MasterLoop {
         // The version can rise within a term, for example with the first command of a new cluster.
         term.core.set_command_version(self.registry.view().version());
         let input = match event {
-            LoopEvent::Agent(link, message) => match message.message {
+            LoopEvent::Agent(link, message, _room) => match message.message {
                 Some(agent_protocol::from_agent::Message::AgentAnswer(answer)) => {
                     return term.on_answer(link, answer);
                 }
@@ -375,7 +384,7 @@ impl MasterLoop {
                 if answer.send(Ok(())).is_err() {
                     return;
                 }
-                forward_agent(link, from_agent, term.events.clone());
+                forward_agent(link, from_agent, term.events.clone(), Arc::clone(&term.registrations));
                 let name =
                     node.map_or_else(|| "an agent".to_owned(), |node| format!("the agent of node {node}"));
                 let gone = term.events.clone();
@@ -486,10 +495,18 @@ fn forward_agent(
     link: LinkId,
     mut from_agent: mpsc::Receiver<agent_protocol::FromAgent>,
     events: mpsc::UnboundedSender<LoopEvent>,
+    registrations: Arc<Semaphore>,
 ) {
     tokio::spawn(async move {
-        while let Some(message) = from_agent.recv().await {
-            if events.send(LoopEvent::Agent(link, Box::new(message))).is_err() {
+        while let Some(message) = from_agent.recv().await.map(Box::new) {
+            let mut room = None;
+            if let Some(agent_protocol::from_agent::Message::Reregister(agent)) = &message.message {
+                let size = u32::try_from(AGENT_SIZE + agent.tasks.len()).unwrap_or(u32::MAX);
+                let turn =
+                    Arc::clone(&registrations).acquire_many_owned(size.min(MAX_WAITING_REGISTRATION_SIZE));
+                room = turn.await.ok();
+            }
+            if events.send(LoopEvent::Agent(link, message, room)).is_err() {
                 return;
             }
         }

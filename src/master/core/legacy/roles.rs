@@ -2,10 +2,10 @@
 
 use mesita_api::json::Writer;
 use mesita_api::legacy_json::{number, text, texts};
+use mesita_api::resources::Amounts;
 use mesita_api::resources::Scalar;
 use mesita_base::id::FrameworkId;
 
-use crate::core::role_usage::Quantities;
 use crate::core::snapshot::Snapshot;
 
 impl Snapshot {
@@ -36,7 +36,7 @@ impl Snapshot {
     }
 }
 
-fn quantities(w: &mut Writer, key: &str, quantities: &Quantities) {
+fn quantities(w: &mut Writer, key: &str, quantities: &Amounts) {
     w.key(key);
     w.object(|w| {
         for (name, milli) in quantities {

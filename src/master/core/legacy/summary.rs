@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::json::Writer;
 use mesita_api::legacy_json::{count, text, texts};
-use mesita_api::v1::{Task, TaskState as State};
+use mesita_api::v1::TaskState as State;
 
 use super::agents::write_slave;
 use super::frameworks::write_head;
 use crate::core::frameworks::Framework;
 use crate::core::snapshot::Snapshot;
-use crate::core::tasks::TaskRecord;
-use crate::core::wire;
+use crate::core::tasks::Task;
 
 /// The states that Mesos counts, in its order.
 const COUNTED: [State; 10] = [
@@ -37,7 +36,7 @@ struct TaskCounts<'a> {
 
 impl<'a> TaskCounts<'a> {
     fn add(&mut self, task: &Task, partner: &'a str) {
-        let state = wire::state_of(task);
+        let state = task.state();
         let counted = COUNTED.iter().position(|counted| *counted == state);
         if let Some(number) = counted.and_then(|at| self.by_state.get_mut(at)) {
             *number += 1;
@@ -55,7 +54,7 @@ impl<'a> TaskCounts<'a> {
 
 /// The tasks of a framework that has not been removed.
 fn tasks_of(framework: &Framework) -> impl Iterator<Item = &Task> {
-    let live = framework.tasks.values().chain(framework.unreachable.values()).map(TaskRecord::message);
+    let live = framework.tasks.values().chain(framework.unreachable.values());
     live.chain(framework.completed.values())
 }
 
@@ -65,7 +64,7 @@ impl Snapshot {
         let mut on_agents: BTreeMap<&str, TaskCounts<'_>> = BTreeMap::new();
         for (id, framework) in &self.frameworks {
             for task in tasks_of(framework) {
-                on_agents.entry(&task.agent_id.value).or_default().add(task, id.as_str());
+                on_agents.entry(task.agent_id.as_str()).or_default().add(task, id.as_str());
             }
         }
         w.object(|w| {
@@ -81,7 +80,7 @@ impl Snapshot {
             w.key("frameworks");
             w.array(&self.frameworks, |w, (id, framework)| {
                 let mut counts = TaskCounts::default();
-                tasks_of(framework).for_each(|task| counts.add(task, &task.agent_id.value));
+                tasks_of(framework).for_each(|task| counts.add(task, task.agent_id.as_str()));
                 w.object(|w| {
                     write_head(w, id, framework, usage.of_framework(id));
                     counts.write(w, "slave_ids");

@@ -60,17 +60,21 @@ impl FrameworkMetrics {
 
 /// The methods that change the number of tasks.
 impl Framework {
-    pub(in crate::core) fn add_task(&mut self, id: TaskId, task: Task) {
+    pub(in crate::core) fn add_task(&mut self, mut task: Task) {
+        if task.resources != self.last_resources {
+            self.last_resources = task.resources;
+        }
+        task.resources = self.last_resources.clone();
         let metrics = Arc::make_mut(&mut self.metrics);
-        metrics.tasks.add(task.wire.state, 1);
-        if let Some(replaced) = self.tasks.insert(id, task) {
-            metrics.tasks.remove(replaced.wire.state);
+        metrics.tasks.add(task.state, 1);
+        if let Some(replaced) = self.tasks.insert(task.id.clone(), task) {
+            metrics.tasks.remove(replaced.state);
         }
     }
 
     pub(in crate::core) fn remove_task(&mut self, id: &TaskId) -> Option<Task> {
         let task = self.tasks.remove(id)?;
-        Arc::make_mut(&mut self.metrics).tasks.remove(task.wire.state);
+        Arc::make_mut(&mut self.metrics).tasks.remove(task.state);
         Some(task)
     }
 
@@ -83,7 +87,7 @@ impl Framework {
     /// Asserts that the number of tasks in each state is right.
     pub(in crate::core) fn check_task_counts(&self) {
         let mut tasks = Counts::default();
-        self.tasks.values().for_each(|task| tasks.add(task.wire.state, 1));
+        self.tasks.values().for_each(|task| tasks.add(task.state, 1));
         assert_eq!(tasks, self.metrics.tasks, "tasks of {:?} by state", self.info.id);
     }
 }

@@ -92,13 +92,13 @@ fn check_cgroups(
     executor: &v1::ExecutorInfo,
     tasks: &[v1::TaskInfo],
 ) -> Result<(), String> {
-    let running = context.framework.tasks.values().filter(|task| {
-        task.charged
-            && task.agent_id == context.offered.agent_id
-            && task.wire.executor_id.as_ref() == Some(&executor.executor_id)
-    });
+    let here = context.agent.tasks.iter().filter(|(framework_id, _)| framework_id == context.framework_id);
+    let here = here.filter_map(|(_, id)| context.framework.tasks.get(id)).filter(|task| task.charged);
+    let running =
+        here.map(Task::definition).filter(|task| task.executor_id.as_ref() == Some(&executor.executor_id));
+    let running: Vec<v1::Task> = running.collect();
     let containers = tasks.iter().map(|task| task.container.as_ref());
-    let containers = containers.chain(running.map(|task| task.wire.container.as_ref()));
+    let containers = containers.chain(running.iter().map(|task| task.container.as_ref()));
     let shared: BTreeSet<bool> = containers.map(task_check::shares_cgroups).collect();
     if shared.len() > 1 {
         return Err("'share_cgroups' must be equal for all tasks of an executor".to_owned());

@@ -36,7 +36,7 @@ use mesita_api::resources::Resources;
 use mesita_api::v1;
 use mesita_api::v1::offer::operation::{LaunchGroup, Type as OperationType};
 use mesita_api::v1::task_status::Reason;
-use mesita_base::id::{AgentId, FrameworkId, Role, TaskId};
+use mesita_base::id::{AgentId, FrameworkId, Role};
 use mesita_base::time::Now;
 pub(super) use unfinished::Operations;
 
@@ -240,10 +240,9 @@ impl Master {
             agent.executors.insert(framework_id, executor);
         }
         for task in launch.tasks {
-            let task_id = TaskId::new(&task.wire.task_id.value);
-            self.monitoring.task_added(&task.wire, effects);
-            framework.add_task(task_id.clone(), task);
-            agent.tasks.insert((framework_id.clone(), task_id));
+            self.monitoring.task_added(framework_id, &task, effects);
+            agent.tasks.insert((framework_id.clone(), task.id.clone()));
+            framework.add_task(task);
         }
         // A disconnected agent never gets this message. When it returns, the master asks it for the missing tasks, and
         // the agent reports that it does not know them.
