@@ -26,6 +26,9 @@ use crate::{compose, config_layers, output, own_log, suggestions};
 /// Runs the program and returns its exit code.
 #[must_use]
 pub fn main() -> ExitCode {
+    if let Some(arguments) = launcher_arguments() {
+        return mesita_agent::containerizer::launcher::main(arguments);
+    }
     let program = routing::program();
     let (words, mut choice) = match routing::route(&program, std::env::args_os().collect()) {
         Route::Compose(call) => return compose::entry::main(call),
@@ -63,6 +66,20 @@ pub fn main() -> ExitCode {
             printer.error(&error);
             error.exit.into()
         }
+    }
+}
+
+/// The arguments of a launcher that an agent starts. It lives as long as the node, and the definitions of all commands
+/// would take most of its memory.
+fn launcher_arguments() -> Option<Vec<String>> {
+    let words: Option<Vec<String>> =
+        std::env::args_os().skip(1).map(|word| word.into_string().ok()).collect();
+    match words?.as_slice() {
+        [command, arguments @ ..] if command == "launcher" => {
+            matches!(arguments.first()?.as_str(), "--die-with-parent" | "--outlive")
+                .then(|| arguments.to_vec())
+        }
+        _ => None,
     }
 }
 
@@ -140,7 +157,7 @@ async fn dispatch(
             show(printer, &cluster::cluster(command, || any_cluster(global), &node).await?)
         }
         Command::Import { command } => Box::pin(import::import(command, &target().await?, printer)).await,
-        Command::Export(arguments) => export::export(&arguments, &target().await?, printer).await,
+        Command::Export(arguments) => Box::pin(export::export(&arguments, global, printer)).await,
         Command::Image(command) => {
             show(printer, &Box::pin(image::image(command, &target().await?, printer)).await?)
         }
