@@ -27,6 +27,7 @@ const PURE: &[&str] = &[
     "api",
     "definitions",
     "compose",
+    "kubernetes",
     "consensus/core",
     "registry/core",
     "master/allocator",

@@ -202,9 +202,9 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: ImportCommand,
     },
-    /// Print the definitions of services as a group in Marathon's JSON.
+    /// Print the definitions of services as a group in Marathon's JSON, or as manifests for Kubernetes.
     ///
-    /// `mesita deploy FILE` accepts the output, and so does Marathon:
+    /// `mesita deploy FILE` accepts the JSON, and so does Marathon:
     /// `mesita export | curl -X PUT -H 'Content-Type: application/json' -d @- http://MARATHON/v2/groups`. Marathon then
     /// removes all other apps of that group. Without arguments, `export` prints the project of this folder, or all
     /// services in a folder without a compose file; `mesita export /` always prints all.

@@ -54,6 +54,7 @@ mod jobs;
 mod joining;
 mod kept_containers;
 mod kills;
+mod kubernetes;
 mod languages;
 mod launcher;
 mod limits;

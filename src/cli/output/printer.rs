@@ -99,6 +99,11 @@ impl Printer {
         matches!(self.format, Format::Json | Format::Jsonl | Format::Yaml)
     }
 
+    /// Whether the user has asked for YAML.
+    pub(crate) fn is_yaml(self) -> bool {
+        self.format == Format::Yaml
+    }
+
     /// Prints a result to stdout.
     ///
     /// # Errors

@@ -1,20 +1,23 @@
-//! `mesita export`: prints the definitions of services as a group in Marathon's JSON.
+//! `mesita export`: prints the definitions of services as a group in Marathon's JSON, or for [`kubernetes`].
 //!
 //! [`chosen`] finds the services that the user names, and [`pruned`] removes everything else from the groups of the
 //! cluster. The labels of mesita stay, so that `mesita deploy` brings every setting back. Marathon ignores them.
 
+mod kubernetes;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, HOST_IP, NETWORKS, RESTART};
 use mesita_definitions::{ids, is_in_group};
-use mesita_deploy::cluster::target::Target;
+use mesita_deploy::project::cluster_search;
 use mesita_deploy::services::client::{MarathonClient, absolute, unknown};
 use mesita_deploy::services::groups::{ListedGroup, ListedService};
 use mesita_deploy::services::state::Service;
 use mesita_deploy::{ClientError, Exit};
 use serde_json::{Map, Value, json};
 
+use crate::options::global::Global;
 use crate::output::Printer;
 
 /// Members of an app that only the cluster sets.
@@ -28,17 +31,49 @@ pub(crate) struct Export {
     /// Services, groups or compose projects.
     #[arg(value_name = "SERVICE|GROUP|PROJECT")]
     names: Vec<String>,
+    /// The system that gets the services.
+    #[arg(long, value_enum, value_name = "SYSTEM", default_value_t = System::Marathon)]
+    to: System,
+    /// For Kubernetes: read compose or Marathon files as `deploy` does, without a cluster. The arguments are then files or
+    /// services.
+    #[arg(long)]
+    from_files: bool,
+    /// For Kubernetes: also print the values of secrets.
+    #[arg(long)]
+    with_secrets: bool,
 }
 
-/// Prints the chosen services as the smallest group that contains them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum System {
+    Marathon,
+    Kubernetes,
+}
+
+/// Prints the chosen services as the smallest group that contains them, or as manifests.
 pub(crate) async fn export(
     arguments: &Export,
-    target: &Target,
+    global: &Global,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
-    let services = MarathonClient::new(target)?;
+    if arguments.to == System::Marathon && (arguments.from_files || arguments.with_secrets) {
+        return Err(ClientError::with(
+            Exit::Usage,
+            "--from-files and --with-secrets are only for Kubernetes",
+        )
+        .hint("add --to kubernetes"));
+    }
+    if arguments.from_files {
+        let input = kubernetes::of_files(&arguments.names, arguments.with_secrets, printer).await?;
+        return kubernetes::print(&input, printer);
+    }
+    let target = Box::pin(cluster_search::of_current_folder(&global.cluster, &printer)).await?;
+    let services = MarathonClient::new(&target)?;
     let list = services.list().await?;
     let chosen = chosen(&list, services.project(), &arguments.names)?;
+    if arguments.to == System::Kubernetes && !chosen.is_empty() {
+        let input = kubernetes::of_cluster(&services, &chosen, arguments.with_secrets).await?;
+        return kubernetes::print(&input, printer);
+    }
     let root = services.groups(false).await?;
     let Some(group) = pruned(&root, &chosen).map(smallest) else {
         return Err(ClientError::with(Exit::NotFound, "there is nothing to export")

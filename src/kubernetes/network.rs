@@ -1,0 +1,263 @@
+//! Ports, the Services for all names of a service, and its Ingress.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::Range;
+
+use mesita_api::discovery::{VIP_PREFIX, Vip};
+use mesita_api::docker::{NetworkEndpoint, Parameter};
+use mesita_api::ingress::labels::{self, BackendPort};
+use mesita_api::service_names::network_names;
+use mesita_definitions::{AppSpec, HostPort, NetworkMode};
+use serde_json::{Value, json};
+
+use crate::draft::{Draft, label, push};
+
+/// The first of the numbers for ports that the cluster used to choose. In a pod's own network, all are free.
+const FIRST_CHOSEN_PORT: u32 = 31_000;
+
+/// The number on which the program listens for the port at this position.
+pub(crate) fn port_number(spec: &AppSpec, index: usize) -> u32 {
+    match spec.ports.get(index).map(|port| (port.container, port.host)) {
+        Some((Some(number @ 1..), _) | (_, HostPort::Fixed(number))) => number,
+        _ => FIRST_CHOSEN_PORT + u32::try_from(index).unwrap_or(0),
+    }
+}
+
+/// Marathon's variables for ports. They name the ports of the pod, because that is where `$HOST` is reached.
+pub(crate) fn port_variables(spec: &AppSpec) -> BTreeMap<String, String> {
+    let numbers: Vec<String> =
+        (0..spec.ports.len()).map(|index| port_number(spec, index).to_string()).collect();
+    let mut variables = BTreeMap::new();
+    for (index, (port, number)) in spec.ports.iter().zip(&numbers).enumerate() {
+        let name = port.name.as_ref().map(|name| name.to_uppercase());
+        let names: Vec<String> = if spec.pod.is_some() {
+            let name = name.unwrap_or_default().replace('-', "_");
+            ["ENDPOINT", "EP_HOST", "EP_CONTAINER"].map(|prefix| format!("{prefix}_{name}")).into()
+        } else {
+            [format!("PORT{index}"), format!("PORT_{number}")]
+                .into_iter()
+                .chain(name.map(|name| format!("PORT_{name}")))
+                .collect()
+        };
+        variables.extend(names.into_iter().map(|name| (name, number.clone())));
+    }
+    if let Some(first) = numbers.first().filter(|_| spec.pod.is_none()) {
+        variables.extend([("PORT".to_owned(), first.clone()), ("PORTS".to_owned(), numbers.join(","))]);
+    }
+    variables
+}
+
+/// The numbers and protocols of the ports at these positions, and of those that only flags or the image name.
+fn listening(draft: &Draft<'_>, positions: Range<usize>) -> BTreeSet<(u32, String)> {
+    let spec = draft.spec;
+    let mut ports = BTreeSet::new();
+    for index in positions {
+        let protocols = spec.ports[index].protocols.names().iter();
+        ports.extend(protocols.map(|protocol| (port_number(spec, index), protocol.to_uppercase())));
+    }
+    let exposed = draft.input.exposed_ports.get(spec.id()).into_iter().flatten();
+    ports.extend(exposed.map(|(number, protocol)| (u32::from(*number), protocol.to_uppercase())));
+    ports.extend(
+        published(spec)
+            .into_iter()
+            .map(|(_, target, protocol, _)| (target, protocol))
+            .filter(|_| spec.pod.is_none()),
+    );
+    ports
+}
+
+/// The ports that clients outside reach: their number there and in the pod, their protocol and their address.
+fn published(spec: &AppSpec) -> Vec<(u32, u32, String, Option<IpAddr>)> {
+    let mut ports = Vec::new();
+    for (index, port) in spec.ports.iter().enumerate() {
+        let HostPort::Fixed(host) = port.host else { continue };
+        let protocols = port.protocols.names().iter();
+        ports.extend(
+            protocols.map(|protocol| (host, port_number(spec, index), protocol.to_uppercase(), port.address)),
+        );
+    }
+    for parameter in spec.parameters() {
+        if let Parameter::Publish(port) | Parameter::PublishInRange(port, _) = parameter {
+            ports.push((port.host.into(), port.container.into(), port.protocol.to_uppercase(), port.address));
+        }
+    }
+    ports
+}
+
+pub(crate) fn container_ports(draft: &Draft<'_>, positions: Range<usize>) -> Value {
+    let mut ports = Value::Null;
+    for (number, protocol) in listening(draft, positions) {
+        push(&mut ports, json!({ "containerPort": number, "protocol": protocol }));
+    }
+    ports
+}
+
+/// Applies a flag about the network. Returns false for all others.
+pub(crate) fn apply(draft: &mut Draft<'_>, parameter: &Parameter) -> bool {
+    let pod = &mut draft.pod;
+    match parameter {
+        Parameter::Publish(_) | Parameter::PublishInRange(..) => {}
+        Parameter::Network(NetworkEndpoint { name, aliases, .. }) => {
+            let plain = NetworkEndpoint {
+                name: name.clone(),
+                aliases: aliases.clone(),
+                ..NetworkEndpoint::default()
+            };
+            if *parameter != Parameter::Network(plain) {
+                draft.omit(format!("its addresses and options in the network {name}"));
+            }
+            if !name.ends_with("_default") {
+                draft.omit(format!("the isolation of the network {name}; write a NetworkPolicy"));
+            }
+        }
+        Parameter::Hostname(name) if label(name) == *name => pod["hostname"] = json!(name),
+        Parameter::AddHost(entry) => {
+            let parts = entry
+                .split_once(':')
+                .and_then(|(name, address)| Some((name, address.parse::<IpAddr>().ok()?)));
+            let Some((name, address)) =
+                parts.filter(|(name, _)| name.split('.').all(|part| label(part) == part))
+            else {
+                return false;
+            };
+            push(&mut pod["hostAliases"], json!({ "ip": address.to_string(), "hostnames": [name] }));
+        }
+        Parameter::DnsSearch(domain) => push(&mut pod["dnsConfig"]["searches"], json!(domain)),
+        _ => return false,
+    }
+    true
+}
+
+fn add_port(ports: &mut Value, number: u32, target: u32, protocol: &str) {
+    let name = format!("{}-{number}", protocol.to_lowercase());
+    if ports.as_array().into_iter().flatten().all(|port| port["name"] != name) {
+        push(ports, json!({ "name": name, "port": number, "targetPort": target, "protocol": protocol }));
+    }
+}
+
+pub(crate) fn add(draft: &mut Draft<'_>) {
+    let (spec, name) = (draft.spec, draft.name.clone());
+    // The host's network is only Marathon's default, but a choice in a compose file.
+    if spec.network == NetworkMode::Host && draft.is_compose() {
+        draft.pod["hostNetwork"] = json!(true);
+        draft.pod["dnsPolicy"] = json!("ClusterFirstWithHostNet");
+    } else if spec.network == NetworkMode::Named {
+        draft.omit("its named networks; it is in the network of all pods");
+    }
+    let mut ports = Value::Null;
+    let routed = add_ingress(draft).into_iter().map(|number| (number, "TCP".to_owned()));
+    for (number, protocol) in listening(draft, 0..spec.ports.len()).into_iter().chain(routed) {
+        add_port(&mut ports, number, number, &protocol);
+    }
+    // A headless Service resolves to the pods, so its name also leads to the ports that no file declares.
+    let headless = json!({ "spec": { "clusterIP": "None", "selector": draft.selector(), "ports": ports } });
+    draft.add("v1", "Service", &name, headless.clone());
+    let own = spec.definition.labels.get(mesita_api::task_labels::SERVICE);
+    let aliases: BTreeSet<String> = network_names(spec.parameters()).into_values().flatten().collect();
+    for alias in aliases.iter().filter(|alias| Some(*alias) != own && alias.to_lowercase() != name) {
+        let wanted = alias.to_lowercase();
+        if label(alias) == wanted
+            && draft.output.name("service", &format!("{name} as {wanted}"), &wanted) == wanted
+        {
+            draft.add("v1", "Service", &wanted, headless.clone());
+        } else {
+            draft.omit(format!(
+                "its second name {alias}, which is taken or no DNS label; clients must use {name}"
+            ));
+        }
+    }
+    add_published(draft);
+}
+
+/// Adds Services for the fixed ports of the host and for virtual addresses.
+fn add_published(draft: &mut Draft<'_>) {
+    let (spec, name) = (draft.spec, draft.name.clone());
+    let mut services: BTreeMap<(String, &str), Value> = BTreeMap::new();
+    for (host, target, protocol, address) in published(spec) {
+        if address.is_some_and(|address| !address.is_unspecified()) {
+            draft.note(format!("port {host} was open on one address only, so it is not published: `kubectl port-forward service/{name} {host}:{target}`"));
+        } else {
+            add_port(
+                services.entry((format!("{name}-public"), "LoadBalancer")).or_default(),
+                host,
+                target,
+                &protocol,
+            );
+        }
+    }
+    for (index, port) in spec.ports.iter().enumerate() {
+        let target = port_number(spec, index);
+        if port.host == HostPort::Any {
+            draft.note(format!(
+                "port {target} has no port on the node any more; clients reach it as {name}:{target}"
+            ));
+        }
+        for (key, value) in port.labels.iter().filter(|(key, _)| !key.starts_with("mesita/")) {
+            match Vip::parse(value).filter(|_| key.starts_with(VIP_PREFIX)) {
+                Some(Vip::Named(_, number)) => {
+                    let ports = services.entry((format!("{name}-vip"), "ClusterIP")).or_default();
+                    port.protocols
+                        .names()
+                        .iter()
+                        .for_each(|one| add_port(ports, number.into(), target, &one.to_uppercase()));
+                    draft.note(format!("the virtual address {value} becomes {name}-vip:{number}"));
+                }
+                _ => draft.omit(format!("the label {key} of port {target}")),
+            }
+        }
+    }
+    for ((wanted, kind), ports) in services {
+        let name = draft.output.name("service", &wanted, &wanted);
+        draft.add(
+            "v1",
+            "Service",
+            &name,
+            json!({ "spec": { "type": kind, "selector": draft.selector(), "ports": ports } }),
+        );
+    }
+}
+
+/// Adds the Ingress, and returns the ports to which it leads.
+fn add_ingress(draft: &mut Draft<'_>) -> Vec<u32> {
+    let (spec, name) = (draft.spec, draft.name.clone());
+    let (mut rules, mut ports) = (Value::Null, Vec::new());
+    for backend in
+        labels::read(spec.definition.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+    {
+        let backend = match backend {
+            Ok(backend) => backend,
+            Err(error) => {
+                draft.omit(format!("the route in {}: {}", error.label, error.problem));
+                continue;
+            }
+        };
+        if backend.is_http2 || backend.proxy_protocol.is_some() || backend.redirects.is_some() {
+            draft.omit(
+                "h2c, the PROXY protocol and redirects, which each ingress controller sets in its own way",
+            );
+        }
+        let number = match backend.port {
+            BackendPort::Index(index) => port_number(spec, index),
+            BackendPort::Number(number) => number.into(),
+        };
+        ports.push(number);
+        let target = json!({ "service": { "name": name, "port": { "number": number } } });
+        let path = |path: &String| json!({ "path": if path.is_empty() { "/" } else { path }, "pathType": "Prefix", "backend": target });
+        for host in &backend.hosts {
+            if host.contains('_') || host.parse::<IpAddr>().is_ok() {
+                draft.omit(format!("the route for {host}, which an Ingress does not take as a host"));
+            } else {
+                push(
+                    &mut rules,
+                    json!({ "host": host, "http": { "paths": backend.paths.iter().map(path).collect::<Value>() } }),
+                );
+            }
+        }
+    }
+    if !rules.is_null() {
+        draft.omit("the certificates of its Ingress; add `tls`");
+        draft.add("networking.k8s.io/v1", "Ingress", &name, json!({ "spec": { "rules": rules } }));
+    }
+    ports
+}

@@ -1,0 +1,235 @@
+//! Chooses the controller of a service, and puts its objects together.
+
+use mesita_api::deploy_policy::{DEPLOY_POLICY, UpdateOrder};
+use mesita_api::jobs::{Missed, Overlap, SCHEDULE, Schedule};
+use mesita_api::kept_container::{HOOKS, KEPT_CONTAINER};
+use mesita_api::marathon::UpgradeStrategy;
+use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART, SERVICE};
+use mesita_definitions::{AppSpec, DependencyCondition, KillSelection, RestartPolicy};
+use serde_json::{Value, json};
+
+use crate::draft::Draft;
+use crate::{Input, container, network, scheduling};
+
+/// The labels of mesita that the conversion reads.
+const CONVERTED_LABELS: [&str; 11] = [
+    PROJECT,
+    SERVICE,
+    RESTART,
+    DEPENDS_ON,
+    HEALTH,
+    NETWORKS,
+    CONTAINER_NAME,
+    DEPLOY_POLICY,
+    SCHEDULE,
+    HOOKS,
+    KEPT_CONTAINER,
+];
+/// How late a CronJob may start that skips missed times, in seconds.
+const LATE_START_SECONDS: u32 = 60;
+
+/// How the pods of a service run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// A Deployment, or a StatefulSet if the instances have claims of their own.
+    Replicas,
+    DaemonSet,
+    Job,
+    CronJob,
+}
+
+impl Kind {
+    pub(crate) fn of(spec: &AppSpec, input: &Input) -> Self {
+        let mut dependencies = input.services.iter().flat_map(|other| &other.depends_on);
+        let is_awaited = dependencies
+            .any(|one| one.app_id == spec.id() && one.condition == DependencyCondition::Completed);
+        let labels = &spec.definition.labels;
+        // `restart: no` is the default of compose files, so most servers have it.
+        let ends = spec.restart != RestartPolicy::Always && !labels.contains_key(SERVICE);
+        match () {
+            () if labels.contains_key(SCHEDULE) => Self::CronJob,
+            () if is_awaited || ends => Self::Job,
+            () if spec.deploy.global => Self::DaemonSet,
+            () => Self::Replicas,
+        }
+    }
+}
+
+pub(crate) fn add(mut draft: Draft<'_>) {
+    let (spec, name) = (draft.spec, draft.name.clone());
+    let kind = Kind::of(spec, draft.input);
+    container::add_all(&mut draft);
+    network::add(&mut draft);
+    scheduling::place(&mut draft);
+    scheduling::await_dependencies(&mut draft);
+    add_settings(&mut draft);
+    if matches!(kind, Kind::Job | Kind::CronJob) {
+        draft.pod["restartPolicy"] = json!("Never");
+    } else if spec.restart != RestartPolicy::Always {
+        draft.note("Kubernetes always restarts it; make it a Job if its program is meant to end");
+    }
+    let annotations = Some(&draft.annotations).filter(|annotations| !annotations.is_empty());
+    let template =
+        json!({ "metadata": { "labels": draft.labels(), "annotations": annotations }, "spec": draft.pod });
+    let (selector, count) = (json!({ "matchLabels": draft.selector() }), spec.instances());
+    let (version, kind, body) = match kind {
+        Kind::CronJob => ("batch/v1", "CronJob", cron_job(&mut draft, &template)),
+        Kind::Job => {
+            let retries = match spec.restart {
+                RestartPolicy::Never => Some(0),
+                RestartPolicy::OnFailure(most) => most,
+                RestartPolicy::Always => None,
+            };
+            let job = json!({ "completions": count, "parallelism": count, "backoffLimit": retries, "template": template });
+            ("batch/v1", "Job", job)
+        }
+        Kind::DaemonSet => ("apps/v1", "DaemonSet", json!({ "selector": selector, "template": template })),
+        Kind::Replicas if draft.claim_templates.is_null() => {
+            let delay =
+                spec.deploy.update.map(|update| update.delay_ms.div_ceil(1_000)).filter(|delay| *delay > 0);
+            let body = json!({
+                "replicas": count, "selector": selector, "strategy": strategy(&draft), "minReadySeconds": delay,
+                "template": template,
+            });
+            ("apps/v1", "Deployment", body)
+        }
+        Kind::Replicas => {
+            let body = json!({
+                "replicas": count, "serviceName": name, "podManagementPolicy": "Parallel", "selector": selector,
+                "template": template, "volumeClaimTemplates": draft.claim_templates,
+            });
+            ("apps/v1", "StatefulSet", body)
+        }
+    };
+    let has_pace =
+        spec.deploy.update.is_some() || spec.definition.upgrade_strategy != UpgradeStrategy::default();
+    if has_pace && kind != "Deployment" {
+        draft.omit(format!("the pace of updates, because it is a {kind}"));
+    }
+    draft.add(version, kind, &name, json!({ "spec": body }));
+}
+
+fn strategy(draft: &Draft<'_>) -> Value {
+    let (spec, upgrade) = (draft.spec, &draft.spec.definition.upgrade_strategy);
+    let rolling = |surge: Value, unavailable: Value| json!({ "rollingUpdate": { "maxSurge": surge, "maxUnavailable": unavailable } });
+    let mut volumes = draft.pod["volumes"].as_array().into_iter().flatten();
+    let is_exclusive = volumes.any(|volume| volume.get("persistentVolumeClaim").is_some())
+        || draft.pod["hostNetwork"] == true;
+    let step = spec
+        .deploy
+        .update
+        .map(|update| if update.parallelism == 0 { json!("100%") } else { json!(update.parallelism) });
+    match (spec.deploy.update.and_then(|update| update.order), step) {
+        (Some(UpdateOrder::StopFirst), Some(step)) => rolling(json!(0), step),
+        (None, _) if is_exclusive => json!({ "type": "Recreate" }),
+        (_, Some(step)) => rolling(step, json!(0)),
+        _ if *upgrade == UpgradeStrategy::default() => Value::Null,
+        _ => {
+            let percent = |share: f64| json!(format!("{:.0}%", share * 100.0));
+            let (surge, unavailable) =
+                (percent(upgrade.maximum_over_capacity), percent(1.0 - upgrade.minimum_health_capacity));
+            // Kubernetes refuses two zeros. Marathon starts one more instance then.
+            rolling(if surge == "0%" && unavailable == "0%" { json!(1) } else { surge }, unavailable)
+        }
+    }
+}
+
+fn cron_job(draft: &mut Draft<'_>, template: &Value) -> Value {
+    let text = draft.spec.definition.labels.get(SCHEDULE).map_or("", String::as_str);
+    let schedule = Schedule::parse(text).map(|(schedule, _)| schedule).unwrap_or_default();
+    let fields: Vec<&str> = schedule.cron.split_whitespace().collect();
+    let (seconds, fields) = fields.split_at(usize::from(fields.len() == 6));
+    if seconds.iter().any(|seconds| *seconds != "0") {
+        draft.omit("the seconds of its schedule");
+    }
+    let mut fields: Vec<String> = fields.iter().map(|field| field.to_ascii_lowercase()).collect();
+    if let Some(weekdays) = fields.get_mut(4) {
+        // Kubernetes has no day 7.
+        let days = weekdays.split(',').map(|day| match day.strip_suffix("-7") {
+            Some(first) => format!("{first}-6,0"),
+            None => if day == "7" { "0" } else { day }.to_owned(),
+        });
+        *weekdays = days.collect::<Vec<_>>().join(",");
+    }
+    let is_special = |field: &String| field.replace("wed", "").contains(['l', 'w', '#', '+']);
+    let is_unknown = fields.is_empty() || [2, 4].iter().filter_map(|at| fields.get(*at)).any(is_special);
+    if is_unknown {
+        draft.omit(format!(
+            "the schedule {:?}; the CronJob is suspended until you write another one",
+            schedule.cron
+        ));
+    }
+    if schedule.retry_delay.is_some() {
+        draft.omit("the delay of retries");
+    }
+    let concurrency = match schedule.overlap {
+        Overlap::Skip | Overlap::Queue => "Forbid",
+        Overlap::Replace => "Replace",
+        Overlap::Allow => "Allow",
+    };
+    let mut template = template.clone();
+    template["spec"]["activeDeadlineSeconds"] =
+        json!(schedule.timeout.map(|timeout| timeout.0.as_secs().max(1)));
+    json!({
+        "schedule": if is_unknown { "@yearly".to_owned() } else { fields.join(" ") },
+        "suspend": is_unknown.then_some(true),
+        "timeZone": schedule.zone(),
+        "concurrencyPolicy": concurrency,
+        "startingDeadlineSeconds": (schedule.missed == Missed::Skip).then_some(LATE_START_SECONDS),
+        "jobTemplate": { "spec": { "backoffLimit": schedule.retries, "template": template } },
+    })
+}
+
+/// Keeps a label of the user as an annotation of the pods, whose values may be any text.
+pub(crate) fn annotate(draft: &mut Draft<'_>, key: &str, value: &str) {
+    let is_edge = |letter: char| letter.is_ascii_alphanumeric();
+    let is_name = |name: &str, others: &str| {
+        name.len() <= 63
+            && name.starts_with(is_edge)
+            && name.ends_with(is_edge)
+            && name.chars().all(|letter| is_edge(letter) || others.contains(letter))
+    };
+    let (prefix, name) = key.split_once('/').unwrap_or(("none", key));
+    if prefix != "mesita" && prefix.split('.').all(|part| is_name(part, "-")) && is_name(name, "-_.") {
+        draft.annotations.insert(key.to_owned(), value.to_owned());
+    } else if key != "mesita/files-changed-at" {
+        draft.omit(format!("the label {key}"));
+    }
+}
+
+/// Adds the labels and the grace period, and notes the settings of the scheduler that have no counterpart.
+fn add_settings(draft: &mut Draft<'_>) {
+    let (spec, app) = (draft.spec, &draft.spec.definition);
+    for (key, value) in app.labels.iter().filter(|(key, _)| !CONVERTED_LABELS.contains(&key.as_str())) {
+        annotate(draft, key, value);
+    }
+    if let Some(seconds) = app
+        .task_kill_grace_period_seconds
+        .filter(|_| draft.pod.get("terminationGracePeriodSeconds").is_none())
+    {
+        draft.pod["terminationGracePeriodSeconds"] = json!(container::whole(seconds));
+    }
+    let policy = &spec.deploy;
+    let has_backoff =
+        (app.backoff_seconds, app.backoff_factor, app.max_launch_delay_seconds) != (1.0, 1.15, 300.0);
+    let has_limits =
+        policy.restart_delay_ms.or(policy.restart_window_ms).is_some() || policy.max_restarts.is_some();
+    for (is_set, setting) in [
+        (has_backoff || has_limits, "the delay and the limits of restarts"),
+        (policy.rollback.is_some(), "rollback_config"),
+        (app.custom_executor().is_some(), "the executor"),
+        (
+            app.role != "*" && !draft.is_compose() || !app.accepted_resource_roles.is_empty(),
+            "its role and reservations",
+        ),
+        (spec.kill_selection == KillSelection::OldestFirst, "killSelection"),
+        (
+            app.unreachable_strategy != Default::default() && spec.persistent_volumes.is_empty(),
+            "unreachableStrategy",
+        ),
+    ] {
+        if is_set {
+            draft.omit(setting);
+        }
+    }
+}
