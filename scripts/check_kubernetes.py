@@ -181,10 +181,8 @@ def check(path: Path, namespace: str) -> int:
     space = json.dumps({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}})
     run("kubectl", "apply", "--validate=strict", "-n", namespace, "-f", "-", text=f"---\n{space}\n{manifests}")
     config = {} if files else json.loads(run(MESITA, "compose", "config", "--format", "json", folder=folder))
-    services = {
-        name: one for name, one in config.get("services", {}).items() if "schedule" not in one.get("x-mesita", {})
-    }
-    kinds = "pods,services,configmaps,persistentvolumeclaims,deployments,statefulsets,jobs"
+    services = config.get("services", {})
+    kinds = "pods,services,configmaps,persistentvolumeclaims,deployments,statefulsets,jobs,cronjobs"
     objects: list[Json] = []
 
     def pods() -> list[Json]:
@@ -192,7 +190,9 @@ def check(path: Path, namespace: str) -> int:
 
     def have_all_pods() -> None:
         objects[:] = json.loads(run("kubectl", "get", kinds, "-n", namespace, "-o", "json"))["items"]
-        wanted = sum(one.get("scale", one.get("deploy", {}).get("replicas", 1)) for one in services.values())
+        scheduled = [one["metadata"]["name"] for one in objects if one["kind"] == "CronJob"]
+        running = [one for name, one in services.items() if label(name) not in scheduled]
+        wanted = sum(one.get("scale", one.get("deploy", {}).get("replicas", 1)) for one in running)
         if files:
             wanted = sum(
                 one.get("spec", {}).get("replicas", 0) + one.get("spec", {}).get("completions", 0) for one in objects
