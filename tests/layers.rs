@@ -324,7 +324,9 @@ fn only_the_linux_module_knows_linux() {
     // The compiler finds Linux's calls in `scripts/check-portable.sh`. It does not find these.
     let banned = ["\"/proc/", "\"/sys/", "\"/dev/shm", "target_os", "os::linux"];
     let mut wrong = Vec::new();
-    for source in sources().iter().filter(|source| !is_below(&source.module, "os/linux")) {
+    // The paths in manifests are those of containers, on whichever system the export runs.
+    let is_allowed = |module: &str| is_below(module, "os/linux") || is_below(module, "kubernetes/volumes");
+    for source in sources().iter().filter(|source| !is_allowed(&source.module)) {
         let lines = source.lines.iter().filter(|(_, text)| banned.iter().any(|name| text.contains(name)));
         wrong.extend(lines.map(|(line, text)| format!("{}:{line}: {}", source.path, text.trim())));
     }
