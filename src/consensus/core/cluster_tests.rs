@@ -337,6 +337,32 @@ fn the_leader_ends_and_the_next_in_turn_leads_at_once() {
 }
 
 #[test]
+fn followers_that_split_the_votes_try_again_before_the_election_timeout() {
+    let mut cluster = Cluster::new(&[1, 2, 3], 3);
+    let leader = cluster.elect();
+    cluster.settle();
+    cluster.crash(leader);
+    let others: Vec<u64> = [1, 2, 3].into_iter().filter(|id| *id != leader).collect();
+    let ring = |cluster: &mut Cluster, id: u64| {
+        let alarm = cluster.nodes.get_mut(&id).and_then(|node| node.alarm.take()).expect("an alarm is set");
+        cluster.handle(id, vec![Input::Alarm { alarm }]);
+    };
+    for id in &others {
+        cluster.handle(*id, vec![Input::Broken { peer: leader, round_trip: Duration::from_micros(300) }]);
+    }
+    // Busy machines take their turns at the same time.
+    others.iter().for_each(|id| ring(&mut cluster, *id));
+    cluster.settle();
+    assert_eq!(cluster.leader(), None);
+    ring(&mut cluster, others[1]);
+    cluster.settle();
+    assert_eq!(cluster.leader(), Some(others[1]), "without a single tick");
+    ring(&mut cluster, others[0]);
+    cluster.settle();
+    assert_eq!((cluster.leader(), cluster.nodes[&others[0]].alarm), (Some(others[1]), None));
+}
+
+#[test]
 fn a_network_failure_at_one_follower_does_not_depose_the_leader() {
     let mut cluster = Cluster::new(&[1, 2, 3], 4);
     let leader = cluster.elect();

@@ -67,8 +67,8 @@ pub struct Consensus {
     pub(super) snapshot_transfers: BTreeMap<u64, u64>,
     /// Number of the newest [`Effect::Wake`]; the core ignores older alarms.
     pub(super) alarm: u64,
-    /// Tick at which a broken connection last made this member plan an early election.
-    pub(super) early_election_at: Option<u64>,
+    /// The election that a broken connection last made this member plan.
+    pub(super) early_election: Option<super::election::EarlyElection>,
     /// The election timeout in ticks, and the term and role for which it was drawn.
     pub(super) drawn: Option<((u64, StateRole), usize)>,
     /// Pending proposals, in order of index.
@@ -128,7 +128,7 @@ impl Consensus {
             ticks: 0,
             snapshot_transfers: BTreeMap::new(),
             alarm: 0,
-            early_election_at: None,
+            early_election: None,
             drawn: None,
             waiting: VecDeque::new(),
             deferred: VecDeque::new(),
@@ -181,7 +181,7 @@ impl Consensus {
                 Input::Unreachable { to } => self.node.report_unreachable(to),
                 Input::SnapshotSent { to, arrived } => self.snapshot_sent(to, arrived),
                 Input::Broken { peer, round_trip } => self.on_connection_broken(peer, round_trip, effects),
-                Input::Alarm { alarm } => self.on_alarm(alarm)?,
+                Input::Alarm { alarm } => self.on_alarm(alarm, effects)?,
                 Input::Campaign => self.campaign()?,
                 Input::Members(desired_voters) => {
                     self.desired_voters = desired_voters;

@@ -5,6 +5,8 @@
 //! would split the votes. So each follower waits for its turn: `rank × 2 × round trip`, ranked by Raft id. All
 //! followers forget the leader immediately, because a follower that knows a leader rejects every candidate for an
 //! election timeout. A follower that still hears the leader keeps it, so a partial network failure deposes no leader.
+//!
+//! On busy machines the turns can still collide. A candidate that has not won then tries again after a short random time.
 
 use std::time::Duration;
 
@@ -17,6 +19,22 @@ use super::io::{Effect, Fault, Role};
 const MIN_ROUND_TRIP: Duration = Duration::from_millis(1);
 /// Upper bound of the round trip: with a longer one, the last follower would wait longer than the election timeout.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(100);
+
+/// A candidate first tries again after one to two times this pause, which doubles each time. An election needs two round
+/// trips and two writes to disk, and a new attempt cancels it.
+const RETRY_PAUSE: Duration = Duration::from_millis(40);
+/// After this many further attempts, a candidate waits for the election timeout.
+const MAX_RETRIES: u32 = 3;
+
+/// An election that follows a broken connection.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EarlyElection {
+    /// The tick at which the connection broke.
+    tick: u64,
+    round_trip: Duration,
+    /// The campaigns so far.
+    attempts: u32,
+}
 
 /// The leader considers the transfer of a snapshot failed after this many ticks.
 const SNAPSHOT_TRANSFER_TIMEOUT_TICKS: u64 = 600;
@@ -73,7 +91,7 @@ impl Consensus {
         let term = raft.term;
         raft.become_follower(term, INVALID_ID);
         let timeout = u64::try_from(raft.election_timeout()).unwrap_or(u64::MAX);
-        let has_planned = self.early_election_at.is_some_and(|at| self.ticks < at + timeout);
+        let has_planned = self.early_election.is_some_and(|early| self.ticks < early.tick + timeout);
         if has_planned || !self.is_voter() {
             return;
         }
@@ -82,16 +100,29 @@ impl Consensus {
         let rank = voters.iter().filter(|&voter| voter != peer && voter < id).count();
         let round_trip = round_trip.clamp(MIN_ROUND_TRIP, MAX_ROUND_TRIP);
         let turn = round_trip * 2 * u32::try_from(rank).unwrap_or(u32::MAX);
-        let jitter = self.rng.below(u64::try_from(round_trip.as_micros()).unwrap_or(0));
-        self.early_election_at = Some(self.ticks);
-        self.alarm += 1;
-        effects.push(Effect::Wake { alarm: self.alarm, after: turn + Duration::from_micros(jitter) });
+        self.early_election = Some(EarlyElection { tick: self.ticks, round_trip, attempts: 0 });
+        self.set_alarm(turn, round_trip, effects);
     }
 
-    /// Starts the planned election, unless this member knows a leader again.
-    pub(super) fn on_alarm(&mut self, alarm: u64) -> Result<(), Fault> {
-        if alarm == self.alarm {
+    fn set_alarm(&mut self, after: Duration, max_jitter: Duration, effects: &mut Vec<Effect>) {
+        let jitter = self.rng.below(u64::try_from(max_jitter.as_micros()).unwrap_or(0));
+        self.alarm += 1;
+        effects.push(Effect::Wake { alarm: self.alarm, after: after + Duration::from_micros(jitter) });
+    }
+
+    /// Starts the planned election, or repeats one that this member has neither won nor lost.
+    pub(super) fn on_alarm(&mut self, alarm: u64, effects: &mut Vec<Effect>) -> Result<(), Fault> {
+        let Some(early) = self.early_election.filter(|_| alarm == self.alarm) else { return Ok(()) };
+        let is_candidate = |state| matches!(state, StateRole::PreCandidate | StateRole::Candidate);
+        if early.attempts == 0 {
             self.campaign()?;
+        } else if is_candidate(self.node.raft.state) && self.is_voter() && !self.is_installing() {
+            self.node.campaign()?;
+        }
+        if is_candidate(self.node.raft.state) && early.attempts < MAX_RETRIES {
+            self.early_election = Some(EarlyElection { attempts: early.attempts + 1, ..early });
+            let pause = RETRY_PAUSE.max(early.round_trip * 4) * (1 << early.attempts);
+            self.set_alarm(pause, pause, effects);
         }
         Ok(())
     }
