@@ -11,6 +11,10 @@ use super::frameworks::Framework;
 use super::quota::QuotaBound;
 use super::state::{Allocator, Grant};
 
+/// Agents take their turns in random order, but this many with neighbouring ids stay together, so that the processor's
+/// cache has the way to them.
+const SHUFFLED_GROUP_SIZE: usize = 64;
+
 /// Why the allocator offers a framework no resources of an agent in a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NoOfferReason {
@@ -43,16 +47,18 @@ impl Allocator {
         self.expire(now);
         self.offer_deferred(now);
         let mut agents: Vec<AgentId> = std::mem::take(&mut self.dirty).into_iter().collect();
-        self.rng.shuffle(&mut agents);
-        if !agents.is_empty() {
+        let mut groups: Vec<&mut [AgentId]> = agents.chunks_mut(SHUFFLED_GROUP_SIZE).collect();
+        self.rng.shuffle(&mut groups);
+        groups.iter_mut().for_each(|group| self.rng.shuffle(group));
+        if !groups.is_empty() {
             self.sums.count_allocation();
         }
-        if !agents.is_empty() || self.withheld.is_due() {
+        if !groups.is_empty() || self.withheld.is_due() {
             self.roles.reorder();
         }
         let mut grants = Vec::new();
-        for agent_id in agents {
-            self.allocate_agent(&agent_id, &mut grants);
+        for agent_id in groups.into_iter().flatten() {
+            self.allocate_agent(agent_id, &mut grants);
         }
         self.offer_withheld(&mut grants);
         grants
