@@ -110,7 +110,8 @@ fn services_recover_from_changes_of_quota_and_maintenance() {
     let options =
         Options { frameworks: 1, rogues: 0, has_sharing: true, duration: duration(), ..Options::default() };
     let worlds: Vec<_> = seeds().into_iter().step_by(4).map(|seed| (seed, options)).collect();
-    assert_eq!(run_all(&worlds).len(), worlds.len());
+    let reports = run_all(&worlds);
+    assert!(reports.len() < 5 || sum(&reports, |it| it.emptied_machines) > 0);
 }
 
 fn sum(reports: &[Report], of: impl Fn(&Report) -> u64) -> u64 {

@@ -112,6 +112,7 @@ impl World {
         let Some(node) = self.leader() else { return };
         let Some(process) = self.masters[&node].process.as_ref() else { return };
         self.checker.check_gone_agents(process.applied, &process.state);
+        self.emptied_machines += u64::from(process.has_emptied_machine());
         let unexplained = process.unexplained_service(self.now);
         self.checker
             .problems

@@ -1,4 +1,5 @@
-//! An operator changes quota, weights and the maintenance schedule at random, and removes them when the faults end.
+//! An operator changes quota, weights and the maintenance schedule at random, takes machines down and up, and removes all
+//! that when the faults end.
 
 use mesita_api::quota::Quota;
 use mesita_api::v1::master::{Call, call};
@@ -19,6 +20,12 @@ fn schedule(windows: Vec<maintenance::Window>) -> Call {
     Call { update_maintenance_schedule: Some(update), ..call_of(call::Type::UpdateMaintenanceSchedule) }
 }
 
+/// The machines of the schedule.
+fn scheduled(process: &Process) -> Vec<v1::MachineId> {
+    let windows = &process.state.maintenance().schedule().windows;
+    windows.iter().flat_map(|window| window.machine_ids.clone()).collect()
+}
+
 impl World {
     /// The operator makes one change at the leader.
     pub(super) fn change_sharing(&mut self, host: usize, draw: u64) {
@@ -26,15 +33,7 @@ impl World {
         let [kind, role, guarantee, more, ..] = (draw >> 16).to_le_bytes();
         let role = ROLES[usize::from(role % 2)];
         let call = match kind % 4 {
-            0 => {
-                self.checker.offers.has_maintenance = true;
-                let machine_ids =
-                    vec![v1::MachineId { hostname: Some(self.agents[host].machine.hostname()), ip: None }];
-                schedule(vec![maintenance::Window {
-                    machine_ids,
-                    unavailability: v1::Unavailability::default(),
-                }])
-            }
+            0 => return self.change_maintenance(node, host, more % 2 == 0),
             1 => {
                 let weight_infos =
                     vec![v1::WeightInfo { weight: f64::from(more) + 1.0, role: Some(role.to_owned()) }];
@@ -54,9 +53,46 @@ impl World {
         };
         self.with(node, |process, _| process.operator_says(call));
     }
+
+    /// The operator brings a machine up if it is down. Otherwise they schedule one, and perhaps take it down at once.
+    fn change_maintenance(&mut self, node: u64, host: usize, goes_down: bool) {
+        self.checker.offers.has_maintenance = true;
+        if goes_down {
+            self.checker.lost_agent(self.now);
+        }
+        let machines = vec![v1::MachineId { hostname: Some(self.agents[host].machine.hostname()), ip: None }];
+        self.with(node, |process, _| {
+            if process.stop_maintenance() {
+                return;
+            }
+            let window = maintenance::Window { machine_ids: machines.clone(), ..Default::default() };
+            process.operator_says(schedule(vec![window]));
+            if goes_down {
+                let start_maintenance = Some(call::StartMaintenance { machines });
+                process.operator_says(Call { start_maintenance, ..call_of(call::Type::StartMaintenance) });
+            }
+        });
+    }
 }
 
 impl Process {
+    /// Whether a machine is down, and the registry has no agent on it.
+    pub(super) fn has_emptied_machine(&self) -> bool {
+        let maintenance = self.state.maintenance();
+        !maintenance.down().is_empty()
+            && !self.state.agents().any(|(_, agent)| maintenance.is_down(&agent.info))
+    }
+
+    /// Brings the machine up that is down. Returns whether there is one.
+    fn stop_maintenance(&mut self) -> bool {
+        let is_down = !self.state.maintenance().down().is_empty();
+        if is_down {
+            let stop_maintenance = Some(call::StopMaintenance { machines: scheduled(self) });
+            self.operator_says(Call { stop_maintenance, ..call_of(call::Type::StopMaintenance) });
+        }
+        is_down
+    }
+
     /// Removes all quota and the schedule, so that every service can reach its desired state.
     pub(super) fn end_sharing(&mut self) {
         for role in self.state.sharing().quotas.keys().map(ToString::to_string).collect::<Vec<_>>() {
@@ -65,7 +101,7 @@ impl Process {
                 ..call_of(call::Type::RemoveQuota)
             });
         }
-        if !self.state.maintenance().schedule().windows.is_empty() {
+        if !self.stop_maintenance() && !scheduled(self).is_empty() {
             self.operator_says(schedule(Vec::new()));
         }
     }

@@ -119,6 +119,8 @@ pub struct Report {
     pub job_tasks: u64,
     /// Drains that have finished.
     pub drains: u64,
+    /// How often the operator has found a machine down for maintenance, and its agent removed.
+    pub emptied_machines: u64,
     /// Custom executors that were launched.
     pub executors: u64,
     /// Messages that a scheduler sent to an executor, and that the executor sent back.
@@ -325,6 +327,8 @@ pub(super) struct World {
     pub(super) checker: Checker,
     pub(super) clients: Clients,
     pub(super) drains: Drains,
+    /// As in [`Report`].
+    pub(super) emptied_machines: u64,
     /// Agents that operators want to mark gone.
     pub(super) gone: BTreeSet<AgentId>,
     /// Machines that stay broken when the faults end.
@@ -385,6 +389,7 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 rollbacks: world.checker.project.rollbacks,
                 job_tasks: world.checker.project.job_tasks(),
                 drains: world.drains.finished,
+                emptied_machines: world.emptied_machines,
                 executors: world.checker.executors(),
                 messages: world.frameworks.iter().map(|framework| framework.answers).sum(),
             });
@@ -424,6 +429,7 @@ impl World {
             checker: Checker::default(),
             clients: Clients::default(),
             drains: Drains::default(),
+            emptied_machines: 0,
             gone: BTreeSet::new(),
             broken: BTreeSet::new(),
             dead: BTreeSet::new(),
