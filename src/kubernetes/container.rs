@@ -265,6 +265,11 @@ fn set_probes(draft: &Draft<'_>, container: &mut Value, check: &HealthCheckSpec)
     };
     probe["periodSeconds"] = json!(seconds(check.interval));
     probe["timeoutSeconds"] = json!(seconds(check.timeout));
+    if !matches!(check.probe, HealthProbe::FrameworkHttp(_) | HealthProbe::FrameworkTcp)
+        && !check.delay.is_zero()
+    {
+        probe["initialDelaySeconds"] = json!(seconds(check.delay));
+    }
     let mut set = |key: &str, failures: i64| {
         container[key] = probe.clone();
         container[key]["failureThreshold"] = json!(failures.max(1));

@@ -124,7 +124,11 @@ pub(crate) fn apply(draft: &mut Draft<'_>, container: &mut Value, parameter: &Pa
         }
         Parameter::Mount(Mount { target, source, read_only }) => {
             let source = match source {
-                MountSource::Tmpfs { size, .. } => memory(target, size.map(|size| size.to_string())),
+                MountSource::Tmpfs { size, mode } => {
+                    let source = memory(target, size.map(|size| size.to_string()));
+                    mode.iter().for_each(|mode| draft.omit(format!("the mode {mode:o} of {target}")));
+                    source
+                }
                 MountSource::Image { .. } => return false,
                 MountSource::Volume { name: None, .. } => {
                     volume(draft, target, "scratch", "emptyDir", json!({}))

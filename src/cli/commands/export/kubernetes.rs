@@ -168,6 +168,9 @@ async fn add_project(
         ports.extend(of_image.map(|port| (port.container_port, port.protocol.name().to_owned())));
         input.exposed_ports.insert(apps::app_id(&project.name, name), ports);
     }
+    if mapped.files.iter().any(|file| file.uid.is_some() || file.gid.is_some()) {
+        printer.warning("the owners of configs and secrets are not exported: their files belong to root");
+    }
     for file in mapped.files {
         let content = File { content: file.content.into_bytes(), is_executable: file.mode & 0o111 != 0 };
         input.paths.insert(file.path.to_string_lossy().into_owned(), ProjectPath::File(content));
