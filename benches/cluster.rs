@@ -6,16 +6,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use mesita::api::v1::TaskState;
-use serde_json::Value;
 
+#[path = "support/dev.rs"]
+mod dev;
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
+use dev::Dev;
 use support::framework::Framework;
 use support::process::usage;
 use support::{header, median, now, row, runtime};
@@ -30,44 +31,6 @@ const BULK: (usize, usize) = (2_000, 250);
 const TRUE: &str = "/bin/true";
 /// How long the idle cluster is measured.
 const IDLE: Duration = Duration::from_secs(5);
-
-/// A `mesita dev` that is killed when dropped.
-struct Dev {
-    child: Child,
-    master: String,
-}
-
-impl Dev {
-    fn start() -> Self {
-        let free = "127.0.0.1:0";
-        let mut child = Command::new(env!("CARGO_BIN_EXE_mesita"))
-            .args(["dev", "--json", "--master-addr", free, "--agent-addr", free, "--marathon-addr", free])
-            .args(["--agent-resources", "cpus:100000;mem:1000000;disk:1000000;ports:[31000-31099]"])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
-        let ready: Value = serde_json::from_str(&line).unwrap();
-        Self { child, master: ready["masters"][0].as_str().unwrap().to_owned() }
-    }
-
-    /// User and system time so far, in clock ticks of 10 ms, and resident size in KiB. Both include all descendants.
-    fn usage(&self) -> (u64, u64) {
-        let own = std::fs::read_to_string(format!("/proc/{}/task/{0}/children", self.child.id())).unwrap();
-        let pids = own.split_whitespace().filter_map(|pid| pid.parse().ok()).chain([self.child.id()]);
-        pids.map(usage).fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // Use SIGTERM, so that the node also ends its launcher and removes its temporary directory.
-        let _ = Command::new("kill").arg(self.child.id().to_string()).status();
-        let _ = self.child.wait();
-    }
-}
 
 /// Measures the time to start a program and wait for its end.
 fn spawns(program: &str, argument: Option<&str>, count: usize) -> Vec<Duration> {
@@ -113,12 +76,11 @@ async fn idle() {
     let dev = Dev::start();
     let mut framework = Framework::subscribe(&dev.master, None).await.unwrap();
     framework.offer().await;
-    let before = dev.usage().0;
+    let ticks = || dev.processes().into_iter().map(|pid| usage(pid).0).sum::<u64>();
+    let before = ticks();
     tokio::time::sleep(IDLE).await;
-    let (after, kib) = dev.usage();
     #[expect(clippy::cast_precision_loss, reason = "small numbers")]
-    let (share, mib) = ((after - before) as f64 / (IDLE.as_secs_f64() * 100.0), kib as f64 / 1_024.0);
-    row("idle: resident, with the launcher", "", &format!("{mib:.1} MiB"), "", "≤ 15 MiB");
+    let share = (ticks() - before) as f64 / (IDLE.as_secs_f64() * 100.0);
     row("idle: share of a core", "", &format!("{:.2} %", share * 100.0), "", "≤ 0.05 %");
 }
 

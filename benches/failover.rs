@@ -1,17 +1,15 @@
 //! Measures the loss of a leader: the time until a change is committed, until a framework has an offer, and until all
-//! agents are back. This is done with three real nodes, with three etcd members, and with many simulated tasks.
+//! agents are back. This is done with three real nodes, and with three etcd members.
 //!
-//! `scripts/bench.sh` runs it. This is not a test. `MESITA_BENCH_LARGE=1` adds 100,000 tasks.
+//! `scripts/bench.sh` runs it. This is not a test.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use mesita::Cluster;
-use mesita::api::v1::{FrameworkId, TaskState};
+use mesita::api::v1::FrameworkId;
 use mesita::client::http::Reply;
-use mesita::cluster::Executor;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -30,9 +28,6 @@ use support::{header, now, quantile, row, runtime, until};
 const ROUNDS: usize = 10;
 /// After this time without an answer, a client asks another master.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
-/// Simulated agents, and tasks of one ACCEPT.
-const AGENTS: usize = 10;
-const CHUNK: usize = 250;
 /// The figure of Apache Mesos.
 const MESOS: &str = "Apache Mesos, killed: offers after 10.0 s";
 const TARGET: &str = "≤ 2 s (2× the election timeout)";
@@ -87,14 +82,6 @@ impl Masters {
         self.operator("GET_AGENTS", |answer| {
             let agents = answer["get_agents"]["agents"].as_array();
             agents.is_some_and(|agents| agents.iter().filter(|one| one["active"] == true).count() == count)
-        })
-        .await;
-    }
-
-    /// Waits until the master knows this many tasks.
-    async fn tasks(&self, count: usize) {
-        self.operator("GET_TASKS", |answer| {
-            answer["get_tasks"]["tasks"].as_array().is_some_and(|tasks| tasks.len() == count)
         })
         .await;
     }
@@ -219,61 +206,6 @@ async fn etcd(parent: &Path) {
     row("etcd, leader killed (kill -9), until a put succeeds", "", &spread(&mut times), "", "");
 }
 
-/// Kills the leader of three masters in this process while this many tasks run. Returns the time until a change is
-/// committed, and until all agents are back with all tasks.
-async fn tasks(count: usize) -> [Duration; 2] {
-    let cluster = Cluster::builder().masters(3).agents(AGENTS).executor(Executor::Fake);
-    let cluster = cluster.agent_resources("cpus:100000;mem:10000000;disk:100000").start().await.unwrap();
-    let urls = cluster.master_urls();
-    let mut framework = Masters(urls.clone()).subscribe(None).await;
-    let mut running = 0;
-    for first in (0..count).step_by(CHUNK) {
-        framework.launch("sleep", first..(first + CHUNK).min(count)).await;
-        while framework.offers.is_empty() && running < count {
-            let status = framework.next().await;
-            running += usize::from(status.is_some_and(|status| status.state() == TaskState::TaskRunning));
-        }
-    }
-    framework.until(TaskState::TaskRunning, count - running).await;
-    framework.acknowledged().await;
-    let leader = until("a leader", async || cluster.leader().await).await;
-    let left = urls.into_iter().enumerate().filter(|(number, _)| *number != leader);
-    let left = Masters(left.map(|(_, url)| url).collect());
-    let start = now();
-    cluster.kill_master(leader).await.unwrap();
-    let back = async {
-        left.agents(AGENTS).await;
-        left.tasks(count).await;
-    };
-    let (commit, back) = tokio::join!(timed(start, left.commit("/bench")), timed(start, back));
-    cluster.shutdown().await.unwrap();
-    [commit, back]
-}
-
-async fn many_tasks() {
-    let is_large = std::env::var_os("MESITA_BENCH_LARGE").is_some();
-    let counts: &[usize] = if is_large { &[1_000, 10_000, 100_000] } else { &[1_000, 10_000] };
-    let mut last: Option<[Duration; 2]> = None;
-    for count in counts {
-        let took = tasks(*count).await;
-        for (number, what) in
-            ["a change is committed", "all agents are back with all tasks"].iter().enumerate()
-        {
-            let ratio = last.map(|last| took[number].as_secs_f64() / last[number].as_secs_f64());
-            row(
-                &format!(
-                    "leader of three in one process killed, {count} tasks on {AGENTS} agents, until {what}"
-                ),
-                "",
-                &format!("{:.0} ms", took[number].as_secs_f64() * 1_000.0),
-                &ratio.map(|ratio| format!("{ratio:.1}× of a tenth of the tasks")).unwrap_or_default(),
-                "1M tasks ≤ 1.5× 10k",
-            );
-        }
-        last = Some(took);
-    }
-}
-
 fn main() {
     // `cargo test --benches` only checks that the benchmark builds.
     if std::env::args().any(|argument| argument == "--test") {
@@ -285,6 +217,5 @@ fn main() {
         nodes(target, Signal::SIGKILL).await;
         nodes(target, Signal::SIGSTOP).await;
         etcd(target).await;
-        many_tasks().await;
     });
 }

@@ -26,6 +26,13 @@ pub(crate) fn usage(pid: u32) -> (u64, u64) {
     (field(11) + field(12), field(21) * 4)
 }
 
+/// The proportional set size of a process in KiB: each page counts once, divided among the processes that share it.
+pub(crate) fn proportional_size(pid: u32) -> f64 {
+    let sums = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
+    let size = sums.lines().find_map(|line| line.strip_prefix("Pss:")?.strip_suffix("kB"));
+    size.unwrap().trim().parse().unwrap()
+}
+
 /// User and system time of this process so far.
 pub(crate) fn own_cpu_time() -> Duration {
     Duration::from_millis(10 * usage(std::process::id()).0)

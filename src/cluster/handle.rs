@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
 use std::time::Duration;
 
 use mesita_api::config::NodeConfig;
-use mesita_api::interfaces::{DirectoryApi, MarathonApi, OperatorApi, SchedulerApi};
+use mesita_api::interfaces::{DirectoryApi, MarathonApi, MasterConnector, OperatorApi, SchedulerApi};
 use mesita_api::marathon::{Mode, Request};
 use mesita_base::future::BoxFuture;
 use mesita_node::{Addresses, BoundListeners, Failure, FaultInjector, Node, Part};
@@ -145,6 +145,12 @@ impl Cluster {
             Ok(_) => Ok(()),
             Err(refusal) => Err(ClusterError::Invalid(format!("the service was refused: {refusal}"))),
         }
+    }
+
+    /// Connects agents that exist only as messages, for `benches/scale`.
+    #[doc(hidden)]
+    pub async fn connector(&self) -> Result<Arc<dyn MasterConnector>, ClusterError> {
+        self.ask(|node| Box::pin(async { node.connector() })).await
     }
 
     /// Calls `ask` with the node, on the cluster's thread, and returns the result.

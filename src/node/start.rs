@@ -371,6 +371,11 @@ impl Node {
         Arc::new(self.leading.clone())
     }
 
+    /// Connects further agents to the leading master of this node, without a socket.
+    pub fn connector(&self) -> Arc<dyn mesita_api::interfaces::MasterConnector> {
+        Arc::new(self.leading.clone())
+    }
+
     /// What runs in the cluster: which tasks answer under which names, and where.
     #[must_use]
     pub fn directory(&self) -> Arc<dyn DirectoryApi> {

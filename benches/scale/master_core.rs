@@ -1,11 +1,10 @@
-//! Measures the master's core at the size of a data center. Agents and frameworks exist only as messages, and the registry
-//! commits at once, so the figures contain neither sockets nor Raft.
+//! The master's core alone, on one thread. The registry commits at once.
 //!
-//! `scripts/bench.sh` runs it. `MESITA_BENCH_AGENTS` sets the number of agents; the default needs 7 GB. This is not a test.
-
-#![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
+//! The measurements free none of their state. The next one would reuse that memory, so that it seemed smaller, and be
+//! slowed by its scattered pieces.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::forget;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,27 +17,17 @@ use mesita::base::time::{Mono, Now};
 use mesita::master::allocator::{self, Allocator, FrameworkSpec};
 use mesita::master::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
 use mesita::registry::core::{Command, State};
-use mesita::resources::{Format, Resources};
 
-#[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
-mod support;
+use crate::support::process::proportional_size;
+use crate::support::{median, now};
+use crate::workload::{
+    AGENT_RESOURCES, TASKS_PER_AGENT, agent_info, parse, reported, running, task, tasks_of,
+};
 
-use support::process::usage;
-use support::{header, median, now, row};
-
-const DEFAULT_AGENTS: u32 = 45_000;
-/// Tasks that fill an agent. With the default number of agents, they are about a million.
-const TASKS_PER_AGENT: u32 = 23;
-const AGENT_RESOURCES: &str = "cpus:23;mem:23552";
-const TASK_RESOURCES: &str = "cpus:1;mem:1024";
 /// Frameworks in the measurements of the allocator, each with a role and a quota of its own.
-const ROLES: u32 = 2_000;
+pub(crate) const ROLES: u32 = 2_000;
 /// Agents for one allocation, as in the benchmark of Apache Mesos.
-const ALLOCATED_AGENTS: u32 = 20_000;
-
-fn parse(text: &str) -> Resources {
-    Resources::parse(text).unwrap()
-}
+pub(crate) const ALLOCATED_AGENTS: u32 = 20_000;
 
 /// An allocator whose guarantees add up to half of the agents, and whose limits to twice as much as they have.
 fn allocator(agents: u32) -> Allocator {
@@ -60,7 +49,7 @@ fn allocator(agents: u32) -> Allocator {
 }
 
 /// Milliseconds to take back the resources of one offer, and to offer them again.
-fn one_change(agents: u32) -> f64 {
+pub(crate) fn one_change(agents: u32) -> f64 {
     let mut allocator = allocator(agents);
     let grants = allocator.allocate(Mono::default());
     let times = grants.iter().step_by(grants.len() / 100).map(|grant| {
@@ -69,7 +58,9 @@ fn one_change(agents: u32) -> f64 {
         assert!(!allocator.allocate(Mono::default()).is_empty());
         start.elapsed()
     });
-    median(times.collect())
+    let time = median(times.collect());
+    forget((allocator, grants));
+    time
 }
 
 /// A master with one framework, which fills every offer with tasks.
@@ -86,26 +77,16 @@ fn elect(registry: &State, seed: u64) -> Master {
     Master::new(Config::new(SocketAddr::from(([127, 0, 0, 1], 5050))), registry, seed, Now::default())
 }
 
-fn running(task_id: v1::TaskId, agent_id: v1::AgentId) -> v1::TaskStatus {
-    let (state, uuid) = (TaskState::TaskRunning.into(), Some(vec![7; 16]));
-    v1::TaskStatus { task_id, state, agent_id: Some(agent_id), uuid, ..Default::default() }
-}
-
 impl Cluster {
     fn start() -> Self {
         let (registry, framework) =
             (State::default(), v1::FrameworkInfo { name: "bench".to_owned(), ..Default::default() });
-        let task = v1::TaskInfo {
-            resources: parse(TASK_RESOURCES).allocated_to(&Role::new("*")).to_wire(Format::PreRefinement),
-            command: Some(v1::CommandInfo { value: Some("serve".to_owned()), ..Default::default() }),
-            ..Default::default()
-        };
         let mut cluster = Self {
             master: elect(&registry, 1),
             registry,
             framework,
             agents: Vec::new(),
-            task,
+            task: task(),
             acknowledged: 0,
         };
         cluster.subscribe();
@@ -129,13 +110,6 @@ impl Cluster {
         }
     }
 
-    fn tasks_of(&self, agent_id: &v1::AgentId) -> impl Iterator<Item = v1::TaskInfo> {
-        (0..TASKS_PER_AGENT).map(move |number| {
-            let task_id = v1::TaskId { value: format!("{}-{number}", agent_id.value) };
-            v1::TaskInfo { task_id, agent_id: agent_id.clone(), ..self.task.clone() }
-        })
-    }
-
     /// What the registry, an agent or the framework answers.
     fn answer(&mut self, effect: Effect) -> Option<Input> {
         let mut call = Call { framework_id: self.framework.id.clone(), ..Default::default() };
@@ -152,7 +126,7 @@ impl Cluster {
             Effect::SendToScheduler { event, .. } if event.offers.is_some() => {
                 let offer = event.offers?.offers.pop()?;
                 let launch = Some(v1::offer::operation::Launch {
-                    task_infos: self.tasks_of(&offer.agent_id).collect(),
+                    task_infos: tasks_of(&self.task, &offer.agent_id).collect(),
                 });
                 let operation = v1::offer::Operation {
                     r#type: Some(v1::offer::operation::Type::Launch.into()),
@@ -205,9 +179,7 @@ impl Cluster {
 
     /// Registers an agent, whose tasks then start.
     fn add_agent(&mut self, number: u32) {
-        let resources = parse(AGENT_RESOURCES).to_wire(Format::PostRefinement);
-        let agent_info =
-            v1::AgentInfo { hostname: format!("agent-{number}"), resources, ..Default::default() };
+        let agent_info = agent_info(number);
         self.agents.push(agent_info.clone());
         let message = Box::new(from_agent::Message::Register(Register { agent_info, ..Default::default() }));
         self.run(Input::Agent { link: LinkId(number.into()), message });
@@ -216,15 +188,9 @@ impl Cluster {
     /// Lets an agent report its tasks to a new leader. Returns how long the master takes.
     fn return_agent(&mut self, number: u32) -> Duration {
         let agent_info = self.agents[usize::try_from(number).unwrap()].clone();
-        let framework_id = FrameworkId::new(&self.framework.id.as_ref().unwrap().value);
-        let tasks = self.tasks_of(agent_info.id.as_ref().unwrap()).map(|info| {
-            let task = mesita::api::tasks::task_message(&framework_id, &info);
-            v1::Task {
-                state: TaskState::TaskRunning.into(),
-                statuses: vec![running(info.task_id, info.agent_id)],
-                ..task
-            }
-        });
+        let framework_id = self.framework.id.as_ref().unwrap();
+        let tasks =
+            tasks_of(&self.task, agent_info.id.as_ref().unwrap()).map(|info| reported(framework_id, &info));
         let reregister = Reregister { tasks: tasks.collect(), agent_info, ..Default::default() };
         let start = now();
         self.run(Input::Agent {
@@ -235,74 +201,42 @@ impl Cluster {
     }
 }
 
-fn tasks(agents: u32) {
-    let (mut cluster, (_, before_kib)) = (Cluster::start(), usage(std::process::id()));
-    let (tenth, count) = (agents / 10, agents / 10 * 10 * TASKS_PER_AGENT);
-    let seconds: Vec<f64> = (0..10)
-        .map(|part| {
-            let start = now();
-            (part * tenth..(part + 1) * tenth).for_each(|number| cluster.add_agent(number));
-            start.elapsed().as_secs_f64()
-        })
-        .collect();
-    assert_eq!(cluster.acknowledged, count);
-    let rate = |tasks: u32, seconds: f64| format!("{:.0}/s", f64::from(tasks) / seconds);
-    row(
-        &format!("{count} tasks accepted, running and acknowledged"),
-        "",
-        &rate(count, seconds.iter().sum()),
-        "",
-        "≥ 20,000/s",
-    );
-    let (first, last) = (rate(count / 10, seconds[0]) + " (the first tenth)", rate(count / 10, seconds[9]));
-    row("their last tenth", &first, &last, &format!("{:.2}×", seconds[0] / seconds[9]), "≥ 0.9×");
-    let kib = f64::from(u32::try_from(usage(std::process::id()).1 - before_kib).unwrap());
-    row(
-        "memory for a task, with its part of an agent",
-        "",
-        &format!("{:.1} KiB", kib / f64::from(count)),
-        "",
-        "≤ 2 KiB",
-    );
-
-    let start = now();
-    let old = std::mem::replace(&mut cluster.master, elect(&cluster.registry, 2));
-    cluster.subscribe();
-    row(
-        "a new leader takes over, and records a subscription",
-        "",
-        &format!("{:.0} ms", median(vec![start.elapsed()])),
-        "",
-        "≤ 100 ms",
-    );
-    // Freeing the old leader must take no time of the new one. malloc finishes that at its next large request.
-    drop(old);
-    drop(std::hint::black_box(vec![1_u8; 1 << 16]));
-    let time: Duration = (0..tenth * 10).map(|number| cluster.return_agent(number)).sum();
-    row("it learns all tasks from their agents", "", &rate(count, time.as_secs_f64()), "", "≥ 100,000/s");
+/// What [`run_tasks`] measures.
+pub(crate) struct Figures {
+    /// The time for each tenth of the tasks.
+    pub(crate) tenths: Vec<Duration>,
+    pub(crate) kib_per_task: f64,
+    /// The time that a new leader needs to learn all tasks.
+    pub(crate) learning: Duration,
 }
 
-fn main() {
-    // `cargo test --benches` only checks that the benchmark builds.
-    if std::env::args().any(|argument| argument == "--test") {
-        return;
-    }
-    let agents = std::env::var("MESITA_BENCH_AGENTS").map_or(DEFAULT_AGENTS, |text| text.parse().unwrap());
-    header();
-    // The memory of tasks can be measured only before other work has freed some.
-    tasks(agents);
-    let allocated = ALLOCATED_AGENTS.min(agents);
-    let (mut allocator, start) = (allocator(allocated), now());
-    assert!(allocator.allocate(Mono::default()).len() >= usize::try_from(allocated).unwrap());
-    let work = format!("an allocation of {allocated} agents to {ROLES} frameworks with quota");
-    row(
-        &work,
-        "",
-        &format!("{:.0} ms", median(vec![start.elapsed()])),
-        "",
-        "≤ 100 ms; Apache Mesos: 3,800 ms",
-    );
-    let [few, many] = [100, agents].map(one_change);
-    let (floor, ratio) = (format!("{few:.3} ms (among 100)"), format!("{:.1}×", many / few));
-    row(&format!("one changed agent among {agents}"), &floor, &format!("{many:.3} ms"), &ratio, "≤ 1.5×");
+/// Fills the agents with tasks, and then lets them return to a new leader. `agents` is a multiple of ten.
+pub(crate) fn run_tasks(agents: u32) -> Figures {
+    let (mut cluster, before_kib) = (Cluster::start(), proportional_size(std::process::id()));
+    let (tenth, count) = (agents / 10, agents * TASKS_PER_AGENT);
+    let tenths = (0..10).map(|part| {
+        let start = now();
+        (part * tenth..(part + 1) * tenth).for_each(|number| cluster.add_agent(number));
+        start.elapsed()
+    });
+    let tenths = tenths.collect();
+    assert_eq!(cluster.acknowledged, count);
+    let kib_per_task = (proportional_size(std::process::id()) - before_kib) / f64::from(count);
+    forget(std::mem::replace(&mut cluster.master, elect(&cluster.registry, 2)));
+    cluster.subscribe();
+    let learning = (0..agents).map(|number| cluster.return_agent(number)).sum();
+    forget(cluster);
+    Figures { tenths, kib_per_task, learning }
+}
+
+/// Milliseconds for one allocation of all agents: the median of five.
+pub(crate) fn allocation(agents: u32) -> f64 {
+    let times = (0..5).map(|_| {
+        let (mut allocator, start) = (allocator(agents), now());
+        let (grants, time) = (allocator.allocate(Mono::default()), start.elapsed());
+        assert!(grants.len() >= usize::try_from(agents).unwrap());
+        forget((allocator, grants));
+        time
+    });
+    median(times.collect())
 }
