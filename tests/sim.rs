@@ -105,6 +105,19 @@ fn drains_finish_and_keep_services_whole() {
     assert!(reports.len() < 5 || sum(&reports, |it| it.drains) > 0);
 }
 
+fn with_moves() -> Options {
+    Options { frameworks: 0, rogues: 0, apps: 5, has_moves: true, duration: duration(), ..Options::default() }
+}
+
+#[test]
+fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
+    let reports =
+        run_all(&seeds().into_iter().step_by(2).map(|seed| (seed, with_moves())).collect::<Vec<_>>());
+    let (moves, disturbed) = (sum(&reports, |it| it.moves), sum(&reports, |it| it.disturbed_moves));
+    eprintln!("{} worlds: {moves} moves, {disturbed} interrupted or failed", reports.len());
+    assert!(reports.len() < 10 || moves > 0 && disturbed > 0);
+}
+
 #[test]
 fn services_recover_from_changes_of_quota_and_maintenance() {
     let options =
@@ -215,8 +228,11 @@ fn planted_bugs_are_found() {
             let next = bugs.lock().expect("not poisoned").next();
             let Some(bug) = next else { return };
             choose(Some(bug));
-            let found =
-                (1..=WITHIN).find_map(|seed| run(seed, &Options::drawn(seed, duration(), false)).err());
+            let options = |seed| match bug {
+                Bug::MoveWhileRunning => with_moves(),
+                _ => Options::drawn(seed, duration(), false),
+            };
+            let found = (1..=WITHIN).find_map(|seed| run(seed, &options(seed)).err());
             match found {
                 Some(failure) => eprintln!("{bug:?}: seed {}: {}", failure.seed, failure.what),
                 None => missed.lock().expect("not poisoned").push(bug),

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::autoscaling::AutoscalePolicy;
+
 /// Label of an app: a [`DeployPolicy`] as JSON. In a project, a change of it replaces no container.
 pub const DEPLOY_POLICY: &str = "mesita/deploy";
 
@@ -37,6 +39,9 @@ pub struct DeployPolicy {
     /// Most restarts of an app that is always restarted. `on-failure:N` has its own limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_restarts: Option<u32>,
+    /// Lets the number of instances follow the load, unless the app is scaled to zero.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub autoscale: Option<AutoscalePolicy>,
 }
 
 /// The pace at which instances are replaced.

@@ -6,6 +6,7 @@
 pub mod access;
 pub mod agent_names;
 pub mod archives;
+pub mod autoscaling;
 pub mod config;
 pub mod cron;
 pub mod deploy_policy;
@@ -27,6 +28,7 @@ pub mod maintenance;
 pub mod marathon;
 pub mod mesos_duration;
 pub mod metrics;
+pub mod migration;
 pub mod negotiate;
 pub mod network_ranges;
 pub mod node_health;
@@ -45,7 +47,9 @@ pub mod service_names;
 pub mod task_exit;
 pub mod task_labels;
 pub mod tasks;
+pub mod transfers;
 pub mod validate;
+pub mod volume_orders;
 
 pub use error::ApiError;
 pub use mesita_proto::{agent_protocol, binary, json, pieces, registry, service, v1};

@@ -61,11 +61,13 @@ pub enum Bug {
     KeepUndelivered,
     /// An agent ends custom executors that subscribed in time.
     EndSubscribedExecutor,
+    /// A move copies the rest of a volume before its service has ended.
+    MoveWhileRunning,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::AnswerBeforeSync,
         Self::VoteTwice,
         Self::ApplyTwice,
@@ -92,6 +94,7 @@ impl Bug {
         Self::EndOtherGroups,
         Self::KeepUndelivered,
         Self::EndSubscribedExecutor,
+        Self::MoveWhileRunning,
     ];
 }
 

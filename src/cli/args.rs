@@ -28,6 +28,7 @@ use crate::commands::plan::Plan;
 use crate::commands::ps::Ps;
 use crate::commands::quota::QuotaCommand;
 use crate::commands::reap::Reap;
+use crate::commands::rebalance::Rebalance;
 use crate::commands::releases::Releases;
 use crate::commands::restart::Restart;
 use crate::commands::rollback::Rollback;
@@ -189,6 +190,11 @@ pub(crate) enum Command {
     /// The services of a project run in the role with its name. Quota counts the resources that tasks ask for.
     #[command(subcommand)]
     Quota(QuotaCommand),
+    /// Spread the instances of services over all machines again, after one has joined or returned.
+    ///
+    /// One instance moves at a time, and ends only when its successor is healthy. Instances with data stay; `mesita volume move`
+    /// moves those.
+    Rebalance(Rebalance),
     /// Manage the secrets that services get as environment variables or files.
     ///
     /// The cluster keeps them encrypted. An app uses a secret by its name in `secrets`, and a compose file with
@@ -212,7 +218,7 @@ pub(crate) enum Command {
     /// Manage the images that a cluster of several machines keeps, because no registry has them.
     #[command(subcommand)]
     Image(ImageCommand),
-    /// List the volumes that bind services to a machine, or give up their data.
+    /// List, move, back up, restore and remove the volumes of services.
     Volume {
         #[command(subcommand)]
         command: VolumeCommand,

@@ -154,7 +154,7 @@ async fn dispatch(
         }
         Command::Cluster { command } => {
             let node = layers.effective(NodeCommand::Node);
-            show(printer, &cluster::cluster(command, || any_cluster(global), &node).await?)
+            show(printer, &cluster::cluster(command, || any_cluster(global), &node, printer).await?)
         }
         Command::Import { command } => Box::pin(import::import(command, &target().await?, printer)).await,
         Command::Export(arguments) => Box::pin(export::export(&arguments, global, printer)).await,
@@ -162,6 +162,11 @@ async fn dispatch(
             show(printer, &Box::pin(image::image(command, &target().await?, printer)).await?)
         }
         Command::Quota(command) => show(printer, &Box::pin(quota::quota(command, &target().await?)).await?),
+        Command::Rebalance(arguments) => show(
+            printer,
+            &Box::pin(crate::commands::rebalance::rebalance(&arguments, &any_cluster(global)?, printer))
+                .await?,
+        ),
         Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
         Command::Node(arguments) => {

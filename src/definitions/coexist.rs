@@ -162,6 +162,14 @@ pub fn uses_host_paths(app: &AppSpec) -> bool {
     app.data.iter().any(|data| matches!(data.source, DataSource::HostPath(_)))
 }
 
+/// A path of the host, outside of all volumes, to which the instances of an app write.
+#[must_use]
+pub fn written_host_path(app: &AppSpec) -> Option<&str> {
+    let written =
+        app.data.iter().find(|data| data.is_written && matches!(data.source, DataSource::HostPath(_)))?;
+    Some(&written.name)
+}
+
 /// Whether a host path holds data. Every machine has the same files of an archive. A relative path is in the sandbox or
 /// in a persistent volume of one instance.
 fn holds_data(path: &str) -> bool {

@@ -45,6 +45,7 @@ impl Command {
             }
             Self::EndRelease(end) => Wire::EndRelease(end),
             Self::Job(update) => Wire::UpdateJob(*update),
+            Self::Operations(update) => Wire::UpdateOperations(*update),
             Self::Secrets(change) => change.into_wire(),
             Self::Images(change) => change.into_wire(),
             Self::Reservations(change) => change.into_wire(),
@@ -75,6 +76,7 @@ impl Command {
             })),
             Wire::EndRelease(end) => Self::EndRelease(end),
             Wire::UpdateJob(update) => Self::Job(Box::new(update)),
+            Wire::UpdateOperations(update) => Self::Operations(Box::new(update)),
             Wire::DeploymentStep(step) => Self::Step { deployment_id: step.deployment_id, step: step.step },
             Wire::FinishDeployment(finish) => Self::Finish { deployment_id: finish.deployment_id },
             Wire::RecordIntent(record) => Self::RecordInstance(Box::new(record.instance)),

@@ -4,6 +4,8 @@
 //! names the volume of the first instance, and marks it with the label `mesita/service`. The volumes of further
 //! instances have a number after that name.
 
+use std::collections::BTreeMap;
+
 use mesita_api::docker::{self, MountSource};
 use mesita_api::marathon::Parameter;
 use mesita_api::task_labels::SERVICE;
@@ -48,6 +50,22 @@ impl AppSpec {
             Some(if mount.is_for_one_instance { numbered(name, number) } else { name.to_owned() })
         };
         self.data.iter().filter_map(name)
+    }
+
+    /// The labels that the engine gives a volume of an instance when it creates it. `None` if no instance mounts it.
+    #[must_use]
+    pub fn volume_labels(&self, volume: &str) -> Option<BTreeMap<String, String>> {
+        let is_numbered = |name: &str| {
+            volume
+                .rsplit_once('_')
+                .is_some_and(|(first, number)| first == name && number.parse::<u32>().is_ok())
+        };
+        let of_parameter = self.parameters().find_map(|parameter| {
+            let docker::Parameter::Mount(mount) = parameter else { return None };
+            let MountSource::Volume { name: Some(name), labels, .. } = &mount.source else { return None };
+            (name == volume || labels.contains_key(SERVICE) && is_numbered(name)).then(|| labels.clone())
+        });
+        of_parameter.or_else(|| self.volumes().any(|name| name == volume).then(BTreeMap::new))
     }
 
     /// The names of the volumes that all instances share. A user gave them these names, so their data is never given up.

@@ -103,6 +103,15 @@ pub(super) fn deploy_policy(app: &App) -> DeployPolicy {
     app.labels.get(DEPLOY_POLICY).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
+fn autoscaling_problem(app: &App) -> Option<String> {
+    let policy = deploy_policy(app);
+    let expected = policy
+        .autoscale?
+        .problem()
+        .or_else(|| policy.global.then(|| "a service that is not global".to_owned()))?;
+    Some(format!("autoscale needs {expected}"))
+}
+
 /// Reports each label with a malformed value, with its path.
 pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
     let value = |name: &str| app.labels.get(name);
@@ -113,7 +122,12 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
         (NETWORKS, value(NETWORKS).and_then(|text| networks(text).err())),
         (SELINUX_LABELS, value(SELINUX_LABELS).and_then(|text| selinux_labels(text).err())),
         (KEPT_CONTAINER, value(KEPT_CONTAINER).and_then(|text| json_problem::<KeptContainer>(text))),
-        (DEPLOY_POLICY, value(DEPLOY_POLICY).and_then(|text| json_problem::<DeployPolicy>(text))),
+        (
+            DEPLOY_POLICY,
+            value(DEPLOY_POLICY)
+                .and_then(|text| json_problem::<DeployPolicy>(text))
+                .or_else(|| autoscaling_problem(app)),
+        ),
         (HOOKS, value(HOOKS).and_then(|text| json_problem::<Hooks>(text))),
         (FORWARD_LOGS, value(FORWARD_LOGS).and_then(|text| forward_logs(text).err())),
     ] {

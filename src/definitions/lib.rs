@@ -22,6 +22,7 @@ pub mod jobs;
 mod labels;
 mod legacy;
 mod merge;
+mod operations;
 mod patterns;
 mod persistent;
 mod pods;
@@ -45,7 +46,7 @@ pub use canonical::{ReadError, UnknownKeys, read};
 pub use check::check;
 pub use coexist::{
     DataMount, commonly_used_data, data_on_host, overlap_warning, shared_address, shared_data,
-    uses_host_paths, writes_to_host,
+    uses_host_paths, writes_to_host, written_host_path,
 };
 pub use constraints::{Constraint, Field, Operator};
 pub use containers::{DEFAULT_NETWORK, needs_complete_masters};
@@ -59,6 +60,7 @@ pub use health_checks::{CheckedPort, DEFAULT_START_INTERVAL_MS, HealthCheckSpec,
 pub use images::{ImageChange, Images, MAX_IMAGES, StoredImage};
 pub use labels::{Dependency, DependencyCondition, RestartPolicy};
 pub use merge::merge;
+pub use operations::{OperationRecord, Operations, OperationsUpdate};
 pub use patterns::Pattern;
 pub use persistent::{PersistentVolumeSpec, check_reserved};
 pub use pods::{ContainerSpec, PodSpec, check_pod, check_reserved_by_pod, is_pod_document, read_pod};

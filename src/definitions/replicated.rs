@@ -13,6 +13,7 @@ pub use wire::{Action, AppVersion, Attribute, Failure, Instance, InstanceEnd, Vo
 use super::groups::{GroupChanges, GroupRecords, ReplacedApp, ReplacedGroup};
 use super::images::{ImageChange, Images};
 use super::jobs::{JobUpdate, Jobs};
+use super::operations::{Operations, OperationsUpdate};
 use super::projects::{EndRelease, NewRelease, Projects};
 use super::reservations::{ReservationChange, Reservations};
 use super::secrets::{SecretChange, Secrets};
@@ -170,6 +171,8 @@ pub enum Command {
     EndRelease(EndRelease),
     /// The record of a scheduled job changes, together with the apps of its attempts.
     Job(Box<JobUpdate>),
+    /// Records of operations change, together with the places of volumes.
+    Operations(Box<OperationsUpdate>),
     /// The secrets change.
     Secrets(SecretChange),
     /// The images that the masters keep change.
@@ -194,7 +197,7 @@ pub enum Reply {
     Exists(String),
     /// An app does not exist (any more).
     Missing(String),
-    /// The command was decided on a record of a project or a job that has changed since.
+    /// The command was decided on a record of a project, a job or an operation that has changed since.
     Outdated,
 }
 
@@ -213,6 +216,7 @@ pub struct State {
     reservations: Arc<Reservations>,
     projects: Projects,
     jobs: Jobs,
+    operations: Operations,
 }
 
 impl State {
@@ -276,6 +280,12 @@ impl State {
         &self.jobs
     }
 
+    /// The records of transfers, migrations and autoscaling.
+    #[must_use]
+    pub fn operations(&self) -> &Operations {
+        &self.operations
+    }
+
     /// Forgets the reservations on an agent that never returns, so that their apps start elsewhere.
     pub fn forget_agent(&mut self, agent_id: &str) {
         Arc::make_mut(&mut self.reservations).forget_agent(agent_id);
@@ -330,6 +340,7 @@ impl State {
             }
             Command::EndRelease(end) => self.projects.end_release(end),
             Command::Job(update) => return self.update_job(*update),
+            Command::Operations(update) => return self.update_operations(*update),
             Command::Secrets(change) => Arc::make_mut(&mut self.secrets).apply(change),
             Command::Images(change) => Arc::make_mut(&mut self.images).apply(change),
             Command::Reservations(change) => Arc::make_mut(&mut self.reservations).apply(change),
@@ -374,6 +385,20 @@ impl State {
         update.removed.iter().for_each(|id| drop(self.apps.remove(id)));
         std::mem::take(&mut update.started).into_iter().for_each(|app| self.put_app(app));
         self.jobs.apply(update);
+        Reply::Done
+    }
+
+    fn update_operations(&mut self, update: OperationsUpdate) -> Reply {
+        if update.revision != self.operations.revision() {
+            return Reply::Outdated;
+        }
+        for location in update.volumes {
+            self.volumes.insert(location.name.clone(), location);
+        }
+        for reservation in update.reservations {
+            Arc::make_mut(&mut self.reservations).put_moved(reservation);
+        }
+        self.operations.apply(update.records, update.standby_agent_ids);
         Reply::Done
     }
 
@@ -492,6 +517,7 @@ impl State {
             reservations: self.reservations.to_wire(),
             projects: self.projects.to_wire(),
             jobs: self.jobs.to_wire(),
+            operations: self.operations.to_wire(),
         };
         state.encode_to_vec()
     }
@@ -527,6 +553,7 @@ impl State {
             reservations: Arc::new(Reservations::from_wire(state.reservations)),
             projects: Projects::from_wire(state.projects),
             jobs: Jobs::from_wire(state.jobs),
+            operations: Operations::from_wire(state.operations),
             framework_id: state.framework_id,
             apps: apps.collect(),
             deployments: deployments.collect(),

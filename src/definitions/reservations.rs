@@ -103,13 +103,22 @@ impl Reservations {
             left_order: 0,
             is_released: known.is_some_and(|known| known.is_released),
             is_abandoned: false,
+            needs_resources: known.and_then(|known| known.needs_resources),
         };
+        self.put(reservation);
+    }
+
+    /// Records a reservation that has got or lost the data of a move. A release that came first stays.
+    pub(super) fn put_moved(&mut self, mut reservation: Reservation) {
+        reservation.is_released |= self.is_released(&reservation.instance_id);
         self.put(reservation);
     }
 
     /// Notes that the task of an instance runs.
     pub(super) fn note_run(&mut self, instance_id: &str) {
-        self.change(instance_id, |reservation| reservation.has_run = true);
+        self.change(instance_id, |reservation| {
+            (reservation.has_run, reservation.needs_resources) = (true, None)
+        });
     }
 
     /// Notes that an instance has left its reservation.

@@ -1,5 +1,6 @@
 //! Chooses the controller of a service, and puts its objects together.
 
+use mesita_api::autoscaling::{AutoscalePolicy, DEFAULT_DOWN_COOLDOWN_MS, DEFAULT_UP_COOLDOWN_MS};
 use mesita_api::deploy_policy::{DEPLOY_POLICY, UpdateOrder};
 use mesita_api::jobs::{Missed, Overlap, SCHEDULE, Schedule};
 use mesita_api::kept_container::{HOOKS, KEPT_CONTAINER};
@@ -27,6 +28,9 @@ const CONVERTED_LABELS: [&str; 11] = [
 ];
 /// How late a CronJob may start that skips missed times, in seconds.
 const LATE_START_SECONDS: u32 = 60;
+/// The limits of Kubernetes for the times of an autoscaler.
+const MAX_SCALING_PERIOD_SECONDS: u64 = 1_800;
+const MAX_STABILIZATION_SECONDS: u64 = 3_600;
 
 /// How the pods of a service run.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,6 +111,37 @@ pub(crate) fn add(mut draft: Draft<'_>) {
         draft.omit(format!("the pace of updates, because it is a {kind}"));
     }
     draft.add(version, kind, &name, json!({ "spec": body }));
+    if let Some(policy) =
+        spec.deploy.autoscale.filter(|_| count > 0 && ["Deployment", "StatefulSet"].contains(&kind))
+    {
+        add_autoscaler(&mut draft, policy, kind);
+    }
+}
+
+fn add_autoscaler(draft: &mut Draft<'_>, policy: AutoscalePolicy, kind: &str) {
+    if policy.requests.is_some() {
+        draft.omit("autoscaling by requests, because that needs a metric of your ingress controller");
+    }
+    let Some(milli_cpus) = policy.milli_cpus else { return };
+    let seconds = |millis: u64, most: u64| (millis / 1_000).min(most);
+    let up =
+        seconds(policy.up_cooldown_ms.unwrap_or(DEFAULT_UP_COOLDOWN_MS), MAX_SCALING_PERIOD_SECONDS).max(1);
+    let down =
+        seconds(policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS), MAX_STABILIZATION_SECONDS);
+    let (name, target) =
+        (draft.name.clone(), json!({ "type": "AverageValue", "averageValue": format!("{milli_cpus}m") }));
+    let body = json!({
+        "scaleTargetRef": { "apiVersion": "apps/v1", "kind": kind, "name": name },
+        "minReplicas": policy.min,
+        "maxReplicas": policy.max,
+        "metrics": [{ "type": "Resource", "resource": { "name": "cpu", "target": target } }],
+        "behavior": {
+            "scaleUp": { "policies": [{ "type": "Percent", "value": 100, "periodSeconds": up }] },
+            "scaleDown": { "stabilizationWindowSeconds": down },
+        },
+    });
+    draft.note("its autoscaler needs the Metrics Server in the cluster");
+    draft.add("autoscaling/v2", "HorizontalPodAutoscaler", &name, json!({ "spec": body }));
 }
 
 fn strategy(draft: &Draft<'_>) -> Value {

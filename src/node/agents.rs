@@ -110,6 +110,7 @@ pub(super) struct Agents {
 /// An agent, running or killed.
 struct AgentSlot {
     resources: Resources,
+    work_dir: std::path::PathBuf,
     clock: Arc<SystemClock>,
     /// Claim on host ports, held as long as the node lives.
     _ports: Option<PortBlock>,
@@ -177,12 +178,13 @@ impl Agents {
     /// Determines the resources of an agent that has not started yet.
     fn slot(&self, number: usize) -> Result<AgentSlot, StartError> {
         let Environment { config, data, .. } = &self.environment;
+        let work_dir = data.agent_work_dir(number)?;
         let (resources, ports) = match &config.agent_resources {
             Some(resources) => (resources.clone(), None),
-            None => share_of_host(config.agents, &data.agent_work_dir(number)?, data.agent_notes(number))?,
+            None => share_of_host(config.agents, &work_dir, data.agent_notes(number))?,
         };
         let clock = Arc::new(SystemClock::new());
-        Ok(AgentSlot { resources, clock, _ports: ports, state: Mutex::default() })
+        Ok(AgentSlot { resources, work_dir, clock, _ports: ports, state: Mutex::default() })
     }
 
     async fn listener(&self, number: usize) -> Result<Option<TcpListener>, StartError> {
@@ -215,7 +217,7 @@ impl Agents {
         let Environment { config, data, failures, .. } = &self.environment;
         let slot = &self.slots[number];
         slot.state().address = address;
-        let work_dir = data.agent_work_dir(number)?;
+        let work_dir = slot.work_dir.clone();
 
         let told = address.unwrap_or_else(|| listen::no_address_of(number));
         let mut agent_config = mesita_agent::core::Config::new(work_dir, told, slot.resources.clone());
@@ -375,6 +377,15 @@ impl Agents {
     pub(super) fn have_recovered(&self) -> bool {
         let mut handles = self.slots.iter().filter_map(AgentSlot::handle);
         handles.all(|handle| mesita_api::interfaces::ExecutorApi::is_ready(&*handle).is_ok())
+    }
+
+    /// The work directory of the agent with this id, if it runs.
+    #[cfg(feature = "tls")]
+    pub(super) fn work_directory(&self, agent_id: &str) -> Option<std::path::PathBuf> {
+        let is_meant = |slot: &AgentSlot| {
+            slot.handle().and_then(|handle| handle.agent_id()).is_some_and(|id| id.as_str() == agent_id)
+        };
+        self.slots.iter().find(|slot| is_meant(slot)).map(|slot| slot.work_dir.clone())
     }
 
     /// The number of agents, running or killed.

@@ -110,6 +110,7 @@ async fn masters_elsewhere(
             listener,
             Arc::new(proxy.clone()),
             Arc::new(environment.sessions.clone()),
+            Arc::new(environment.worker.clone()),
         )?;
         let host = listen::advertised(peers.advertise.as_ref(), peer);
         let tokens = ApiTokens::open(data.root(), TokenSource::Elsewhere(connector.requires_api_tokens()))?;

@@ -44,6 +44,8 @@ mod start;
 mod tls_api;
 mod traffic;
 mod wires;
+#[cfg(feature = "tls")]
+mod worker;
 
 pub use error::StartError;
 pub use fault_injector::FaultInjector;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use mesita_api::config::{Advertise, Executor, Listen, NodeConfig};
 use mesita_api::interfaces::archives::ArchiveSource;
+use mesita_api::interfaces::volumes::NodeWorkers;
 use mesita_api::interfaces::{
     Diagnostics, DirectorySource, FaultApi, MasterConnector, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
 };
@@ -35,6 +36,8 @@ use super::master_links::{ApiSetup, MasterGroup, RegistrySetup, keep_address, re
 use super::metrics::{LogMetrics, MeasuredParts, SharedParts};
 use super::sessions::{MasterSessions, NodeSessions};
 use super::start::serve;
+#[cfg(feature = "tls")]
+use super::worker::{ClusterAccess, Worker};
 use crate::membership::{ClusterOperations, NodeReports, Schedule};
 
 /// What the masters of a node need to start.
@@ -58,6 +61,9 @@ pub(super) struct Environment {
     pub(super) directory: discovery::run::Handle,
     /// Leads sessions into the tasks of this node.
     pub(super) sessions: NodeSessions,
+    /// Works on the volumes of this node, and reaches those of others.
+    #[cfg(feature = "tls")]
+    pub(super) worker: Worker,
     /// The names that the DNS server of this node knows, if it has one.
     pub(super) names: Option<Arc<dyn NamesApi>>,
     /// The metrics of the parts that the node has once.
@@ -87,6 +93,8 @@ impl Environment {
         let secret_keys = SecretKeys::open(data.root())
             .map_err(|source| StartError::DataDir { path: data.root().to_owned(), source })?;
         let (journal, directory) = (Journal::new(), discovery::run::Handle::default());
+        let (sessions, shared_parts) =
+            (NodeSessions::new(directory.clone(), config.docker.privileged), Arc::new(SharedParts::new(dns)));
         Ok(Self {
             own_cluster: Arc::new(mesita_server::OwnCluster::new(data.root())),
             injected_faults: InjectedFaults::of_node(&config, &data, leading, &journal),
@@ -100,16 +108,43 @@ impl Environment {
             bound: Mutex::default(),
             journal,
             secret_keys,
-            sessions: NodeSessions::new(directory.clone(), config.docker.privileged),
+            #[cfg(feature = "tls")]
+            worker: Worker::new(sessions.clone(), Arc::clone(&shared_parts)),
+            sessions,
             directory,
             names: dns.api(),
-            shared_parts: Arc::new(SharedParts::new(dns)),
+            shared_parts,
             node_reports: NodeReports::default(),
             archives: OnceLock::new(),
             #[cfg(feature = "tls")]
             credentials: OnceLock::new(),
             config,
         })
+    }
+
+    /// Lets sessions, orders for volumes and the API for faults reach the agents.
+    pub(super) fn set_agents(&self, jobs: &mut BackgroundJobs, agents: &Arc<super::agents::Agents>) {
+        self.sessions.set_agents(agents);
+        #[cfg(feature = "tls")]
+        self.worker.start(
+            jobs,
+            ClusterAccess {
+                credentials: self.credentials.get().cloned(),
+                archives: self.archives.get().cloned(),
+            },
+        );
+        if let Some(faults) = &self.injected_faults {
+            faults.set_agents(agents);
+            jobs.spawn("faults", faults.clone().run(jobs.shutdown()));
+        }
+    }
+
+    /// The way to the volumes of all nodes.
+    fn workers(&self) -> Option<Arc<dyn NodeWorkers>> {
+        #[cfg(feature = "tls")]
+        return Some(Arc::new(self.worker.clone()));
+        #[cfg(not(feature = "tls"))]
+        None
     }
 
     /// Who may use the APIs of a cluster that other machines cannot join.
@@ -217,8 +252,8 @@ impl RunningMaster {
         let (master, diagnostics) = start_master(&mut jobs, config, &registry, clock, known_at.0, &root);
         let scheduler: Arc<dyn SchedulerApi> = Arc::clone(&master) as _;
         let proxy = peer_listener.proxy();
-        let (prober, keys) = (prober(config, proxy.as_ref()), environment.secret_keys.clone());
-        let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, keys);
+        let prober = prober(config, proxy.as_ref());
+        let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, environment);
         #[cfg(feature = "tls")]
         super::ingress_controller::start(&mut jobs, environment, &registry, service.clone(), clock);
         let metrics = metrics(environment, number, &registry, &master, &service);
@@ -303,14 +338,19 @@ fn start_page_and_faults(jobs: &mut BackgroundJobs, environment: &Environment) -
     faults.map(mesita_server::faults_router).into_iter().fold(router, axum::Router::merge)
 }
 
-/// The route that leads clients into tasks.
+/// The routes that lead clients into tasks, and to the files of backups.
 fn sessions_router(environment: &Environment, registry: &Registry) -> axum::Router {
-    mesita_server::sessions_router(Arc::new(MasterSessions {
+    let sessions = mesita_server::sessions_router(Arc::new(MasterSessions {
         own: environment.sessions.clone(),
         registry: registry.clone(),
         #[cfg(feature = "tls")]
         credentials: environment.credentials.get().cloned(),
-    }))
+    }));
+    environment
+        .workers()
+        .map(mesita_server::backup_files_router)
+        .into_iter()
+        .fold(sessions, axum::Router::merge)
 }
 
 /// The metrics of a master. The first one also shows those of the parts that the node has once.
@@ -337,9 +377,13 @@ fn start_services(
     master: &Arc<mesita_master::run::Handle>,
     clock: &Arc<SystemClock>,
     address: SocketAddr,
-    secret_keys: SecretKeys,
+    environment: &Environment,
 ) -> Arc<mesita_marathon::run::Handle> {
-    let master = mesita_marathon::run::MasterHandles { scheduler: master.clone(), operator: master.clone() };
+    let master = mesita_marathon::run::MasterHandles {
+        scheduler: master.clone(),
+        operator: master.clone(),
+        workers: environment.workers(),
+    };
     mesita_marathon::run::Handle::start(
         jobs,
         registry.clone(),
@@ -347,7 +391,7 @@ fn start_services(
         Arc::clone(clock),
         prober,
         address,
-        secret_keys,
+        environment.secret_keys.clone(),
     )
 }
 

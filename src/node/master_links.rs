@@ -131,6 +131,7 @@ impl PeerListener {
                     archives,
                     tasks: Arc::new(proxy),
                     sessions: Arc::new(environment.sessions.clone()),
+                    worker: Arc::new(environment.worker.clone()),
                     node_reports: environment.node_reports.clone(),
                 };
                 let secret_keys = &environment.secret_keys;

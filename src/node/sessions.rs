@@ -40,13 +40,33 @@ impl NodeSessions {
         self.agents.get_or_init(|| Arc::downgrade(agents));
     }
 
-    fn agent(&self, id: &str) -> Option<Arc<dyn AgentApi>> {
+    pub(super) fn agent(&self, id: &str) -> Option<Arc<dyn AgentApi>> {
         let agents = self.agents.get()?.upgrade()?;
         agents.apis().find(|agent| agent.agent_id().is_some_and(|own| own.as_str() == id))
     }
 
+    /// The work directory of an agent of this node that runs.
+    #[cfg(feature = "tls")]
+    pub(super) fn work_directory(&self, agent_id: &str) -> Option<std::path::PathBuf> {
+        self.agents.get()?.upgrade()?.work_directory(agent_id)
+    }
+
+    /// The node of an agent, if others can connect to it.
+    #[cfg(feature = "tls")]
+    pub(super) fn node_of(&self, agent_id: &str) -> Option<mesita_api::discovery::NodeAddress> {
+        self.directory.list().into_iter().find_map(|change| match change {
+            DirectoryChange::Agent(agent) if agent.agent_id.as_str() == agent_id => {
+                Some(mesita_api::discovery::NodeAddress {
+                    id: agent.node_id?,
+                    address: agent.peer_address.clone()?,
+                })
+            }
+            _ => None,
+        })
+    }
+
     /// Whether a node is a master now. The certificate of one that was removed stays valid for some time.
-    fn is_master(&self, node: NodeId) -> bool {
+    pub(super) fn is_master(&self, node: NodeId) -> bool {
         self.directory.list().iter().any(|change| {
             matches!(change, DirectoryChange::Masters(all) if all.iter().any(|one| one.node_id == Some(node)))
         })
@@ -135,21 +155,10 @@ impl MasterSessions {
     /// Opens a session at the node of an agent.
     async fn pass_on(&self, agent_id: &str, input: SessionStream) -> Result<SessionStream, String> {
         #[cfg(feature = "tls")]
-        if let Some(credentials) = &self.credentials {
-            let node = self.own.directory.list().into_iter().find_map(|change| match change {
-                DirectoryChange::Agent(agent) if agent.agent_id.as_str() == agent_id => {
-                    Some(mesita_api::discovery::NodeAddress {
-                        id: agent.node_id?,
-                        address: agent.peer_address.clone()?,
-                    })
-                }
-                _ => None,
-            });
-            if let Some(node) = node {
-                let opened = Box::pin(mesita_transport::open_session(credentials, &node, input)).await;
-                return opened
-                    .map_err(|error| format!("{error}. Check that the node runs, and has this version"));
-            }
+        if let Some((credentials, node)) = self.credentials.as_ref().zip(self.own.node_of(agent_id)) {
+            let opened = Box::pin(mesita_transport::open_session(credentials, &node, input)).await;
+            return opened
+                .map_err(|error| format!("{error}. Check that the node runs, and has this version"));
         }
         let _ = (agent_id, input);
         Err("its agent is not connected; `mesita cluster status` shows the nodes".to_owned())

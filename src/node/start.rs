@@ -121,7 +121,8 @@ impl Node {
             shared_parts: masters.is_empty().then(|| Arc::clone(&environment.shared_parts)),
             archives: environment.archives.get().cloned(),
         };
-        let agents = start_agents(&mut jobs, environment_of_agents, &environment).await?;
+        let agents = Arc::new(Agents::start(environment_of_agents).await?);
+        environment.set_agents(&mut jobs, &agents);
         traffic.follow_recovery(&mut jobs, &agents);
         complete_claim(&mut jobs, &data, masters.is_empty(), outlives)?;
 
@@ -523,21 +524,6 @@ fn complete_claim(
         jobs.spawn("leftovers", end_orphaned_tasks(data.root().to_owned()));
     }
     Ok(())
-}
-
-/// Starts the agents, and lets sessions and the API for faults reach them.
-async fn start_agents(
-    jobs: &mut BackgroundJobs,
-    environment: Environment,
-    of_masters: &master::Environment,
-) -> Result<Arc<Agents>, StartError> {
-    let agents = Arc::new(Agents::start(environment).await?);
-    of_masters.sessions.set_agents(&agents);
-    if let Some(faults) = &of_masters.injected_faults {
-        faults.set_agents(&agents);
-        jobs.spawn("faults", faults.clone().run(jobs.shutdown()));
-    }
-    Ok(agents)
 }
 
 /// Starts the masters. The first of several campaigns at once, without an election timeout, because no master leads

@@ -177,6 +177,11 @@ impl MetricsApi for InProcess {
         #[cfg(not(feature = "tls"))]
         Box::new(TrafficMetrics::of_connections(self.proxy.connections().counts()))
     }
+
+    #[cfg(feature = "tls")]
+    async fn ingress_requests(&self) -> Option<mesita_api::autoscaling::RequestCounts> {
+        Some(self.ingress.metrics().requests())
+    }
 }
 
 /// The connections of the service proxy, and the requests of the ingress.
@@ -187,7 +192,7 @@ pub(super) struct TrafficMetrics {
     admitted: u64,
     refused: u64,
     #[cfg(feature = "tls")]
-    ingress: IngressMetrics,
+    pub(super) ingress: IngressMetrics,
 }
 
 impl TrafficMetrics {

@@ -8,8 +8,8 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
-pub use super::system::files::exchange;
 use super::system::files::rename_new;
+pub use super::system::files::{exchange, punch_hole, sync_file_system, times_follow_mapped_writes};
 use super::users::Account;
 
 /// Mode of a directory that other users may pass through, but neither list nor change.

@@ -1,4 +1,5 @@
-//! mesita's own API for sessions in running tasks ([`mesita_api::interfaces::sessions`]). Every master answers it.
+//! mesita's own APIs whose requests and responses are streams: sessions in running tasks ([`mesita_api::interfaces::sessions`]),
+//! and the files of backups. Every master answers them.
 
 use std::sync::Arc;
 
@@ -9,15 +10,18 @@ use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::post;
 use futures_util::{StreamExt as _, TryStreamExt as _};
-use mesita_api::interfaces::sessions::{PATH, SessionTask, SessionsApi};
+use mesita_api::ApiError;
+use mesita_api::interfaces::sessions::{PATH, SessionStream, SessionTask, SessionsApi};
+use mesita_api::interfaces::volumes::NodeWorkers;
 use mesita_api::negotiate::{RECORDIO, has_records};
+use mesita_api::transfers::{BACKUP_FILES_PATH, FileAccess};
 
 use super::access::{Caller, authorize};
 use super::body::allow_streams;
 use super::error::{refusal, text};
 use super::messages::text_of;
 
-/// The route.
+/// The route of sessions.
 pub fn sessions_router(api: Arc<dyn SessionsApi>) -> Router {
     Router::new()
         .route(PATH, post(open))
@@ -26,10 +30,37 @@ pub fn sessions_router(api: Arc<dyn SessionsApi>) -> Router {
         .with_state(api)
 }
 
+/// The route of the files of backups.
+pub fn backup_files_router(workers: Arc<dyn NodeWorkers>) -> Router {
+    Router::new()
+        .route(BACKUP_FILES_PATH, post(open_file))
+        .layer(from_fn(allow_streams))
+        .layer(from_fn(authorize))
+        .with_state(workers)
+}
+
 async fn open(
     State(api): State<Arc<dyn SessionsApi>>,
     Query(task): Query<SessionTask>,
     request: Request,
+) -> Response<Body> {
+    let permissions = Caller::of(request.extensions()).permissions;
+    exchange(request, PATH, |input| api.open(task, &permissions, input)).await
+}
+
+async fn open_file(
+    State(workers): State<Arc<dyn NodeWorkers>>,
+    Query(file): Query<FileAccess>,
+    request: Request,
+) -> Response<Body> {
+    exchange(request, BACKUP_FILES_PATH, |input| workers.open_file(file, input)).await
+}
+
+/// Gives the body of a request to `open`, and answers with the stream that it returns.
+async fn exchange<F: Future<Output = Result<SessionStream, ApiError>>>(
+    request: Request,
+    path: &str,
+    open: impl FnOnce(SessionStream) -> F,
 ) -> Response<Body> {
     let (parts, body) = request.into_parts();
     // Only such a body ends when its token is revoked.
@@ -39,13 +70,12 @@ async fn open(
             format!("a session needs 'Content-Type: {RECORDIO}'"),
         );
     }
-    let input = body.into_data_stream().map_err(std::io::Error::other).boxed();
-    match api.open(task, &Caller::of(&parts.extensions).permissions, input).await {
+    match open(body.into_data_stream().map_err(std::io::Error::other).boxed()).await {
         Ok(output) => {
             let mut response = Response::new(Body::from_stream(output));
             response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORDIO));
             response
         }
-        Err(error) => refusal(&error, PATH),
+        Err(error) => refusal(&error, path),
     }
 }

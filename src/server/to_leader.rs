@@ -28,7 +28,7 @@ const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Paths that show the process itself, so that every master answers for its own. Those below `/v1` belong to its DNS
 /// server. Sessions need no leader.
-const OF_EACH_MASTER: [&str; 16] = [
+const OF_EACH_MASTER: [&str; 17] = [
     "/",
     "/ui/assets",
     "/health",
@@ -45,6 +45,7 @@ const OF_EACH_MASTER: [&str; 16] = [
     "/v1/services",
     "/v1/enumerate",
     mesita_api::interfaces::sessions::PATH,
+    mesita_api::transfers::BACKUP_FILES_PATH,
 ];
 
 /// Sends requests to the leader.

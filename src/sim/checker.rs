@@ -12,6 +12,7 @@ use mesita_master::core::ConnId;
 use mesita_registry::core::{Change, Command, Standing, State};
 
 use super::history::History;
+use super::moves::Volumes;
 use super::offers::OfferTracker;
 use super::project_history::ProjectHistory;
 use super::rogue::ROGUE_TASK_PREFIX;
@@ -40,6 +41,7 @@ pub(super) struct Checker {
     pub(super) offers: OfferTracker,
     history: History,
     pub(super) project: ProjectHistory,
+    pub(super) volumes: Volumes,
     pub(super) problems: Vec<String>,
 }
 
@@ -71,7 +73,9 @@ impl Checker {
         let change = command?.change;
         match &change {
             Change::RemoveFramework { framework_id } => drop(self.removed.insert(framework_id.clone())),
-            Change::Service(command) => self.problems.extend(self.project.committed(command)),
+            Change::Service(command) => self
+                .problems
+                .extend(self.project.committed(command).into_iter().chain(self.volumes.committed(command))),
             Change::MarkGone { agent_id } => drop(self.gone.entry(agent_id.clone()).or_insert(index)),
             _ => {}
         }

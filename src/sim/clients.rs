@@ -241,6 +241,11 @@ pub(super) fn has_volumes(app: &str) -> bool {
     app.ends_with('3')
 }
 
+/// Whether the instances of an app share a volume of the engine, as those of every tenth app do.
+pub(super) fn has_named_volume(app: &str) -> bool {
+    app.ends_with('4')
+}
+
 /// Whether the tasks of an app end by themselves and are not started again, as those of every tenth app do.
 pub(super) fn runs_once(app: &str) -> bool {
     app.ends_with('2')
@@ -258,12 +263,13 @@ fn definition(app: &str, instances: u32, can_wait: bool) -> App {
             "minimumHealthCapacity": 1.0 / f64::from(HEALTHY_PART), "maximumOverCapacity": MAX_OVER_CAPACITY,
         },
     });
-    if has_data(app) {
+    if has_data(app) || has_named_volume(app) {
+        let source = if has_data(app) { "/srv/data" } else { app.trim_start_matches('/') };
         // Use the default strategy: old instances end before new ones use their directory.
         definition["upgradeStrategy"] = serde_json::json!(UpgradeStrategy::default());
         definition["container"] = serde_json::json!({
             "type": "DOCKER", "docker": { "image": "database" },
-            "volumes": [{ "containerPath": "/data", "hostPath": "/srv/data", "mode": "RW" }],
+            "volumes": [{ "containerPath": "/data", "hostPath": source, "mode": "RW" }],
         });
     }
     if has_volumes(app) {

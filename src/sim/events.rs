@@ -48,6 +48,10 @@ impl World {
                     self.with(node, |process, now| process.wake(now));
                 }
             }
+            SimEvent::Order(sent) => self.order_arrives(&sent),
+            SimEvent::OrderAnswered { node, serial, round, state } => {
+                self.with(node, |process, _| process.order_answered(serial, round, state))
+            }
             SimEvent::Planned(planned) => self.carry_out(planned),
             SimEvent::Repair(repair) => self.repair(repair),
             SimEvent::Crash { node } if self.faulty => self.crash(node, Duration::from_secs(1)),
@@ -68,6 +72,7 @@ impl World {
             SimEvent::ConsensusTick { node, .. }
             | SimEvent::Synced { node, .. }
             | SimEvent::ConsensusTimer { node, .. }
+            | SimEvent::OrderAnswered { node, .. }
             | SimEvent::MasterDeadline { node, .. } => Some(self.machine_of(*node)),
             SimEvent::Raft { to, .. } => Some(self.machine_of(*to)),
             SimEvent::AgentSynced { host, .. }

@@ -108,6 +108,7 @@ impl World {
             EventKind::FullDisk => self.crash_drawn(draw, lasts + Duration::from_secs(5)),
             EventKind::ShortOfRoom => {
                 self.agent(host, AgentInput::DiskSpace { is_short: true });
+                self.checker.volumes.full_disks.insert(host);
                 self.repair_after(lasts, Repair::DiskSpace { host });
             }
             EventKind::Damage => self.damage(draw, lasts),
@@ -119,6 +120,7 @@ impl World {
             EventKind::DropFramework => self.drop_framework(pick(draw, self.frameworks.len()), lasts),
             EventKind::TwinFramework => self.subscribe_again(pick(draw, self.frameworks.len())),
             EventKind::Drain => self.begin_drain(host, draw, lasts),
+            EventKind::Move => self.request_transfer(host, draw),
             EventKind::Share => self.change_sharing(host, draw),
             EventKind::Release => self.release(draw),
             EventKind::Scale | EventKind::Deploy | EventKind::Upgrade | EventKind::Read => {
@@ -141,7 +143,10 @@ impl World {
             Repair::SlowDisks => self.conditions.slow_disks = false,
             Repair::SlowNetwork => self.conditions.slow_network = false,
             Repair::LateMessages => self.conditions.late_messages = false,
-            Repair::DiskSpace { host } => self.agent(host, AgentInput::DiskSpace { is_short: false }),
+            Repair::DiskSpace { host } => {
+                self.agent(host, AgentInput::DiskSpace { is_short: false });
+                self.checker.volumes.full_disks.remove(&host);
+            }
         }
     }
 

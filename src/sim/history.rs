@@ -10,7 +10,7 @@ use mesita_definitions::{Command, Plan};
 use mesita_registry::core::{Change, DeactivationChange, MaintenanceChange};
 
 use super::checker::within;
-use super::clients::{HEALTHY_PART, has_data, has_volumes, runs_once};
+use super::clients::{HEALTHY_PART, has_data, has_named_volume, has_volumes, runs_once};
 
 /// For this long after an agent was lost, a task that replaces one of its tasks may prove superfluous, because the
 /// agent comes back.
@@ -85,6 +85,8 @@ pub(super) struct History {
     loss: Option<Mono>,
     /// The agents that are being drained, and when a drain last ended.
     drains: (BTreeSet<AgentId>, Option<Mono>),
+    /// When a transfer last took a step.
+    transferred: Option<Mono>,
     running: BTreeMap<String, u64>,
     started: BTreeMap<String, u64>,
     ends: Vec<(Mono, String)>,
@@ -145,6 +147,7 @@ impl History {
                 }
                 self.configurations.retain(|task, _| !task.starts_with(instance_id.as_str()));
             }
+            Change::Service(Command::Operations(_)) => self.transferred = Some(now),
             Change::Service(Command::Put(plan)) => self.put(plan, now),
             Change::Service(Command::Step { deployment_id, step }) => {
                 return self.stepped(deployment_id, usize::try_from(*step).unwrap_or(0), now);
@@ -331,10 +334,10 @@ impl History {
         }
     }
 
-    /// An agent asks a task of a service to end. Returns a description if nothing explains that. There are four
+    /// An agent asks a task of a service to end. Returns a description if nothing explains that. There are five
     /// explanations: the app was scaled down after the task was planned; an agent was lost, and the task replaced one
-    /// that came back; the app was upgraded; or an agent was drained. An upgrade must leave enough other instances, and a
-    /// drain all.
+    /// that came back; its volumes move; the app was upgraded; or an agent was drained. An upgrade must leave enough other
+    /// instances, and a drain all.
     pub(super) fn killed(&mut self, task: &TaskId, now: Mono) -> Option<String> {
         let (app, planned) = self.apps.get(task.as_str())?;
         let ending = self.ending.entry(app.clone()).or_default();
@@ -343,7 +346,9 @@ impl History {
         let was_scaled_down =
             self.scaled_down.get(app).is_some_and(|at| at >= planned || within(*at, *planned, LAUNCH_GRACE));
         let was_lost = self.loss.is_some_and(|at| at >= *planned || within(at, *planned, AGENT_LOSS_GRACE));
-        if was_scaled_down || was_lost {
+        let was_moved = (has_volumes(app) || has_named_volume(app))
+            && self.transferred.is_some_and(|at| at >= *planned || within(at, *planned, LAUNCH_GRACE));
+        if was_scaled_down || was_lost || was_moved {
             return None;
         }
         let was_upgraded =
@@ -367,7 +372,7 @@ impl History {
             let was_well = self.seen.get(task).is_some_and(|seen| seen.len() >= HEALTHY_STATUSES);
             // Tasks that share a directory on their machine all end before their successors start.
             // Tasks that run once end at any time. A task with volumes ends before its successor can use them.
-            let is_free = !has_data(app) && !has_volumes(app) && !runs_once(app);
+            let is_free = !has_data(app) && !has_volumes(app) && !has_named_volume(app) && !runs_once(app);
             return (is_first && was_well && is_free && left < least).then_some(problem);
         }
         let age = now.since(*planned);

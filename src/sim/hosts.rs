@@ -110,10 +110,14 @@ impl World {
             }
             Output::Started { key } => {
                 self.checker.started(&key.1);
+                self.start_on_volumes(host, &key.1);
                 let running = self.agents[host].machine.running().map(|(_, container)| &container.key.1);
                 self.checker.shares_data(host, &key.1, running);
             }
-            Output::Ended { key } => self.checker.exited(&key.1, self.now),
+            Output::Ended { key } => {
+                self.checker.exited(&key.1, self.now);
+                self.checker.volumes.write(host, &key.1);
+            }
             Output::Failed { key } => self.checker.failed(key.1),
             Output::Signalled { key } => self.signalled(host, &key),
             Output::ExecutorSignalled { key } => self.executor_signalled(host, &key),

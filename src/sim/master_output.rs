@@ -2,6 +2,7 @@
 
 use mesita_api::agent_protocol::to_agent;
 use mesita_api::v1::scheduler;
+use mesita_api::volume_orders::VolumeOrder;
 use mesita_base::time::Mono;
 use mesita_master::core::{ConnId, LinkId};
 
@@ -32,6 +33,12 @@ pub(super) enum Output {
     },
     Close {
         conn: ConnId,
+    },
+    /// An order of the service framework for a node.
+    Order {
+        serial: u64,
+        round: u64,
+        order: Box<VolumeOrder>,
     },
     /// A command was applied: its index and its bytes.
     Applied {

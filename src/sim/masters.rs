@@ -10,7 +10,7 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::projects::ProjectChange;
 use mesita_api::v1::master as operator;
 use mesita_api::v1::master::response::get_agents::Agent;
-use mesita_api::v1::scheduler::{self, call};
+use mesita_api::v1::scheduler;
 use mesita_base::id::{AgentId, ExecutorId, FrameworkId, NodeId};
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now};
@@ -36,7 +36,7 @@ const PROPOSAL_RETRY_DELAY: Duration = Duration::from_millis(20);
 const SNAPSHOT_EVERY: u64 = 64;
 
 /// Who made a proposal and waits for its result.
-enum Origin {
+pub(super) enum Origin {
     Master(u64),
     Services(u64),
     Client(u64),
@@ -44,7 +44,7 @@ enum Origin {
 }
 
 /// An input that the process has yet to handle.
-enum Work {
+pub(super) enum Work {
     Consensus(Vec<consensus::Input>),
     Master(Box<master::Input>),
     Services(Box<service::Input>),
@@ -61,14 +61,16 @@ pub(super) enum RequestedChange {
 }
 
 /// One term of leadership.
-struct Term {
+pub(super) struct Term {
     number: u64,
+    /// Differs for each start of the cores, also within a term.
+    pub(super) serial: u64,
     master: Master,
-    services: Services,
+    pub(super) services: Services,
     /// The state whose agents the service framework knows.
     seen: State,
     /// The service framework's stream.
-    stream: Option<(ConnId, String)>,
+    pub(super) stream: Option<(ConnId, String)>,
 }
 
 /// The process of a master.
@@ -78,7 +80,7 @@ pub(super) struct Process {
     pub(super) applied: u64,
     /// Index of the last command in the state with which the process started.
     pub(super) booted_at: u64,
-    term: Option<Term>,
+    pub(super) term: Option<Term>,
     proposals: BTreeMap<u64, (Origin, Vec<u8>)>,
     /// Refused proposals. They are made again before any later ones.
     held: VecDeque<(Origin, Vec<u8>)>,
@@ -87,9 +89,9 @@ pub(super) struct Process {
     /// Clients' requests that wait for their turn: each is planned on the result of the one before.
     requested: VecDeque<(u64, RequestedChange)>,
     is_changing: bool,
-    next: u64,
-    work: VecDeque<Work>,
-    rng: Rng,
+    pub(super) next: u64,
+    pub(super) work: VecDeque<Work>,
+    pub(super) rng: Rng,
 }
 
 impl Process {
@@ -311,7 +313,7 @@ impl Process {
         self.consensus.status().members.iter().map(|member| (member.id, member.is_voter)).collect()
     }
 
-    fn propose(&mut self, origin: Origin, change: Change, now: Now) {
+    pub(super) fn propose(&mut self, origin: Origin, change: Change, now: Now) {
         let data = Command { time: now.wall, change }.encode();
         if self.held.is_empty() {
             self.hand_in(origin, data);
@@ -340,7 +342,7 @@ impl Process {
             term.master.sanity_check();
             term.services.sanity_check();
             self.perform_master(from_master, now, out);
-            self.perform_services(from_services, now);
+            self.perform_services(from_services, now, out);
             if self.work.is_empty() {
                 break;
             }
@@ -369,7 +371,7 @@ impl Process {
                 term.services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
                 term.services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
                 term.services.handle(*input, now, &mut effects);
-                self.perform_services(effects, now);
+                self.perform_services(effects, now, out);
             }
         }
     }
@@ -472,13 +474,14 @@ impl Process {
     fn lead(&mut self, number: u64, now: Now, out: &mut Vec<Output>) {
         let mut config = master::Config::new(SocketAddr::from(([127, 0, 0, 1], 5050)));
         config.agent_reregister_timeout = Duration::from_secs(60);
-        let master = Master::new(config, &self.state, self.rng.bits(), now);
+        let serial = self.rng.bits();
+        let master = Master::new(config, &self.state, serial, now);
         let mut services = Services::new(Arc::clone(self.state.service()), self.rng.bits());
         services.refresh_agents(&State::default(), &self.state);
         services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
         services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
         services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
-        self.term = Some(Term { number, master, services, seen: self.state.clone(), stream: None });
+        self.term = Some(Term { number, serial, master, services, seen: self.state.clone(), stream: None });
         out.push(Output::Leads { term: number });
         if self.state.cluster_id().is_empty() {
             let change = Change::CreateCluster { cluster_id: "sim".to_owned(), version: VERSION };
@@ -522,55 +525,6 @@ impl Process {
                 }
                 Effect::Unlink { link } => out.push(Output::Unlink { link }),
                 Effect::Propose { seq, change } => self.propose(Origin::Master(seq), *change, now),
-            }
-        }
-    }
-
-    fn perform_services(&mut self, effects: Vec<service::Effect>, now: Now) {
-        use service::Effect;
-        for effect in effects {
-            let Some(term) = &mut self.term else { return };
-            match effect {
-                Effect::Subscribe(info) => {
-                    self.next += 1;
-                    // This number differs from those of external schedulers, which the simulator counts up from 1.
-                    let (conn, stream_id) = (ConnId(u64::MAX - self.next), self.rng.uuid().to_string());
-                    term.stream = Some((conn, stream_id.clone()));
-                    let subscribe = Box::new(call::Subscribe { framework_info: *info, ..Default::default() });
-                    let input = master::Input::Subscribe { conn, stream_id, subscribe, principal: None };
-                    self.work.push_back(Work::Master(Box::new(input)));
-                }
-                Effect::Call(call) => {
-                    self.next += 1;
-                    let stream_id = term.stream.as_ref().map(|(_, stream_id)| stream_id.clone());
-                    let reply = ReplyId(self.next);
-                    let input = master::Input::Call { reply, call, stream_id, principal: None };
-                    self.work.push_back(Work::Master(Box::new(input)));
-                }
-                Effect::Propose { seq, command } => {
-                    self.propose(Origin::Services(seq), Change::Service(*command), now);
-                }
-                Effect::Probe { task_id, index, .. } => {
-                    let input = service::Input::Probed { task_id, index, result: Ok(()) };
-                    self.work.push_back(Work::Services(Box::new(input)));
-                }
-                Effect::CheckReadiness { task_id, ready_status, .. } => {
-                    let response = Ok(service::HttpResponse::empty(ready_status));
-                    let input = service::Input::ReadinessChecked { task_id, response };
-                    self.work.push_back(Work::Services(Box::new(input)));
-                }
-                // Simulated agents keep nothing of ended tasks.
-                Effect::Prune { round, agent_id, .. } => {
-                    let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
-                    self.work.push_back(Work::Services(Box::new(input)));
-                }
-                Effect::DrainAgent { agent_id } => self.drain(agent_id),
-                // No client of the simulator reads events.
-                Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
-                // A node of the simulator refuses damaged data, so every definition that it has is valid.
-                Effect::ReportDamage { app_id, problem } => {
-                    panic!("the definition of {app_id} cannot be read: {problem}");
-                }
             }
         }
     }

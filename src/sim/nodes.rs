@@ -4,6 +4,7 @@ use mesita_base::time::Now;
 
 use super::master_output::Output;
 use super::masters::Process;
+use super::moves::SentOrder;
 use super::world::{MasterSlot, SimEvent, World};
 
 /// Number of commands after which the checker compares the states of the masters.
@@ -84,6 +85,9 @@ impl World {
                 Output::Close { conn } => {
                     self.checker.closed(conn);
                     self.close(conn);
+                }
+                Output::Order { serial, round, order } => {
+                    self.send_order(SentOrder { node: id, serial, round, order: *order })
                 }
                 Output::Applied { index, data } => self.applied(id, index, data),
                 Output::Restored { index } => self.restored(id, index),

@@ -87,6 +87,7 @@ impl World {
             return Err(Violation::from(format!("the members are {members:?}, the nodes {wanted:?}")));
         }
         self.check_drains(process)?;
+        super::moves::check_transfers(process)?;
         if process.active_agents() != self.agents.len() {
             let hosts = self.agents.iter().map(|host| {
                 let link = host.link.and_then(|id| self.links.get(&id));

@@ -64,6 +64,8 @@ pub enum EventKind {
     Release,
     /// An operator drains a machine.
     Drain,
+    /// A user moves a volume, removes an old copy, or cancels a transfer.
+    Move,
     /// An operator changes quota, a weight or the maintenance schedule.
     Share,
     /// A client reads the registry.
@@ -122,7 +124,7 @@ pub struct PlannedEvent {
 /// The kinds of faults and their frequency are drawn, too: if all kinds happened all the time, they would hide bugs
 /// that only one of them reveals.
 pub(super) fn draw(rng: &mut Rng, options: &Options) -> Vec<PlannedEvent> {
-    let Options { duration, has_project, has_drains, has_sharing, .. } = *options;
+    let Options { duration, has_project, has_drains, has_moves, has_sharing, .. } = *options;
     let kinds: Vec<EventKind> = FAULTS.into_iter().filter(|_| rng.below(3) > 0).collect();
     let mut all = Vec::new();
     let every = 800 + rng.below(5_000);
@@ -146,6 +148,9 @@ pub(super) fn draw(rng: &mut Rng, options: &Options) -> Vec<PlannedEvent> {
     }
     if has_sharing {
         series(rng, duration, 3_000, &[EventKind::Share], &mut all);
+    }
+    if has_moves {
+        series(rng, duration, 1_000, &[EventKind::Move], &mut all);
     }
     all.sort_by_key(|planned| planned.at);
     all

@@ -7,6 +7,7 @@ use std::time::Duration;
 use mesita_agent::core::Input as AgentInput;
 use mesita_api::agent_protocol::{from_agent, to_agent};
 use mesita_api::v1::scheduler::{Call, Event as SchedulerEvent};
+use mesita_api::volume_orders::OrderState;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
@@ -22,6 +23,7 @@ use super::executors::ExecutorEvent;
 use super::faults::{Conditions, Repair};
 use super::frameworks::Framework;
 use super::masters::Process;
+use super::moves::SentOrder;
 use super::schedule::{self, EventKind, PlannedEvent};
 
 /// Time between two ticks of consensus.
@@ -50,6 +52,8 @@ pub struct Options {
     pub has_project: bool,
     /// Whether an operator also drains machines.
     pub has_drains: bool,
+    /// Whether users also move volumes. The fourth and the fifth service have some.
+    pub has_moves: bool,
     /// Whether an operator also changes quota, weights and the maintenance schedule.
     pub has_sharing: bool,
     /// Virtual time with faults. Then the cluster gets time to recover.
@@ -85,6 +89,7 @@ impl Default for Options {
             apps: 3,
             has_project: false,
             has_drains: false,
+            has_moves: false,
             has_sharing: false,
             duration: Duration::from_secs(60),
             only_majority: false,
@@ -119,6 +124,10 @@ pub struct Report {
     pub job_tasks: u64,
     /// Drains that have finished.
     pub drains: u64,
+    /// Moves of volumes that have succeeded.
+    pub moves: u64,
+    /// Moves that have failed, or have stopped their services in vain.
+    pub disturbed_moves: u64,
     /// How often the operator has found a machine down for maintenance, and its agent removed.
     pub emptied_machines: u64,
     /// Custom executors that were launched.
@@ -246,6 +255,13 @@ pub(super) enum SimEvent {
     },
     Reconcile {
         framework: usize,
+    },
+    Order(Box<SentOrder>),
+    OrderAnswered {
+        node: u64,
+        serial: u64,
+        round: u64,
+        state: OrderState,
     },
     /// A fault or a client action of the schedule.
     Planned(PlannedEvent),
@@ -389,6 +405,8 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 rollbacks: world.checker.project.rollbacks,
                 job_tasks: world.checker.project.job_tasks(),
                 drains: world.drains.finished,
+                moves: world.checker.volumes.moves().0,
+                disturbed_moves: world.checker.volumes.moves().1,
                 emptied_machines: world.emptied_machines,
                 executors: world.checker.executors(),
                 messages: world.frameworks.iter().map(|framework| framework.answers).sum(),

@@ -22,6 +22,8 @@ pub(super) const CALLS: &[u8] = b"h2";
 pub(super) const TASKS: &[u8] = b"mesita-tasks-1";
 /// The protocol of sessions in tasks.
 pub(super) const SESSIONS: &[u8] = b"mesita-sessions-1";
+/// The protocol of the workers that move volumes.
+pub(super) const WORKERS: &[u8] = b"mesita-workers-1";
 
 /// The identity of a node. All clones share it.
 #[derive(Clone, Debug)]

@@ -65,9 +65,14 @@ pub(super) async fn open(
     credentials: Option<&Credentials>,
     verifier: MasterVerifier,
     message_bytes: usize,
+    window_bytes: u32,
 ) -> Result<Connection, CallError> {
     let after = CONNECT_TIMEOUT;
-    match tokio::time::timeout(after, Box::pin(connect(address, credentials, verifier, message_bytes))).await
+    match tokio::time::timeout(
+        after,
+        Box::pin(connect(address, credentials, verifier, message_bytes, window_bytes)),
+    )
+    .await
     {
         Ok(connected) => connected,
         Err(_) => Err(CallError::Timeout { address: address.to_owned(), after }),
@@ -79,6 +84,7 @@ async fn connect(
     credentials: Option<&Credentials>,
     verifier: MasterVerifier,
     message_bytes: usize,
+    window_bytes: u32,
 ) -> Result<Connection, CallError> {
     let unreachable = |error: std::io::Error| CallError::Unreachable {
         address: address.to_owned(),
@@ -95,7 +101,7 @@ async fn connect(
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_INTERVAL)
         .keep_alive_while_idle(true)
-        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_stream_window_size(window_bytes)
         .initial_connection_window_size(STREAM_WINDOW * MAX_STREAMS)
         .handshake(TokioIo::new(tls))
         .await

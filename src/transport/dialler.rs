@@ -26,8 +26,9 @@ use super::handler::{ForwardReply, ForwardRequest, Leader};
 use super::hello::Hello;
 use super::identity::{Identity, pem};
 use super::limits::{
-    AGENT_MESSAGE_BYTES, AGENT_QUEUE, ARCHIVE_PART_BYTES, ARCHIVE_QUEUE, CALL_TIMEOUT, DIRECTORY_BYTES,
-    DIRECTORY_QUEUE, ENVELOPE_BYTES, FORWARD_BYTES, FORWARD_POOL, FORWARD_QUEUE, SHORT_BYTES,
+    AGENT_MESSAGE_BYTES, AGENT_QUEUE, ARCHIVE_PART_BYTES, ARCHIVE_QUEUE, ARCHIVE_WINDOW, CALL_TIMEOUT,
+    DIRECTORY_BYTES, DIRECTORY_QUEUE, ENVELOPE_BYTES, FORWARD_BYTES, FORWARD_POOL, FORWARD_QUEUE,
+    SHORT_BYTES, STREAM_WINDOW,
 };
 use super::name::{PeerName, Role};
 use super::proto;
@@ -77,7 +78,7 @@ pub async fn join(
     now: Timestamp,
 ) -> Result<Joining, CallError> {
     let verifier = MasterVerifier::authority(*token.authority());
-    let mut connection = open(address, None, verifier, SHORT_BYTES).await?;
+    let mut connection = open(address, None, verifier, SHORT_BYTES, STREAM_WINDOW).await?;
     let node_id = request.hello.node_id;
     let ask = proto::JoinRequest {
         secret: token.secret().to_owned(),
@@ -288,7 +289,8 @@ impl Dialler {
         archive: ArchiveId,
         offset_bytes: u64,
     ) -> Result<BoxStream<'static, bytes::Bytes>, CallError> {
-        let mut connection = self.open(address, ARCHIVE_PART_BYTES + ENVELOPE_BYTES).await?;
+        let mut connection =
+            self.open_with(address, ARCHIVE_PART_BYTES + ENVELOPE_BYTES, ARCHIVE_WINDOW).await?;
         let ask = proto::ArchiveRequest { archive: archive.to_string(), offset_bytes };
         let messages = with_timeout(address, CALL_TIMEOUT, connection.client.archive(ask)).await?;
         let (queue, chunks) = mpsc::channel(ARCHIVE_QUEUE);
@@ -324,9 +326,18 @@ impl Dialler {
     }
 
     async fn open(&self, address: &str, message_bytes: usize) -> Result<Connection, CallError> {
+        self.open_with(address, message_bytes, STREAM_WINDOW).await
+    }
+
+    async fn open_with(
+        &self,
+        address: &str,
+        message_bytes: usize,
+        window_bytes: u32,
+    ) -> Result<Connection, CallError> {
         let verifier = MasterVerifier::member(&self.credentials.identity(), None)
             .map_err(|error| CallError::Broken { address: address.to_owned(), reason: error.to_string() })?;
-        open(address, Some(&self.credentials), verifier, message_bytes).await
+        open(address, Some(&self.credentials), verifier, message_bytes, window_bytes).await
     }
 }
 

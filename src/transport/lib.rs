@@ -50,6 +50,7 @@ mod task_server;
 mod tests;
 mod token;
 mod verify;
+mod workers;
 
 pub use api_tls::{ApiCertificate, connect_to_api};
 pub use ca::{Authority, CERTIFICATE_LIFE, CLOCK_SKEW, KeyRequest, key_request_digest};
@@ -73,3 +74,4 @@ pub use task_links::TaskLinks;
 pub use token::{
     Digest, Token, TokenError, api_token, digests_match, hex, secret_digest, secret_matches, unhex,
 };
+pub use workers::connect_to_worker;

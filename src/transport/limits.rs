@@ -58,6 +58,9 @@ pub(super) const MAX_STREAMS: u32 = 1_024;
 /// Flow control window of a response, in bytes. An unread response cannot block others, because the window of the
 /// connection has room for as many responses as requests are allowed.
 pub(super) const STREAM_WINDOW: u32 = 64 * 1024;
+/// Flow control window of an archive, which has its connection for itself. One window arrives in each round trip, also from
+/// another data center.
+pub(super) const ARCHIVE_WINDOW: u32 = 4 << 20;
 
 /// Maximum size of the pieces in which the data of a connection to a task travels. Earlier versions refuse
 /// larger ones.

@@ -17,6 +17,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::OwnTasks;
+use mesita_api::interfaces::volumes::OwnWorker;
 use mesita_base::connections::{ConnectionLimits, Connections, Place};
 use mesita_os::host;
 use tokio::net::{TcpListener, TcpStream};
@@ -24,7 +25,7 @@ use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::credentials::{CALLS, Credentials, SESSIONS, TASKS, server_config};
+use super::credentials::{CALLS, Credentials, SESSIONS, TASKS, WORKERS, server_config};
 use super::dial::shown;
 use super::error::CertificateError;
 use super::handler::PeerHandler;
@@ -54,6 +55,7 @@ pub struct PeerServer {
     tasks: Option<Arc<TaskServer>>,
     /// Lets masters reach into those tasks.
     sessions: Option<Arc<dyn OwnSessions>>,
+    worker: Option<Arc<dyn OwnWorker>>,
     unauthenticated: Arc<Connections>,
 }
 
@@ -77,6 +79,7 @@ impl PeerServer {
             service,
             tasks: None,
             sessions: None,
+            worker: None,
             unauthenticated: unauthenticated_connections(),
         })
     }
@@ -91,7 +94,7 @@ impl PeerServer {
     ) -> Result<Self, CertificateError> {
         server_config(&credentials, &[TASKS])?;
         let unauthenticated = unauthenticated_connections();
-        Ok(Self { credentials, service: None, tasks: None, sessions: None, unauthenticated }
+        Ok(Self { credentials, service: None, tasks: None, sessions: None, worker: None, unauthenticated }
             .with_tasks(tasks))
     }
 
@@ -108,10 +111,20 @@ impl PeerServer {
         Self { sessions: Some(sessions), ..self }
     }
 
+    /// Also lets other nodes work on the volumes of this one.
+    #[must_use]
+    pub fn with_worker(self, worker: Arc<dyn OwnWorker>) -> Self {
+        Self { worker: Some(worker), ..self }
+    }
+
     /// The protocols that the server speaks.
     fn protocols(&self) -> Vec<&'static [u8]> {
         let calls = self.service.is_some().then_some(CALLS);
-        let others = [self.tasks.is_some().then_some(TASKS), self.sessions.is_some().then_some(SESSIONS)];
+        let others = [
+            self.tasks.is_some().then_some(TASKS),
+            self.sessions.is_some().then_some(SESSIONS),
+            self.worker.is_some().then_some(WORKERS),
+        ];
         calls.into_iter().chain(others.into_iter().flatten()).collect()
     }
 
@@ -194,6 +207,11 @@ impl PeerServer {
             (Some(TASKS), Some(name), Some(tasks), _) => tasks.serve(tls, name).await,
             (Some(SESSIONS), Some(name), _, Some(own)) => {
                 sessions::serve(own.as_ref(), tls, name, &self.credentials.name()).await;
+            }
+            (Some(WORKERS), Some(name), ..) => {
+                if let Some(worker) = &self.worker {
+                    super::workers::serve(worker.as_ref(), tls, name, &self.credentials.name()).await;
+                }
             }
             _ => self.http(tls, caller).await,
         }

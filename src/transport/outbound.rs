@@ -15,7 +15,7 @@ use super::error::CallError;
 use super::faults::Delivery;
 use super::hello::hello_from_proto;
 use super::limits::{
-    HELLO_TIMEOUT, MAX_QUEUED_FRAMES, PING_INTERVAL, PONG_TIMEOUT, RETRY_DELAYS, SHORT_BYTES,
+    HELLO_TIMEOUT, MAX_QUEUED_FRAMES, PING_INTERVAL, PONG_TIMEOUT, RETRY_DELAYS, SHORT_BYTES, STREAM_WINDOW,
 };
 use super::network::{Peer, Queue, QueuedFrame, Shared};
 use super::proto::{ConsensusEcho, ConsensusFrame, Opening, Ping, consensus_echo, consensus_frame};
@@ -104,7 +104,8 @@ async fn greet(shared: &Shared, peer: &Peer, address: &str) -> Result<Greeted, C
     }
     let verifier = MasterVerifier::member(&shared.credentials.identity(), Some(peer.id))
         .map_err(|error| broken(error.to_string()))?;
-    let mut connection = open(address, Some(&shared.credentials), verifier, SHORT_BYTES).await?;
+    let mut connection =
+        open(address, Some(&shared.credentials), verifier, SHORT_BYTES, STREAM_WINDOW).await?;
     let (frames, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
     let answers = peer.is_unconfigured();
     let opening = Opening { hello: Some(shared.hello().into()), to: peer.id.get(), answers };

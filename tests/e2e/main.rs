@@ -68,6 +68,7 @@ mod many_streams;
 mod masters;
 mod metrics;
 mod mixed;
+mod moves;
 mod nodes;
 mod outliving;
 mod output;

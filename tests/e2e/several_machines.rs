@@ -317,3 +317,39 @@ fn every_machine_leads_a_published_port_to_its_service() {
     // Containers would delay the end of their engines.
     cluster.run(left[0], &project, &["stop", "web", "late"]).expect("stopped");
 }
+
+#[test]
+fn a_volume_of_the_engine_moves_with_its_service() {
+    let Some(image) = Image::make() else { return };
+    let cluster = match Cluster::start() {
+        Ok(cluster) => cluster,
+        Err(problem) => return skip(&problem),
+    };
+    let project = cluster.folder.path().join("shop");
+    fs::create_dir(&project).expect("made");
+    let script = "echo start >> /data/log; trap 'echo end >> /data/log; exit 0' TERM; sleep 1000 & wait";
+    let healthcheck = json!({ "test": ["CMD", "busybox", "pidof", "sleep"], "interval": "1s" });
+    let db = json!({
+        "image": image.name, "pull_policy": "never", "command": ["sh", "-c", script], "volumes": ["data:/data"], "healthcheck": healthcheck,
+    });
+    let file = json!({ "services": { "db": db }, "volumes": { "data": {} } });
+    fs::write(project.join("compose.yaml"), file.to_string()).expect("written");
+    let run = |arguments: &[&str]| cluster.run(0, &project, arguments).expect("it succeeds");
+    run(&["deploy"]);
+    let volumes = || cluster.engines.iter().map(OtherEngine::volumes).collect::<Vec<_>>();
+    let from = volumes().iter().position(|count| *count == 1).expect("a volume");
+    let to = (from + 1) % 3;
+    let address = |number: usize| cluster.machines.all[number].address.to_string();
+    let log = |number: usize| cluster.engines[number].folder.path().join("data/volumes/shop_data/_data/log");
+
+    run(&["volume", "move", "data", "--to", &address(to)]);
+    let read = |number: usize| fs::read_to_string(log(number)).expect("a file");
+    assert_eq!([read(from), read(to)], ["start\nend\n", "start\nend\nstart\n"]);
+    assert!(
+        cluster.run(0, &project, &["volume", "rm", "shop_data", "--node", &address(to), "--yes"]).is_err()
+    );
+    run(&["volume", "rm", "shop_data", "--node", &address(from), "--yes"]);
+    assert_eq!((volumes()[from], volumes()[to]), (0, 1));
+    run(&["down", "--volumes", "--yes"]);
+    assert_eq!(volumes(), [0, 0, 0]);
+}

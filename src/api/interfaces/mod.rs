@@ -16,6 +16,7 @@ mod services;
 pub mod sessions;
 mod traits;
 pub mod tunnels;
+pub mod volumes;
 
 pub use calls::answer;
 pub use diagnostics::Diagnostics;

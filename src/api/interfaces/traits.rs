@@ -155,6 +155,11 @@ pub trait MetricsApi: Send + Sync {
     async fn all_metrics(&self) -> Box<dyn Metrics> {
         self.metrics(None).await
     }
+
+    /// The requests that an ingress has answered. `None` if this part has none, or if it does not answer.
+    async fn ingress_requests(&self) -> Option<crate::autoscaling::RequestCounts> {
+        None
+    }
 }
 
 /// One agent's connection to the leading master. Dropping either half breaks it.

@@ -7,6 +7,7 @@ use super::secret_requests::SecretRequest;
 use super::selector::Selector;
 use crate::jobs::JobRequest;
 use crate::projects::{ProjectChange, ProjectRequest};
+use crate::transfers::OperationRequest;
 
 /// How the app definitions of a change are applied to the stored apps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -259,6 +260,8 @@ pub enum Request {
     Projects(ProjectRequest),
     /// A request to mesita's own API for scheduled jobs.
     Jobs(JobRequest),
+    /// A request to mesita's own API for transfers of volumes, migrations and rebalancing.
+    Operations(OperationRequest),
     /// Ends all tasks, each app before those that it depends on, and starts no new ones. A cluster asks this itself
     /// when it stops; no path of `/v2` leads here. The response counts the `tasks` that still run, and has the longest
     /// of their grace periods (`graceSeconds`). It is empty, and nothing happens, if the order does not matter.
@@ -270,6 +273,9 @@ impl Request {
     #[must_use]
     pub fn is_change(&self) -> bool {
         if let Self::Pods(request) = self {
+            return request.is_change();
+        }
+        if let Self::Operations(request) = self {
             return request.is_change();
         }
         matches!(
@@ -332,6 +338,7 @@ impl Request {
                     ProjectRequest::List | ProjectRequest::Status { .. } | ProjectRequest::Change { .. }
                 )
                 | Self::Jobs(_)
+                | Self::Operations(_)
                 | Self::Volumes
                 | Self::ForgetVolume { .. }
         )

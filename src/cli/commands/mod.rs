@@ -30,6 +30,7 @@ pub(crate) mod projects;
 pub(crate) mod ps;
 pub(crate) mod quota;
 pub(crate) mod reap;
+pub(crate) mod rebalance;
 pub(crate) mod releases;
 pub(crate) mod restart;
 pub(crate) mod rollback;

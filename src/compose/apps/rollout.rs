@@ -24,6 +24,15 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         let (one, other) = ("mode: global".to_owned(), "x-mesita.schedule".to_owned());
         draft.refuse(draft.key("deploy.mode"), ProblemKind::Conflict { one, other });
     }
+    let fixed = [
+        (policy.global, "mode: global"),
+        (service.schedule.is_some(), "x-mesita.schedule"),
+        (service.container_name.is_some(), "container_name"),
+    ];
+    for (_, other) in fixed.into_iter().filter(|(applies, _)| *applies && policy.autoscale.is_some()) {
+        let (one, other) = ("x-mesita.autoscale".to_owned(), other.to_owned());
+        draft.refuse(draft.key("x-mesita"), ProblemKind::Conflict { one, other });
+    }
     let writes_to_volume = service.mounts.iter().any(|mount| {
         !mount.is_read_only && matches!(mount.source, MountSource::Volume { name: Some(_), .. })
     });

@@ -511,6 +511,34 @@ fn members_join_as_learners_and_replace_each_other() {
 }
 
 #[test]
+fn members_on_standby_lose_their_votes_only_if_others_can_lead() {
+    let mut cluster = Cluster::new(&[1, 2, 3], 7);
+    let leader = cluster.elect();
+    let staying = leader % 3 + 1;
+    let voters_with = |cluster: &mut Cluster, standby: &[u64]| -> Vec<u64> {
+        for id in [1, 2, 3] {
+            cluster.handle(
+                id,
+                vec![Input::Members([1, 2, 3].into()), Input::Standby(standby.iter().copied().collect())],
+            );
+        }
+        cluster.run(200);
+        let leader = cluster.leader().expect("a leader");
+        let status = cluster.member(leader).expect("up").status();
+        status.members.iter().filter(|member| member.is_voter).map(|member| member.id).collect()
+    };
+    let leaving = [leader, staying % 3 + 1];
+    assert_eq!(voters_with(&mut cluster, &[1, 2, 3]), [1, 2, 3]);
+    cluster.crash(staying);
+    cluster.run(30);
+    assert_eq!(voters_with(&mut cluster, &leaving), [1, 2, 3]);
+    cluster.restart(staying);
+    assert_eq!(voters_with(&mut cluster, &leaving), [staying]);
+    assert_eq!(voters_with(&mut cluster, &[]), [1, 2, 3]);
+    cluster.check();
+}
+
+#[test]
 fn a_planned_stop_transfers_leadership() {
     let mut cluster = Cluster::new(&[1, 2, 3], 8);
     let leader = cluster.elect();

@@ -59,6 +59,8 @@ pub struct Consensus {
     pub(super) desired_voters: BTreeSet<u64>,
     /// The member to remove although `desired_voters` contains it ([`Input::Retire`]).
     pub(super) retiring: Option<u64>,
+    /// Members that should not vote.
+    pub(super) standby: BTreeSet<u64>,
     /// Whether to look for a necessary change of members: set with every tick, and when the members change.
     pub(super) members_due: bool,
     /// Ticks since the start.
@@ -124,6 +126,7 @@ impl Consensus {
             reads: Reads::new(config.id, config.seed),
             desired_voters: BTreeSet::new(),
             retiring: None,
+            standby: BTreeSet::new(),
             members_due: true,
             ticks: 0,
             snapshot_transfers: BTreeMap::new(),
@@ -185,6 +188,10 @@ impl Consensus {
                 Input::Campaign => self.campaign()?,
                 Input::Members(desired_voters) => {
                     self.desired_voters = desired_voters;
+                    self.members_due = true;
+                }
+                Input::Standby(members) => {
+                    self.standby = members;
                     self.members_due = true;
                 }
                 Input::Retire(member) => {

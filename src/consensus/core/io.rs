@@ -94,6 +94,8 @@ pub enum Input {
     },
     /// The members that should vote. As long as the set is empty, the leader adds and removes no members.
     Members(BTreeSet<u64>),
+    /// These of the [`Input::Members`] should get the log without a vote, as long as others can lead.
+    Standby(BTreeSet<u64>),
     /// The leader should remove this member, even if [`Input::Members`] contains it. Its process stops only after
     /// that: a stopped member still counts when a majority is needed. `None` cancels the request, and so does a loss
     /// of leadership.

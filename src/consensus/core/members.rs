@@ -4,6 +4,8 @@
 //! the same joint configuration change that adds the new voters; raft leaves the joint configuration by itself. A
 //! leader that is surplus itself transfers its leadership first. Each step depends only on the current members, so a
 //! new leader continues where the old one stopped.
+//!
+//! Members on standby stay learners, so that a migration can take the votes of machines and still be reversed.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +13,7 @@ use raft::StateRole;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 
 use super::driver::Consensus;
-use super::io::Role;
+use super::io::{Progress, Role};
 
 /// A learner that lags by at most this many entries has caught up.
 const MAX_LAG_OF_NEW_VOTER: u64 = 128;
@@ -53,7 +55,10 @@ impl Consensus {
         }
         let mut changes = Vec::new();
         let mut is_learning = false;
-        for member in status.members.iter().filter(|member| desired_voters.contains(&member.id)) {
+        let has_others = desired_voters.iter().any(|id| !self.standby.contains(id));
+        let should_vote =
+            |id: u64| desired_voters.contains(&id) && !(has_others && self.standby.contains(&id));
+        for member in status.members.iter().filter(|member| should_vote(member.id)) {
             let is_close = member.matched + MAX_LAG_OF_NEW_VOTER >= status.last && member.matched > 0;
             match (member.is_voter, member.is_active, is_close) {
                 (false, true, true) => changes.push(single(ConfChangeType::AddNode, member.id)),
@@ -63,6 +68,9 @@ impl Consensus {
         }
         let surplus: Vec<u64> =
             status.members.iter().map(|member| member.id).filter(|id| !desired_voters.contains(id)).collect();
+        if changes.is_empty() && surplus.is_empty() && has_others {
+            return self.next_demotion(&status.members);
+        }
         // Surplus members stay until their replacements can vote.
         if is_learning || surplus.is_empty() {
             return changes;
@@ -81,6 +89,25 @@ impl Consensus {
         }
         changes.extend(surplus.into_iter().map(|id| single(ConfChangeType::RemoveNode, id)));
         changes
+    }
+
+    /// Takes the vote of one member on standby, if a majority of those that keep theirs is active. The leader is the last, and
+    /// hands over first.
+    fn next_demotion(&mut self, members: &[Progress]) -> Vec<ConfChangeSingle> {
+        let own = self.node.raft.id;
+        let voters = members.iter().filter(|member| member.is_voter);
+        let (mut leaving, staying): (Vec<&Progress>, Vec<&Progress>) =
+            voters.partition(|member| self.standby.contains(&member.id));
+        let active = staying.iter().filter(|member| member.is_active || member.id == own).count();
+        leaving.sort_by_key(|member| (member.id == own, member.is_active));
+        match leaving.first().filter(|_| 2 * active > staying.len()) {
+            Some(member) if member.id != own => {
+                return vec![single(ConfChangeType::AddLearnerNode, member.id)];
+            }
+            Some(_) => self.hand_over(),
+            None => {}
+        }
+        Vec::new()
     }
 }
 

@@ -63,6 +63,11 @@ pub trait Machine: Send + 'static {
     /// members stay as they are.
     fn members(&self) -> BTreeSet<u64>;
 
+    /// Those of them that should get the log without a vote.
+    fn standby(&self) -> BTreeSet<u64> {
+        BTreeSet::new()
+    }
+
     /// Called when this member becomes leader or follower, and when it learns of another leader.
     fn role(&mut self, role: Role);
 

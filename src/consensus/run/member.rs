@@ -53,7 +53,7 @@ pub fn start<M: Machine>(
         proposals: BTreeMap::new(),
         reads: BTreeMap::new(),
         next_id: 0,
-        members: BTreeSet::new(),
+        members: Default::default(),
         later: Vec::new(),
         alarm: None,
         ignored: BTreeSet::new(),
@@ -72,8 +72,8 @@ struct Member<M: Machine> {
     proposals: BTreeMap<u64, Answer<M::Reply>>,
     reads: BTreeMap<u64, oneshot::Sender<Result<(), ProposeError>>>,
     next_id: u64,
-    /// The members that should vote, as the core knows them.
-    members: BTreeSet<u64>,
+    /// The members, and those of them on standby, as the core knows them.
+    members: (BTreeSet<u64>, BTreeSet<u64>),
     /// Inputs for the next step, which arose while effects were carried out.
     later: Vec<Input>,
     alarm: Option<(Instant, u64)>,
@@ -183,10 +183,10 @@ impl<M: Machine> Member<M> {
         if !has_changed && !is_start {
             return Ok(());
         }
-        let members = self.machine.members();
+        let members = (self.machine.members(), self.machine.standby());
         if members != self.members {
             self.members.clone_from(&members);
-            return self.step(Some(vec![Input::Members(members)]));
+            return self.step(Some(vec![Input::Members(members.0), Input::Standby(members.1)]));
         }
         Ok(())
     }

@@ -49,6 +49,12 @@ pub async fn explanation(
             _ => "- its tasks are starting, and nothing blocks that".to_owned(),
         });
     }
+    let notes = json["autoscaling"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    lines.extend(
+        notes
+            .enumerate()
+            .map(|(at, note)| format!("{} {note}", if at == 0 { "- autoscaling:" } else { "   " })),
+    );
     // A service that crashes again and again looks settled between two crashes.
     let is_quiet = service.is_settled() && json["recentEnds"].as_u64().unwrap_or_default() == 0;
     let output = match last_ended(&json, &service.id) {

@@ -110,7 +110,7 @@ impl JobClient {
     }
 }
 
-fn read<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {
+pub(super) fn read<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {
     serde_json::from_value(answer)
         .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
 }

@@ -1,6 +1,7 @@
 //! Services and their instances, through the `/v2` API.
 
 pub mod agent_names;
+pub mod backup_files;
 pub mod change_signal;
 pub mod client;
 pub mod faults;
@@ -10,6 +11,7 @@ pub mod instances;
 pub mod jobs;
 pub mod lookup;
 pub mod names;
+pub mod operations;
 pub(crate) mod outage;
 pub mod projects;
 pub mod remote_task;

@@ -27,7 +27,7 @@ impl<'a> UnusedVolume<'a> {
     /// have names that no engine accepts.
     pub fn all(listed: &'a Value) -> impl Iterator<Item = Self> {
         let volumes = listed["volumes"].as_array().into_iter().flatten();
-        let unused = volumes.filter(|volume| volume["taskId"].is_null());
+        let unused = volumes.filter(|volume| volume["taskId"].is_null() && volume["transfer"].is_null());
         let located = unused.filter_map(|volume| {
             let (name, host) = (volume["name"].as_str()?, volume["host"].as_str()?);
             Some(Self { name, host, agent_id: volume["slaveId"].as_str()? })

@@ -34,30 +34,8 @@ impl Shared {
         name: &str,
     ) -> Result<bool, LaunchFailure> {
         let Some(source) = &self.archives else { return Ok(false) };
-        let Some(ClusterImage { name: pinned, archive }) = kept_image(name, source.find_image(name).await)?
-        else {
-            return Ok(false);
-        };
-        if !has_content(client, &pinned).await? {
-            let file = self.copy(source.as_ref(), spec, archive, &format!("the image {name}")).await?;
-            load_image(client, file).await.map_err(|problem| {
-                LaunchFailure::Prepare(format!("Failed to load the image {name} into the engine: {problem}"))
-            })?;
-            if !has_content(client, &pinned).await? {
-                return Err(LaunchFailure::Prepare(format!(
-                    "the archive of the image {name} does not contain {pinned}: load the image into the cluster again"
-                )));
-            }
-            if let Err(problem) = remove_older_pins(client, &pinned).await {
-                tracing::warn!(%problem, image = %pinned, "earlier versions of an image stay in the engine");
-            }
-        }
-        if pinned != name {
-            tag_image(client, &pinned, name)
-                .await
-                .map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
-        }
-        Ok(true)
+        load_kept_image(client, source.as_ref(), name, &self.reporter(spec, &format!("the image {name}")))
+            .await
     }
 
     /// Unpacks the files that the container mounts from archives, and mounts them from there.
@@ -71,7 +49,7 @@ impl Shared {
                 let problem = format!("Failed to mount {name}: this cluster keeps no files for its agents");
                 return Err(LaunchFailure::Prepare(problem));
             };
-            let file = self.copy(source.as_ref(), spec, archive, &name).await?;
+            let file = copy(source.as_ref(), archive, &name, &self.reporter(spec, &name)).await?;
             // Two volumes can have files with the same name.
             let directory = Path::new(FILES_DIRECTORY).join(index.to_string());
             let (sandbox, below) = (spec.sandbox.clone(), directory.clone());
@@ -87,30 +65,67 @@ impl Shared {
         Ok(())
     }
 
-    /// Copies an archive from the masters. If that takes long, the agent reports the progress of `what`.
-    async fn copy(
-        &self,
-        source: &dyn ArchiveSource,
-        spec: &LaunchSpec,
-        archive: ArchiveId,
-        what: &str,
-    ) -> Result<File, LaunchFailure> {
+    /// Has the agent report the progress of a copy of `what` that takes long.
+    fn reporter(&self, spec: &LaunchSpec, what: &str) -> impl Fn(u64, u64) + Send + Sync {
         let last_report = Mutex::new(self.clock.now().mono);
-        let report = |copied_bytes: u64| {
+        move |copied_bytes, size_bytes| {
             let now = self.clock.now().mono;
             let mut last = last_report.lock().unwrap_or_else(PoisonError::into_inner);
             if now.since(*last) < REPORT_INTERVAL {
                 return;
             }
             *last = now;
-            let message = progress(what, copied_bytes, archive.size_bytes);
+            let message = progress(what, copied_bytes, size_bytes);
             let container_id = spec.container_id.clone();
             // Sending fails if the agent has ended.
             let _ = self.events.send(ContainerEvent::LaunchProgress { container_id, message });
-        };
-        let copied = source.open(archive, &report).await;
-        copied.map_err(|error| LaunchFailure::Prepare(format!("Failed to get {what} from a master: {error}")))
+        }
     }
+}
+
+/// Gets the numbers of the copied bytes and of all bytes.
+type CopyReporter<'a> = &'a (dyn Fn(u64, u64) + Send + Sync);
+
+/// Copies an archive from the masters.
+async fn copy(
+    source: &dyn ArchiveSource,
+    archive: ArchiveId,
+    what: &str,
+    report: CopyReporter<'_>,
+) -> Result<File, LaunchFailure> {
+    let copied = source.open(archive, &|copied_bytes| report(copied_bytes, archive.size_bytes)).await;
+    copied.map_err(|error| LaunchFailure::Prepare(format!("Failed to get {what} from a master: {error}")))
+}
+
+/// Loads an image that the masters keep into the engine. Returns false if they do not keep it.
+pub(super) async fn load_kept_image(
+    client: &bollard::Docker,
+    source: &dyn ArchiveSource,
+    name: &str,
+    report: CopyReporter<'_>,
+) -> Result<bool, LaunchFailure> {
+    let Some(ClusterImage { name: pinned, archive }) = kept_image(name, source.find_image(name).await)?
+    else {
+        return Ok(false);
+    };
+    if !has_content(client, &pinned).await? {
+        let file = copy(source, archive, &format!("the image {name}"), report).await?;
+        load_image(client, file).await.map_err(|problem| {
+            LaunchFailure::Prepare(format!("Failed to load the image {name} into the engine: {problem}"))
+        })?;
+        if !has_content(client, &pinned).await? {
+            return Err(LaunchFailure::Prepare(format!(
+                "the archive of the image {name} does not contain {pinned}: load the image into the cluster again"
+            )));
+        }
+        if let Err(problem) = remove_older_pins(client, &pinned).await {
+            tracing::warn!(%problem, image = %pinned, "earlier versions of an image stay in the engine");
+        }
+    }
+    if pinned != name {
+        tag_image(client, &pinned, name).await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
+    }
+    Ok(true)
 }
 
 /// Whether the engine has a pinned image. Several images can share one archive, which has the name of the first one.

@@ -74,3 +74,4 @@ pub use ownership::{ContainerOwner, ProjectContainer, service_of_container};
 pub use probe::ContainerPorts;
 pub use reap::{Orphan, Reaped, Reaper, remove as remove_own_container};
 pub use task_container::TaskContainer;
+pub use volumes::data::EngineVolumes;

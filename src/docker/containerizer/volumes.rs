@@ -1,7 +1,8 @@
-//! Removes volumes of the engine. `creation` creates those that a container needs, and `user_access` lets a container
-//! that is not root use them.
+//! Removes volumes of the engine. `creation` creates those that a container needs, `user_access` lets a container
+//! that is not root use them, and `data` finds their files.
 
 pub(super) mod creation;
+pub(super) mod data;
 pub(super) mod user_access;
 
 use std::collections::HashMap;

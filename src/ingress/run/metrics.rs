@@ -135,6 +135,12 @@ impl IngressMetrics {
         }
     }
 
+    /// The numbers of requests that have ended, by app id.
+    #[must_use]
+    pub fn requests(&self) -> BTreeMap<String, u64> {
+        self.apps.iter().map(|(app, metrics)| (app.clone(), metrics.by_class.iter().sum())).collect()
+    }
+
     fn write_apps(&self, out: &mut Writer) {
         out.own_family(
             "ingress_requests",

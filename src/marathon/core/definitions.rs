@@ -66,6 +66,7 @@ impl Services {
         for (id, _, entry) in old.apps().changes(state.apps()) {
             let before = self.known_apps.apps.get(id).cloned();
             self.app_changed(id, entry);
+            self.note_autoscaling(id);
             self.projects.note_definition(
                 id,
                 before.as_deref(),
@@ -91,6 +92,7 @@ impl Services {
         self.projects_changed(&old, &state);
         self.jobs_changed(&old, &state);
         self.volumes_changed(&old, &state);
+        self.operations_changed(&old, &state);
         for (_, before, after) in old.reservations().by_instance().changes(state.reservations().by_instance())
         {
             self.reservation_changed(before, after);
@@ -147,6 +149,7 @@ impl Services {
     pub(super) fn mark_dirty(&mut self, app_id: &str) {
         self.progress.note_change();
         self.projects.note_change();
+        self.operations.note_change();
         if self.dirty_apps.contains(app_id) {
             return;
         }

@@ -1,5 +1,5 @@
 //! Instances that must leave their agents: an operator drains the node, or it no longer fulfils the `placement` of the
-//! service.
+//! service, or a migration or a rebalancing evicts them.
 //!
 //! [`Services::note_departures`] marks them. One that can move no longer counts as an instance of its app, so the
 //! framework launches a replacement, and [`Services::replaced_instances`] ends it when that is healthy.
@@ -104,7 +104,10 @@ impl Services {
         let mut staying: BTreeMap<&str, usize> = BTreeMap::new();
         let mut changes = Vec::new();
         for (instance, status) in self.instances_of(id).filter(|(_, one)| !one.killing && !one.is_over()) {
-            let agent = self.nodes.get(&instance.agent_id).filter(|_| may_depart);
+            let agent = self
+                .nodes
+                .get(&instance.agent_id)
+                .filter(|_| may_depart || self.evicted_by(instance).is_some());
             let departure = agent.and_then(|agent| {
                 let is_drained = matches!(agent.availability, AgentAvailability::MovesServices(_));
                 if !is_drained {
@@ -114,6 +117,9 @@ impl Services {
                     let is_wrong = most.is_some_and(|most| *count > most)
                         || agent.violated_constraint(&app).is_some()
                         || app.is_global && !agent.is_reachable;
+                    if self.evicted_by(instance).is_some() {
+                        return self.departure(&app, instance, true).filter(|how| *how == Departure::Moves);
+                    }
                     if !is_wrong || instance.version_ns < config_ns {
                         return None;
                     }
@@ -132,7 +138,12 @@ impl Services {
     }
 
     /// How an instance leaves an agent on which it should not stay.
-    fn departure(&self, app: &AppSpec, instance: &Instance, is_drained: bool) -> Option<Departure> {
+    pub(super) fn departure(
+        &self,
+        app: &AppSpec,
+        instance: &Instance,
+        is_drained: bool,
+    ) -> Option<Departure> {
         if app.definition.labels.contains_key(ONE_OFF) || self.is_awaited_to_complete(app.id()) {
             return is_drained.then_some(Departure::Finishes);
         }
@@ -226,7 +237,7 @@ impl Services {
         let rule = rule.map_or_else(|| "max_replicas_per_node".to_owned(), ToString::to_string);
         Some(PlacementFailure {
             reason: format!("its data is on {name}, which does not fulfil the constraint {rule}"),
-            remedy: "change the constraint, or stop the service and move its data".to_owned(),
+            remedy: "change the constraint, or move the data with `mesita volume move`".to_owned(),
         })
     }
 
@@ -239,6 +250,8 @@ impl Services {
                 format!("{name}, which is scheduled for maintenance")
             } else if self.drains.agents.contains_key(&instance.agent_id) {
                 format!("{name}, which is being drained")
+            } else if let Some(cause) = self.evicted_by(instance) {
+                format!("{name}, from which {cause} moves it")
             } else {
                 format!("{name}, which does not fit its placement")
             };

@@ -40,7 +40,7 @@ fn agent(host: &str, labels: &str) -> KnownAgent {
     KnownAgent { info: Arc::new(info), is_reachable: true, availability: AgentAvailability::Active }
 }
 
-fn database(deploy: &Value) -> Value {
+pub(super) fn database(deploy: &Value) -> Value {
     let parameters = json!([{ "key": "volume", "value": "data:/data" }]);
     let container = json!({ "type": "DOCKER", "docker": { "image": "db", "parameters": parameters } });
     service("/db", 1, deploy, json!({ "container": container }))
@@ -58,13 +58,13 @@ impl Nodes {
         nodes
     }
 
-    fn tell_agents(&mut self) {
+    pub(super) fn tell_agents(&mut self) {
         let agents = self.agents.iter().map(|(host, agent)| (format!("agent-{host}"), Some(agent.clone())));
         self.script.core.set_agents(agents);
         self.script.settle();
     }
 
-    fn change(&mut self, host: &str, change: impl FnOnce(&mut KnownAgent)) {
+    pub(super) fn change(&mut self, host: &str, change: impl FnOnce(&mut KnownAgent)) {
         change(self.agents.get_mut(host).expect("a node"));
         self.tell_agents();
     }
@@ -109,7 +109,7 @@ impl Nodes {
         places
     }
 
-    fn hosts(&self, id: &str) -> String {
+    pub(super) fn hosts(&self, id: &str) -> String {
         let own = self.script.state.instances().values().filter(|instance| instance.app_id == id);
         let mut hosts: Vec<&str> = own.map(|instance| instance.host.as_str()).collect();
         hosts.sort_unstable();

@@ -249,6 +249,7 @@ impl Services {
         if !stays {
             victims.extend(self.replaced_instances(id));
         }
+        victims.extend(self.held_instances(id));
         if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
             let groups = self.group_instances(id, target.replace_before_ns);
             if !groups.has_unconfirmed && self.may_launch(&target.app) {

@@ -82,11 +82,14 @@ impl DataLocation {
         self.instance.host == host
     }
 
-    /// Whether a user has given up the data: it was only in volumes, and the registry does not bind them to the machine
-    /// any more.
+    /// Whether a user has moved the volumes, or has given up the data: it was only in volumes, and the registry does not bind
+    /// them to the machine any more.
     fn is_given_up(&self, state: &State) -> bool {
         let has_host_paths = self.app.as_ref().is_some_and(|app| uses_host_paths(app));
-        !has_host_paths && !self.instance.volumes.is_empty() && !is_bound_by_volumes(state, &self.instance)
+        let exists = self.instance.volumes.iter().any(|name| state.volumes().contains_key(name));
+        (exists || !has_host_paths)
+            && !self.instance.volumes.is_empty()
+            && !is_bound_by_volumes(state, &self.instance)
     }
 }
 

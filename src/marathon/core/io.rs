@@ -1,11 +1,14 @@
 //! Inputs and effects of the core.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::autoscaling::LoadSample;
 use mesita_api::discovery::TaskPort;
 use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
+use mesita_api::volume_orders::{OrderState, VolumeOrder};
 use mesita_api::{marathon, v1};
 use mesita_definitions::{Command, Deployment, Reply, State};
 
@@ -72,6 +75,20 @@ pub enum Input {
         /// Its answer, or why there is none.
         result: Result<Pruned, String>,
     },
+    /// A node has answered [`Effect::OrderVolumes`], or could not be asked.
+    OrderAnswered {
+        /// The number from the effect.
+        round: u64,
+        /// What has become of the order.
+        state: OrderState,
+    },
+    /// [`Effect::CheckVotes`] has found that no master on standby votes.
+    HandedOver {
+        /// The number from the effect.
+        revision: u64,
+    },
+    /// The answer to [`Effect::MeasureLoad`].
+    Load(LoadSample),
     /// The cluster stops: end all tasks, each app before those that it depends on, and start no new ones.
     EndAll,
     /// A deadline passed.
@@ -203,6 +220,32 @@ pub enum Effect {
     DrainAgent {
         /// The agent.
         agent_id: String,
+    },
+    /// Pass an order to a node; [`Input::OrderAnswered`] follows.
+    OrderVolumes {
+        /// Identifies the request.
+        round: u64,
+        /// The order.
+        order: Box<VolumeOrder>,
+    },
+    /// Begin to drain an agent as an operator would, or let it take tasks again.
+    SetAvailability {
+        /// The agent.
+        agent_id: String,
+        /// Which of the two.
+        drains: bool,
+    },
+    /// Check whether the masters on standby have lost their votes. [`Input::HandedOver`] follows only if they have.
+    CheckVotes {
+        /// The revision of the records that name them.
+        revision: u64,
+    },
+    /// Read the counters for autoscaling; [`Input::Load`] follows.
+    MeasureLoad {
+        /// The agents whose tasks matter.
+        cpu_agents: BTreeSet<String>,
+        /// The agents whose nodes are asked for the requests of their ingresses.
+        ingress_agents: BTreeSet<String>,
     },
     /// Tell the operator that the stored definition of an app cannot be read.
     ReportDamage {

@@ -239,6 +239,7 @@ impl Services {
             .forbids(offer)
             .or(without_volumes)
             .or_else(|| super::maintenance::refusal(&app, offer, now.wall))
+            .or_else(|| self.eviction_refusal(&app, &offer.agent_id.value))
             .or_else(|| self.data_elsewhere(&app, host, missing, now.mono))
             .or_else(|| self.lacks_image(app.id(), &offer.agent_id.value, now.mono));
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };

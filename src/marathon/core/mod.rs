@@ -60,6 +60,7 @@ mod nodes;
 mod offer_sample;
 #[cfg(test)]
 mod offer_sample_tests;
+mod operations;
 mod pace;
 #[cfg(test)]
 mod pace_tests;

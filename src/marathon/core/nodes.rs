@@ -3,7 +3,7 @@
 //! Offers show only the agents that have room now. A global service and a drain need all agents, so the run loop passes
 //! on what the registry records of them ([`Services::refresh_agents`]).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::agent_names::{machine_name, node_name};
@@ -15,6 +15,7 @@ use mesita_registry::core::{AgentEntry, Deactivation, Standing, State};
 
 use super::app_state::AppState;
 use super::matcher;
+use super::operations::Scale;
 use super::placement_failure::offer_of;
 use super::state::Services;
 
@@ -50,9 +51,18 @@ pub(super) struct Nodes {
     /// The names of nodes, by the host name or address that instances record. Clusters on a developer's machine have
     /// none.
     names: BTreeMap<String, String>,
+    /// The agents that the master drains, and that still have tasks.
+    open_drains: BTreeSet<String>,
+    /// What the autoscaler has chosen, by app id.
+    scales: BTreeMap<String, Scale>,
 }
 
 impl KnownAgent {
+    /// Whether new instances may start on the agent.
+    pub(super) fn takes_tasks(&self) -> bool {
+        self.is_reachable && self.availability == AgentAvailability::Active
+    }
+
     /// Whether instances may stay on the agent.
     pub(super) fn keeps_instances(&self) -> bool {
         self.is_reachable
@@ -78,9 +88,7 @@ impl Nodes {
 
     /// The agents that take new tasks.
     pub(super) fn active(&self) -> impl Iterator<Item = &KnownAgent> {
-        self.agents
-            .values()
-            .filter(|agent| agent.is_reachable && agent.availability == AgentAvailability::Active)
+        self.agents.values().filter(|agent| agent.takes_tasks())
     }
 
     /// The name for people of the machine with this host name or address.
@@ -93,11 +101,28 @@ impl Nodes {
         self.get(agent_id).map_or_else(|| self.name(host), |agent| machine_name(&agent.info))
     }
 
+    /// Whether an agent that the master drains still has tasks.
+    pub(super) fn still_drains(&self, agent_id: &str) -> bool {
+        self.open_drains.contains(agent_id)
+    }
+
+    /// Takes over the numbers of the autoscaler. Returns whether they have changed.
+    pub(super) fn set_scales(&mut self, scales: &BTreeMap<String, Scale>) -> bool {
+        let has_changed = self.scales != *scales;
+        if has_changed {
+            self.scales.clone_from(scales);
+        }
+        has_changed
+    }
+
     /// The definition that the framework follows for a stored one.
-    ///
+    pub(super) fn placed(&self, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
+        Scale::apply(self.scales.get(stored.id()), self.with_placement(stored, has_one_node))
+    }
+
     /// Docker Compose ignores `placement` and `mode`. So do clusters on a developer's machine, whose agents belong to no
     /// named node, and `mesita compose` on a single node.
-    pub(super) fn placed(&self, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
+    fn with_placement(&self, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
         let acts_as_compose = has_one_node && stored.kept.as_ref().is_some_and(|kept| kept.stops_first);
         if !stored.deploy.places() || self.names.is_empty() || acts_as_compose {
             return Arc::clone(stored);
@@ -139,9 +164,16 @@ impl Services {
         self.windows.set_schedule(view.maintenance());
         let present = view.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
         self.set_nodes(present.map(|(_, agent)| agent.node));
-        self.set_agents(
-            seen.changed_agents(view).map(|(id, entry)| (id.to_string(), entry.and_then(known_agent))),
-        );
+        let changed: Vec<_> = seen.changed_agents(view).map(|(id, entry)| (id.to_string(), entry)).collect();
+        for (id, entry) in &changed {
+            match entry.and_then(|entry| entry.deactivation) {
+                Some(Deactivation::Drain(drain)) if !drain.is_finished => {
+                    self.nodes.open_drains.insert(id.clone())
+                }
+                _ => self.nodes.open_drains.remove(id),
+            };
+        }
+        self.set_agents(changed.into_iter().map(|(id, entry)| (id, entry.and_then(known_agent))));
     }
 
     /// Tells the framework which agents have changed, by their ids. `None` means that the agent is gone or has left.
@@ -158,6 +190,10 @@ impl Services {
                 continue;
             }
             has_changed = true;
+            self.operations.note_agents(
+                agent.as_ref().is_some_and(KnownAgent::takes_tasks)
+                    && !self.nodes.get(&id).is_some_and(KnownAgent::takes_tasks),
+            );
             is_drain_changed |= self.drains.note_agent(&id, agent.as_ref());
             let Some(agent) = agent else {
                 // Its name stays, because volumes and failures may still refer to the machine.
@@ -177,12 +213,14 @@ impl Services {
         }
     }
 
-    /// Follows a change of the agents with each app whose `deploy` section says where it runs.
-    fn place_again(&mut self) {
+    /// Follows a change of the agents or of the autoscaler with each app whose `deploy` section depends on them.
+    pub(super) fn place_again(&mut self) {
         let mut changed = Vec::new();
         for (id, app) in &mut self.apps {
             let versions = AppState::definitions_mut(app).into_iter().flat_map(|all| all.versions_mut());
-            for version in versions.filter(|version| version.stored.deploy.places()) {
+            for version in versions
+                .filter(|version| version.stored.deploy.places() || version.stored.deploy.autoscale.is_some())
+            {
                 version.app = self.nodes.placed(&version.stored, self.has_one_node);
                 changed.push(id.clone());
             }

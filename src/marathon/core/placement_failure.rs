@@ -61,7 +61,8 @@ impl Services {
         agents: &[ClusterAgent<'_>],
         now: Now,
     ) -> Option<PlacementFailure> {
-        let target = self.target_version(id).filter(|target| !target.waits)?;
+        let target =
+            self.target_version(id).filter(|target| !target.waits && self.transfer_reasons(id).is_empty())?;
         if let Some(failure) =
             self.secret_failure(id).or_else(|| self.misplacement(id)).or_else(|| self.quota_failure(id))
         {
@@ -88,7 +89,10 @@ impl Services {
     /// Why an agent that fulfils the `placement` of a service cannot run it: the data is on another machine.
     fn volume_refusal(&self, app: &AppSpec, agent: &v1::AgentInfo) -> Option<PlacementFailure> {
         let reason = self.only_volume_elsewhere(app, &agent.hostname).filter(|_| app.is_placed())?;
-        Some(PlacementFailure { reason, remedy: "give the data up with `mesita volume rm`".to_owned() })
+        Some(PlacementFailure {
+            reason,
+            remedy: "move the data with `mesita volume move`, give it up with `mesita volume rm`".to_owned(),
+        })
     }
 
     /// Whether an app has all the healthy instances that it can get on the agents that take tasks, and still misses some.
@@ -108,7 +112,7 @@ impl Services {
 
     /// The instances that keep ports until a user acts, of all apps that use a fixed port of this one. If tasks of
     /// another app failed lately, this app may get its port before they start again.
-    fn lasting_port_users(&self, app: &AppSpec) -> Vec<&InstanceStatus> {
+    pub(super) fn lasting_port_users(&self, app: &AppSpec) -> Vec<&InstanceStatus> {
         let users = app.fixed_ports().flat_map(|port| self.port_index.users(port.number));
         let users = users.filter_map(|instance_id| self.state.instances().get(instance_id));
         let users: BTreeSet<&str> = users.map(|instance| instance.app_id.as_str()).collect();
@@ -207,7 +211,7 @@ pub(super) fn offer_of(agent: &v1::AgentInfo) -> v1::Offer {
 
 /// Why an agent cannot start an instance of an app until a user acts. `own` are the app's instances that keep their
 /// places, and `port_users` those of all apps.
-fn refusal(
+pub(super) fn refusal(
     app: &AppSpec,
     agent: &v1::AgentInfo,
     own: &[Instance],

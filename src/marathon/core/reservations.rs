@@ -5,6 +5,7 @@
 //!   reserves the resources, creates the volumes ([`prepare`]) and launches the task. A label names the instance.
 //! - A missing instance returns to its volumes ([`Services::return_to_volumes`]), and waits for their agent.
 //! - An app that shrinks keeps the reservations of ended instances. If it grows again, instances return to them.
+//! - After a move of its volumes, an instance has a new reservation, whose first launch reserves the resources.
 //! - A user can release a reservation, and the framework releases those of removed apps ([`super::releases`]).
 
 use std::cmp::Reverse;
@@ -184,26 +185,45 @@ impl Services {
             );
             RejectReason::MissingReservation.because(details)
         };
+        let persistent =
+            reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.as_str());
+        if let Some(problem) =
+            persistent.chain(target.app.named_volumes()).find_map(|name| self.volume_hold(name))
+        {
+            return Err(RejectReason::MissingReservation.because(problem));
+        }
         let volumes = reservation.local_volumes.volumes.len();
         let is_whole = |held: &Resources| held.only_volumes().count() >= volumes;
         let found = open_offers.iter_mut().find_map(|one| {
             let held = one.left.with_label(INSTANCE_LABEL, &reservation.instance_id);
-            (one.tasks.len() < MAX_LAUNCHES_PER_OFFER && is_whole(&held)).then_some((one, held))
+            let is_new_home = reservation.needs_resources()
+                && one.offer.agent_id.value == reservation.agent_id
+                && one.role == target.app.role;
+            (one.tasks.len() < MAX_LAUNCHES_PER_OFFER && (is_whole(&held) || is_new_home))
+                .then_some((one, held))
         });
         let (OpenOffer { offer, left, free_milli_cpus, tasks, .. }, held) = found.ok_or_else(elsewhere)?;
-        let plain = held.without(&held.only_volumes());
+        let is_reserved = is_whole(&held);
+        let plain =
+            if is_reserved { held.without(&held.only_volumes()) } else { target.app.usable_resources(left) };
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };
         // Constraints only decide where the volumes of new instances are created.
-        let found = match matcher::fits(&target.app, offer, &plain, ports, &mut self.rng) {
+        let found =
+            matcher::fits(&target.app, offer, &plain, ports, &mut self.rng).and_then(
+                |found| match is_reserved {
+                    true => Ok(Match { resources: held, ..found }),
+                    false => with_disks(&target.app, left, found),
+                },
+            );
+        let found = match found {
             Ok(found) => found,
             Err(mismatch) => {
                 return Err(explain(mismatch, &offer.hostname, self.nodes.name(&offer.hostname), port_users));
             }
         };
         let instance = self.instance(target, offer, found.ports.clone(), 1, Some(reservation), now);
-        *left = left.without(&held);
+        found.disks.iter().chain([&found.resources]).for_each(|used| *left = left.without(used));
         *free_milli_cpus = left.milli("cpus");
-        let found = Match { resources: held, ..found };
         let launch = InstanceLaunch::new(&target.app, &instance, &found, 1, &offer.framework_id);
         port_users.add(&instance, &target.app);
         tasks.push((instance.clone(), launch));
@@ -276,7 +296,7 @@ impl Services {
             let volume = local_volumes.volumes.first().map_or("", |volume| volume.persistence_id.as_str());
             format!(
                 "{instance_id} starts only on {host}, where its volumes are; if that machine is lost, \
-                 `mesita volume rm {volume}` gives the data up"
+                 `mesita volume restore {volume}` starts from a backup, and `mesita volume rm {volume}` gives the data up"
             )
         };
         vacant.iter().map(shown).collect()

@@ -24,6 +24,7 @@ use super::known_apps::KnownApps;
 use super::link::MasterLink;
 use super::maintenance::MaintenanceWindows;
 use super::nodes::Nodes;
+use super::operations::OperationProgress;
 use super::pending_launches::PendingLaunches;
 use super::projects::ProjectProgress;
 use super::references::References;
@@ -67,6 +68,7 @@ pub struct Services {
     pub(super) progress: DeploymentProgress,
     pub(super) projects: ProjectProgress,
     pub(super) jobs: JobProgress,
+    pub(super) operations: OperationProgress,
     pub(super) launches: PendingLaunches,
     /// Tasks of this framework that run although the registry has no record of them, with their agent ids. The
     /// framework kills them.
@@ -115,6 +117,7 @@ impl Services {
             progress: DeploymentProgress::default(),
             projects: ProjectProgress::default(),
             jobs: JobProgress::default(),
+            operations: OperationProgress::default(),
             launches: PendingLaunches::default(),
             unknown_tasks: BTreeMap::new(),
             references: References::default(),
@@ -156,6 +159,9 @@ impl Services {
             Input::Pruned { round, agent_id, result } => {
                 self.on_pruned(round, &agent_id, result, now, effects)
             }
+            Input::OrderAnswered { round, state } => self.on_order_answered(round, state, now),
+            Input::HandedOver { revision } => self.on_handed_over(revision),
+            Input::Load(sample) => self.on_load(sample, now),
             Input::EndAll => {
                 self.ends_all = true;
                 self.mark_all_dirty();
@@ -181,6 +187,7 @@ impl Services {
             self.ask_for_offers(now.mono, effects);
         } else {
             self.advance_drains(now, effects);
+            self.advance_operations(now, effects);
         }
         if self.progress.take_check() {
             self.advance_deployments(effects);
@@ -198,6 +205,7 @@ impl Services {
                 self.directory_reports.note(&app_id);
             }
             self.advance_drains(now, effects);
+            self.advance_operations(now, effects);
             if self.dirty_apps.is_empty() {
                 return;
             }
@@ -219,6 +227,7 @@ impl Services {
             .into_iter()
             .chain(self.projects.next_deadline())
             .chain(self.jobs.next_deadline())
+            .chain(self.operations.next_deadline())
             .chain(self.drains.next_deadline())
             .chain(self.windows.next_deadline())
             .chain(self.link.next_deadline(self.is_needed()))
@@ -249,6 +258,11 @@ impl Services {
     /// Whether a proposal waits for the registry.
     pub(super) const fn has_open_proposal(&self) -> bool {
         self.committed_seq < self.next_seq
+    }
+
+    /// Whether the proposal with this number waits for the registry.
+    pub(super) const fn is_uncommitted(&self, seq: u64) -> bool {
+        self.committed_seq < seq
     }
 
     fn on_committed(&mut self, seq: u64, reply: &Reply, now: Now, effects: &mut Vec<Effect>) {

@@ -235,6 +235,7 @@ impl Services {
         if let Some(other) = self.awaits_completion_of(id).filter(|_| self.progress.is_deployed(id)) {
             reasons.push(format!("its deployment waits until it has completed, because {other} needs that"));
         }
+        reasons.extend(self.transfer_reasons(id));
         reasons.extend(self.dependency_reasons(id));
         reasons.extend(self.ends_after(id).map(|other| format!("it ends after {other}, which needs it")));
         reasons.extend(self.ending_reason(id));

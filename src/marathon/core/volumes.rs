@@ -42,6 +42,16 @@ impl Services {
         };
         let mut first_problem = None;
         for number in 1..=self.highest_volume_number(app) {
+            let held = app
+                .volumes_of_instance(number)
+                .filter(|_| !app.is_global)
+                .find_map(|volume| self.volume_hold(&volume));
+            // The instance returns to these volumes soon, and must not start with others.
+            if let Some(problem) =
+                held.filter(|_| app.own_volumes_of_instance(number).all(|volume| used(volume).is_none()))
+            {
+                return Err(RejectReason::UnfulfilledConstraint.because(problem));
+            }
             let problem = self
                 .volume_elsewhere(app, number, host, new.clone())
                 .or_else(|| app.own_volumes_of_instance(number).find_map(used));
@@ -53,7 +63,7 @@ impl Services {
         Err(RejectReason::UnfulfilledConstraint.because(first_problem.unwrap_or_default()))
     }
 
-    fn highest_volume_number(&self, app: &AppSpec) -> u32 {
+    pub(super) fn highest_volume_number(&self, app: &AppSpec) -> u32 {
         if !self.has_extended_records || app.is_global || app.own_volumes_of_instance(1).next().is_none() {
             return 1;
         }

@@ -1,7 +1,7 @@
 //! Runs the service framework on the leading node: feeds requests, events from the master and results of health
 //! checks to the core, and carries out its effects.
 
-mod drains;
+mod agents;
 mod event_readers;
 mod observers;
 
@@ -15,14 +15,13 @@ use mesita_api::interfaces::{EventStream, Origin, SchedulerApi, SubscriptionStre
 use mesita_api::marathon::{MarathonError, Request, Response};
 use mesita_api::metrics::MarathonMetrics;
 use mesita_api::project_scope::ProjectScope;
-use mesita_api::projects::{Prune, Pruned};
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_PROJECTS, Reply, Standing,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_PROJECTS, Reply,
 };
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use tokio::sync::{mpsc, oneshot};
@@ -462,6 +461,12 @@ impl ServiceLoop {
                 }
                 Effect::Prune { round, agent_id, request } => self.prune(term, round, agent_id, *request),
                 Effect::DrainAgent { agent_id } => self.drain_agent(agent_id),
+                Effect::OrderVolumes { round, order } => self.order_volumes(term, round, *order),
+                Effect::SetAvailability { agent_id, drains } => self.set_availability(agent_id, drains),
+                Effect::CheckVotes { revision } => self.check_votes(term, revision),
+                Effect::MeasureLoad { cpu_agents, ingress_agents } => {
+                    self.measure_load(term, cpu_agents, ingress_agents)
+                }
                 Effect::ReportDamage { app_id, problem } => {
                     tracing::error!(
                         app = %app_id, %problem,
@@ -497,31 +502,6 @@ impl ServiceLoop {
                 }
             }
         }
-    }
-
-    fn prune(&self, term: &Term, round: u64, agent_id: String, request: Prune) {
-        let (operator, events) = (Arc::clone(&self.master.operator), term.events.clone());
-        let view = self.registry.view();
-        let lost =
-            view.agent(&agent_id.clone().into()).filter(|agent| agent.standing == Standing::Unreachable);
-        let lost = lost.map(|agent| mesita_api::agent_names::machine_name(&agent.info).to_owned());
-        tokio::spawn(async move {
-            let result = match lost {
-                // The user need not wait for a machine that is known to be down.
-                Some(host) => {
-                    let problem = format!(
-                        "containers and volumes of {} may stay on {host}, which is down",
-                        request.project
-                    );
-                    Ok(Pruned { problems: vec![problem], ..Pruned::default() })
-                }
-                None => {
-                    operator.prune(agent_id.clone().into(), request).await.map_err(|error| error.to_string())
-                }
-            };
-            // The term may be over.
-            let _ = events.send(LoopEvent::Input(Box::new(Input::Pruned { round, agent_id, result })));
-        });
     }
 
     fn subscribe(&self, term: &mut Term, info: mesita_api::v1::FrameworkInfo) {

@@ -8,13 +8,16 @@ use async_trait::async_trait;
 use mesita_api::ApiError;
 use mesita_api::access::CONTAINER_CALLER;
 use mesita_api::discovery::ReadinessReport;
+use mesita_api::interfaces::volumes::NodeWorkers;
 use mesita_api::interfaces::{
     EventStream, MarathonApi, MetricsApi, OperatorApi, Origin, Principal, ReadinessReporter, SchedulerApi,
 };
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
+use mesita_api::migration::MigrationRequest;
 use mesita_api::project_scope::ProjectScope;
 use mesita_api::projects::{ProjectChange, ProjectRequest};
+use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_crypto::secrets::SecretKeys;
@@ -41,6 +44,8 @@ pub struct MasterHandles {
     pub scheduler: Arc<dyn SchedulerApi>,
     /// Reaches agents for what outlives tasks: the containers, networks and volumes of projects.
     pub operator: Arc<dyn OperatorApi>,
+    /// Reaches the data in the volumes of all nodes. `None` in a program without TLS.
+    pub workers: Option<Arc<dyn NodeWorkers>>,
 }
 
 /// Sends requests to the service framework of this node, whether or not the node leads.
@@ -50,6 +55,7 @@ pub struct Handle {
     registry: Registry,
     address: String,
     secrets: SecretStore,
+    workers: Option<Arc<dyn NodeWorkers>>,
 }
 
 impl Handle {
@@ -71,6 +77,7 @@ impl Handle {
         // There is one directory.
         let (readiness, readiness_requests) = mpsc::channel(1);
         let secrets = SecretStore { registry: registry.clone(), keys: secret_keys.clone() };
+        let workers = master.workers.clone();
         let event_loop = ServiceLoop::new(
             registry.clone(),
             master,
@@ -81,7 +88,7 @@ impl Handle {
             secret_keys,
         );
         jobs.spawn("services", run_while_leading(event_loop, registry.clone(), queue, shutdown));
-        Arc::new(Self { requests, readiness, registry, address, secrets })
+        Arc::new(Self { requests, readiness, registry, address, secrets, workers })
     }
 
     /// Hands the leadership over to another master.
@@ -165,7 +172,16 @@ impl Handle {
             self.await_release(request).await;
         }
         let is_confined = principal.as_deref() == Some(CONTAINER_CALLER);
-        self.ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer })).await
+        let is_plan =
+            matches!(request, Request::Operations(OperationRequest::Migrate(MigrationRequest::Plan(_))));
+        let response = self
+            .ask(|answer| LoopRequest::Call(PendingRequest { request, origin, is_confined, answer }))
+            .await?;
+        let Some(workers) = self.workers.as_deref().filter(|_| is_plan) else { return Ok(response) };
+        let mut plan = serde_json::from_value(response.body)
+            .map_err(|error| MarathonError::Unavailable(error.to_string()))?;
+        super::estimates::add_sizes(&mut plan, workers).await;
+        Ok(Response::ok(json!(plan)))
     }
 }
 

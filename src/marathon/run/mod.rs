@@ -2,6 +2,7 @@
 //! health checks and answers requests to `/v2`.
 
 mod changes;
+mod estimates;
 mod event_loop;
 mod handle;
 mod prober;

@@ -111,7 +111,7 @@ fn names_below<'a>(secrets: &'a Secrets, folder: &str) -> Vec<&'a str> {
 }
 
 /// Decrypts the value of a secret.
-fn open(secrets: &Secrets, keys: &SecretKeys, name: &str) -> Result<SecretValue, MarathonError> {
+pub(super) fn open(secrets: &Secrets, keys: &SecretKeys, name: &str) -> Result<SecretValue, MarathonError> {
     let secret = secrets.get(name).ok_or_else(|| no_secret(name))?;
     let key = keys.get(&secret.key_id).ok_or_else(|| {
         let problem = format!("this master lacks the key of the secret {name}; set the secret again");

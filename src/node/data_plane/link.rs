@@ -372,9 +372,8 @@ impl ServiceNetwork for Services {
     }
 }
 
-#[async_trait]
-impl MetricsApi for Link {
-    async fn metrics(&self, _timeout: Option<Duration>) -> Box<dyn Metrics> {
+impl Link {
+    async fn traffic_metrics(&self) -> Option<Box<TrafficMetrics>> {
         let answer = {
             let mut state = self.state();
             let (number, answer) = state.expect_answer();
@@ -382,9 +381,20 @@ impl MetricsApi for Link {
             answer
         };
         match tokio::time::timeout(METRICS_TIMEOUT, answer).await {
-            Ok(Ok(Answer::Metrics(metrics))) => metrics,
-            // The next process counts from zero, too.
-            _ => Box::new(TrafficMetrics::default()),
+            Ok(Ok(Answer::Metrics(metrics))) => Some(metrics),
+            _ => None,
         }
+    }
+}
+
+#[async_trait]
+impl MetricsApi for Link {
+    async fn metrics(&self, _timeout: Option<Duration>) -> Box<dyn Metrics> {
+        // The next process counts from zero, too.
+        self.traffic_metrics().await.unwrap_or_default()
+    }
+
+    async fn ingress_requests(&self) -> Option<mesita_api::autoscaling::RequestCounts> {
+        Some(self.traffic_metrics().await?.ingress.requests())
     }
 }

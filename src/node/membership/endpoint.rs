@@ -13,6 +13,7 @@ use axum::Router;
 use mesita_api::config::Begin;
 use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::{OtherNodes, OwnTasks};
+use mesita_api::interfaces::volumes::OwnWorker;
 use mesita_api::interfaces::{DirectoryApi, DirectorySource, MasterConnector};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
@@ -73,6 +74,8 @@ pub(crate) struct LocalApis {
     pub(crate) tasks: Arc<dyn OwnTasks>,
     /// Leads sessions into these tasks.
     pub(crate) sessions: Arc<dyn OwnSessions>,
+    /// Works on the volumes of this node.
+    pub(crate) worker: Arc<dyn OwnWorker>,
     /// Keeps what other nodes report to this master.
     pub(crate) node_reports: NodeReports,
 }
@@ -160,7 +163,11 @@ impl PeerEndpoint {
             node_reports: local.node_reports,
         });
         let server = PeerServer::new(self.credentials.clone(), peer_service, &self.network);
-        let server = server.map_err(refused)?.with_tasks(local.tasks).with_sessions(local.sessions);
+        let server = server
+            .map_err(refused)?
+            .with_tasks(local.tasks)
+            .with_sessions(local.sessions)
+            .with_worker(local.worker);
         let (listener, mut ended) = (self.listener, jobs.shutdown());
         jobs.spawn("peer server", async move {
             server.serve(listener, async move { ended.requested().await }).await;

@@ -17,6 +17,7 @@ use mesita_api::ApiError;
 use mesita_api::config::PeerConfig;
 use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::{OtherNodes, OwnTasks};
+use mesita_api::interfaces::volumes::OwnWorker;
 use mesita_api::interfaces::{AgentLink, DirectorySource, LeaderReports, MasterConnector};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
@@ -166,9 +167,10 @@ impl LeaderFromAgentNode {
         listener: TcpListener,
         tasks: Arc<dyn OwnTasks>,
         sessions: Arc<dyn OwnSessions>,
+        worker: Arc<dyn OwnWorker>,
     ) -> Result<(), MembershipError> {
         let server = PeerServer::without_master(self.credentials.clone(), tasks).map_err(refused)?;
-        let (server, mut shutdown) = (server.with_sessions(sessions), jobs.shutdown());
+        let (server, mut shutdown) = (server.with_sessions(sessions).with_worker(worker), jobs.shutdown());
         jobs.spawn("peer server", async move {
             server.serve(listener, async move { shutdown.requested().await }).await;
             Ok(())

@@ -5,9 +5,12 @@ use std::io;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, PosixFadviseAdvice, RenameFlags, posix_fadvise, posix_fallocate, renameat2};
+use nix::fcntl::{
+    AT_FDCWD, FallocateFlags, PosixFadviseAdvice, RenameFlags, fallocate, posix_fadvise, posix_fallocate,
+    renameat2,
+};
 use nix::libc;
-use nix::sys::statfs::{PROC_SUPER_MAGIC, fstatfs};
+use nix::sys::statfs::{PROC_SUPER_MAGIC, TMPFS_MAGIC, fstatfs};
 
 use crate::users::Account;
 
@@ -34,6 +37,30 @@ pub fn allocate(file: &File, bytes: u64) -> io::Result<()> {
 /// The system refused.
 pub fn drop_cache(file: &File) -> io::Result<()> {
     Ok(posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
+}
+
+/// Frees a part of a file, which then reads as zeros. The size stays.
+///
+/// # Errors
+/// The file system has no holes.
+pub fn punch_hole(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+    let [offset, bytes] = [offset, bytes].map(|number| i64::try_from(number).map_err(io::Error::other));
+    let flags = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    Ok(fallocate(file, flags, offset?, bytes?)?)
+}
+
+/// Writes all changes of the file system of a file to the disk. Blocks.
+///
+/// # Errors
+/// The disk has refused some.
+pub fn sync_file_system(file: &File) -> io::Result<()> {
+    Ok(nix::unistd::syncfs(file)?)
+}
+
+/// Whether the first write to a memory mapping after [`sync_file_system`] changes the times of a file there.
+#[must_use]
+pub fn times_follow_mapped_writes(file: &File) -> bool {
+    fstatfs(file).is_ok_and(|system| system.filesystem_type() != TMPFS_MAGIC)
 }
 
 /// Renames a file or directory, and replaces nothing.

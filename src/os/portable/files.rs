@@ -36,6 +36,29 @@ pub fn drop_cache(_file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// Refuses, so that the caller writes zeros.
+///
+/// # Errors
+/// Always.
+pub fn punch_hole(_file: &File, _offset: u64, _bytes: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Has the system write the changes of all file systems, and waits for the disk of a file.
+///
+/// # Errors
+/// The disk refuses.
+pub fn sync_file_system(file: &File) -> io::Result<()> {
+    nix::unistd::sync();
+    file.sync_all()
+}
+
+/// Always false: POSIX promises that only after `msync`.
+#[must_use]
+pub fn times_follow_mapped_writes(_file: &File) -> bool {
+    false
+}
+
 /// Renames a file or directory. It may replace an empty directory.
 pub(crate) fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)

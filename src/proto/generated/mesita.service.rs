@@ -4,7 +4,7 @@
 pub struct Command {
     #[prost(
         oneof = "command::Command",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71, 80, 81"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71, 80, 81, 82"
     )]
     pub command: ::core::option::Option<command::Command>,
 }
@@ -53,6 +53,8 @@ pub mod command {
         EndRelease(super::EndRelease),
         #[prost(message, tag = "81")]
         UpdateJob(super::UpdateJob),
+        #[prost(message, tag = "82")]
+        UpdateOperations(super::UpdateOperations),
     }
 }
 impl ::prost::Name for Command {
@@ -284,6 +286,74 @@ impl ::prost::Name for UpdateJob {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/mesita.service.UpdateJob".into()
+    }
+}
+/// The records of volume transfers, backups, migrations, rebalancing and autoscaling.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Operations {
+    /// Number of updates so far.
+    #[prost(uint64, required, tag = "1")]
+    pub revision: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<OperationRecord>,
+    /// While one of these agents is out of use, the master of its node does not vote.
+    #[prost(string, repeated, tag = "3")]
+    pub standby_agent_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for Operations {
+    const NAME: &'static str = "Operations";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.Operations".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.Operations".into()
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperationRecord {
+    #[prost(string, required, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// As JSON. An update without it removes the record.
+    #[prost(string, optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::alloc::string::String>,
+}
+impl ::prost::Name for OperationRecord {
+    const NAME: &'static str = "OperationRecord";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.OperationRecord".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.OperationRecord".into()
+    }
+}
+/// Changes records of operations, together with the places of volumes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpdateOperations {
+    /// The update is refused unless the records have this revision.
+    #[prost(uint64, required, tag = "1")]
+    pub revision: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<OperationRecord>,
+    /// Volumes that are on other machines from now on.
+    #[prost(message, repeated, tag = "3")]
+    pub volumes: ::prost::alloc::vec::Vec<VolumeLocation>,
+    /// New and changed reservations.
+    #[prost(message, repeated, tag = "4")]
+    pub reservations: ::prost::alloc::vec::Vec<Reservation>,
+    /// Replaces those in Operations.
+    #[prost(string, repeated, tag = "5")]
+    pub standby_agent_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+impl ::prost::Name for UpdateOperations {
+    const NAME: &'static str = "UpdateOperations";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.UpdateOperations".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.UpdateOperations".into()
     }
 }
 /// Changes of groups that users created.
@@ -898,6 +968,10 @@ pub struct Reservation {
     /// The app does not wait for the agent any more. The data stays until a user removes it.
     #[prost(bool, required, tag = "10")]
     pub is_abandoned: bool,
+    /// The data has moved to the agent, and no task has run with it there, so the next launch may have to reserve the resources.
+    /// Since version 11.
+    #[prost(bool, optional, tag = "80")]
+    pub needs_resources: ::core::option::Option<bool>,
 }
 impl ::prost::Name for Reservation {
     const NAME: &'static str = "Reservation";
@@ -909,7 +983,7 @@ impl ::prost::Name for Reservation {
         "/mesita.service.Reservation".into()
     }
 }
-/// The machine that has a volume: the one that first ran an instance with it.
+/// The machine that has a volume: the one that first ran an instance with it, or to which it has moved.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct VolumeLocation {
     #[prost(string, required, tag = "1")]
@@ -1069,6 +1143,8 @@ pub struct State {
     pub projects: ::prost::alloc::vec::Vec<Project>,
     #[prost(message, repeated, tag = "81")]
     pub jobs: ::prost::alloc::vec::Vec<Job>,
+    #[prost(message, optional, tag = "82")]
+    pub operations: ::core::option::Option<Operations>,
 }
 impl ::prost::Name for State {
     const NAME: &'static str = "State";

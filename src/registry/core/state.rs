@@ -373,6 +373,17 @@ impl State {
         }
     }
 
+    /// The nodes whose masters should not vote: a migration has emptied them, and they are still out of use.
+    pub fn standby_nodes(&self) -> impl Iterator<Item = NodeId> {
+        let agents = self
+            .service
+            .operations()
+            .standby_agent_ids()
+            .iter()
+            .filter_map(|id| self.agent(&AgentId::new(id)));
+        agents.filter(|agent| agent.deactivation.is_some()).filter_map(|agent| agent.node)
+    }
+
     /// Tells the service framework that nothing on this agent will ever return.
     fn forget_reservations(&mut self, id: &AgentId) {
         if self.service.reservations().iter().any(|reservation| reservation.agent_id == id.as_str()) {

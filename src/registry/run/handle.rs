@@ -397,6 +397,10 @@ impl Machine for Replica {
         self.state.masters().map(|(id, _)| id.get()).collect()
     }
 
+    fn standby(&self) -> BTreeSet<u64> {
+        self.state.standby_nodes().map(NodeId::get).collect()
+    }
+
     fn role(&mut self, role: Role) {
         self.shared.set(Arc::new(self.state.clone()));
         self.leadership.send_replace(match role {

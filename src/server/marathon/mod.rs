@@ -11,6 +11,7 @@ mod events;
 mod groups;
 mod jobs;
 mod metrics;
+mod operations;
 mod pods;
 mod projects;
 mod query;
@@ -76,8 +77,12 @@ pub(super) fn router(api: Arc<dyn MarathonApi>) -> Router {
         ("/v2/{*path}", any(unknown)),
     ];
     let mut router = Router::new();
-    for (path, route) in
-        routes.into_iter().chain(pods::routes()).chain(projects::routes()).chain(jobs::routes())
+    for (path, route) in routes
+        .into_iter()
+        .chain(pods::routes())
+        .chain(projects::routes())
+        .chain(jobs::routes())
+        .chain(operations::routes())
     {
         // As in Marathon, a slash at the end makes no difference. Wildcards match it anyway.
         if !path.contains('*') {

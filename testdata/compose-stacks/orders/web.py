@@ -1,8 +1,12 @@
-"""Stores an order for each POST, over one database connection that it never opens again. A GET returns the version."""
+"""Stores an order for each POST, over one database connection that it never opens again. A GET returns the version.
+
+With DATABASE_WAIT_SECONDS, an order that fails is tried again for so long, over new connections.
+"""
 import os
 import signal
 import sys
 import threading
+import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import psycopg2
@@ -17,13 +21,30 @@ with database, database.cursor() as setup:
 database.autocommit = True
 
 
+def store(order: str) -> None:
+    global database
+    deadline = time.monotonic() + float(os.environ.get("DATABASE_WAIT_SECONDS", "0"))
+    while True:
+        try:
+            if database.closed and time.monotonic() < deadline:
+                fresh = psycopg2.connect(os.environ["DATABASE_URL"], connect_timeout=2)
+                fresh.autocommit = True
+                database = fresh
+            database.cursor().execute("INSERT INTO orders VALUES (%s) ON CONFLICT DO NOTHING", (order,))
+            return
+        except psycopg2.Error:
+            if time.monotonic() >= deadline:
+                raise
+            time.sleep(0.05)
+
+
 class Orders(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         self.answer(200)
 
     def do_POST(self) -> None:
         try:
-            database.cursor().execute("INSERT INTO orders VALUES (%s)", (self.path[1:],))
+            store(self.path[1:])
         except psycopg2.Error:
             self.answer(500)
             raise

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::interfaces::cluster::{Availability, ClusterStatus, DrainSettings, DrainStatus, PATH};
+use mesita_api::migration::{MachineSet, MigrationRequest, Route};
 use mesita_deploy::cluster::replies::{checked, read};
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::{ClientError, Exit};
 use serde_json::json;
 
 use super::{RETRY_DELAY, node_named};
-use crate::output::Report;
+use crate::output::{Printer, Report};
 
 /// Arguments of `cluster drain`.
 #[derive(Debug, Args)]
@@ -26,14 +27,38 @@ pub(crate) struct DrainArgs {
     /// Maximum time to wait with `--wait`. The drain goes on after that [default: the deadline and 5m].
     #[arg(long, requires = "wait", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: Option<Duration>,
+    /// Also move the volumes of the node, one after another. This is a migration, which `mesita cluster migrate` shows and
+    /// controls.
+    #[arg(long, conflicts_with_all = ["deadline", "timeout"])]
+    pub(crate) with_volumes: bool,
+    /// With `--with-volumes`: only show the steps, the data to copy and the expected pauses.
+    #[arg(long, requires = "with_volumes")]
+    pub(crate) plan: bool,
+    /// With `--with-volumes`: also move services that write to paths of the host. That data stays behind.
+    #[arg(long, requires = "with_volumes")]
+    pub(crate) leave_host_paths: bool,
 }
 
 /// How long `--wait` waits after the deadline by default, because tasks still have their grace periods then.
 const GRACE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Begins the drain of a node, and waits for its end if the user wants that.
-pub(super) async fn drain(arguments: &DrainArgs, target: &Target) -> Result<Report, ClientError> {
+pub(super) async fn drain(
+    arguments: &DrainArgs,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
     let node = &arguments.node;
+    if arguments.with_volumes {
+        let route = Route {
+            from: MachineSet::Node(name_of(node, target).await?),
+            to: MachineSet::Others,
+            leaves_host_paths: arguments.leave_host_paths,
+        };
+        let request =
+            if arguments.plan { MigrationRequest::Plan(route) } else { MigrationRequest::Begin(route) };
+        return super::migrate::run(&request, arguments.wait, target, printer).await;
+    }
     let path = drain_path(node, target).await?;
     let settings = DrainSettings { deadline_seconds: Some(arguments.deadline.as_secs()) };
     let begun: DrainStatus = read(&checked(target.client()?.put(&path, &json!(settings)).await?)?)?;
@@ -51,7 +76,7 @@ pub(super) async fn drain(arguments: &DrainArgs, target: &Target) -> Result<Repo
     }];
     let stopped = begun.apps_with_data.iter();
     lines.extend(stopped.map(|id| {
-        format!("warning: {id} has its data on {node}, and is down until the node is reactivated")
+        format!("warning: {id} has its data on {node}, and is down until the node is reactivated; `mesita volume move` brings it elsewhere")
     }));
     Ok(report(node, &DrainStatus { apps_with_data: begun.apps_with_data, ..status }, lines))
 }
@@ -61,6 +86,17 @@ pub(super) async fn reactivate(node: &str, target: &Target) -> Result<Report, Cl
     let path = drain_path(node, target).await?;
     let status: DrainStatus = read(&checked(target.client()?.delete(&path).await?)?)?;
     Ok(report(node, &status, vec![format!("{node} takes tasks again")]))
+}
+
+/// The name of the node whose ID a user has typed. Any other text stays as it is.
+async fn name_of(typed: &str, target: &Target) -> Result<String, ClientError> {
+    let status: ClusterStatus = read(&checked(target.client()?.get(PATH).await?)?)?;
+    let id = node_named(&status, typed, false).unwrap_or_default();
+    let of_master = status.masters.into_iter().map(|master| (master.id, master.name));
+    let mut all = of_master.chain(status.agent_nodes.into_iter().map(|node| (node.id, node.agent_id)));
+    Ok(all
+        .find(|(own, name)| *own == id && !name.is_empty())
+        .map_or_else(|| typed.to_owned(), |(_, name)| name))
 }
 
 async fn drain_path(node: &str, target: &Target) -> Result<String, ClientError> {

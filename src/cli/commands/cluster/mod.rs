@@ -15,9 +15,10 @@ use serde_json::json;
 use super::cluster::drain::DrainArgs;
 use super::cluster::snapshot::{RecoverArgs, RestoreArgs, SnapshotCommand};
 use super::cluster::token::TokenCommand;
-use crate::output::{Report, Table};
+use crate::output::{Printer, Report, Table};
 
 pub(crate) mod drain;
+mod migrate;
 pub(crate) mod snapshot;
 pub(crate) mod token;
 
@@ -38,8 +39,13 @@ pub(crate) enum ClusterCommand {
     /// Empty a node: start replacements of its services elsewhere, then end its tasks.
     ///
     /// The node takes no new tasks until it is reactivated, also after a restart. Services with data on the node end
-    /// last, and wait for it.
+    /// last, and wait for it, unless `--with-volumes` moves their data.
     Drain(DrainArgs),
+    /// Move a whole zone: its services with their volumes, and then its masters and the leadership.
+    ///
+    /// The old machines end up drained, and their masters without votes, until `mesita cluster remove`. The cluster carries the
+    /// migration through even if this command ends. Without arguments, the command shows the last migration.
+    Migrate(migrate::MigrateArgs),
     /// Let a drained node take tasks again.
     Reactivate {
         /// Name or ID of the node, as shown by `mesita cluster status`.
@@ -128,11 +134,15 @@ pub(crate) async fn cluster(
     command: ClusterCommand,
     target: impl Fn() -> Result<Target, ClientError>,
     node: &Settings,
+    printer: Printer,
 ) -> Result<Report, ClientError> {
     match command {
         ClusterCommand::Status => status(&target()?).await,
         ClusterCommand::JoinToken(arguments) => join_token(arguments, &target()?).await,
-        ClusterCommand::Drain(arguments) => drain::drain(&arguments, &target()?).await,
+        ClusterCommand::Drain(arguments) => Box::pin(drain::drain(&arguments, &target()?, printer)).await,
+        ClusterCommand::Migrate(arguments) => {
+            Box::pin(migrate::migrate(arguments, &target()?, printer)).await
+        }
         ClusterCommand::Reactivate { node } => drain::reactivate(&node, &target()?).await,
         ClusterCommand::Token { command } => token::tokens(command, &target()?).await,
         ClusterCommand::Auth { command: AuthCommand::Enable } => token::enable(&target()?).await,

@@ -1,5 +1,6 @@
 //! Turns the merged document of a project into types, and checks references between its parts.
 
+mod autoscale;
 mod build;
 mod definitions;
 mod deploy;

@@ -34,7 +34,7 @@ pub(super) fn service(
     let secrets = files("secrets", Definition::Secret, "/run/secrets/");
     let configs = files("configs", Definition::Config, "/");
     let (log_driver, log_options) = logging(fields);
-    let (ingress, schedule) = extensions(fields);
+    let (ingress, schedule, autoscale) = extensions(fields);
     let mut service = Service {
         position: fields.cursor.place.position(),
         keys: key_positions(fields.cursor.node),
@@ -77,6 +77,7 @@ pub(super) fn service(
         fields.get(key);
     }
     add_implied_dependencies(&mut service);
+    service.rollout.policy.autoscale = autoscale;
     if references.are_checked {
         check(&service, fields);
     }
@@ -98,10 +99,16 @@ fn all_mounts(fields: &mut Fields<'_>, references: &References<'_>) -> Vec<Mount
 }
 
 /// Reads `x-mesita`, which has the keys that the Compose Specification lacks.
-fn extensions(fields: &mut Fields<'_>) -> (Vec<IngressRule>, Option<Schedule>) {
+fn extensions(
+    fields: &mut Fields<'_>,
+) -> (Vec<IngressRule>, Option<Schedule>, Option<mesita_api::autoscaling::AutoscalePolicy>) {
     let read = |fields: &mut Fields<'_>| {
         let rules = fields.get("ingress").map(|cursor| ingress::rules(&cursor)).unwrap_or_default();
-        (rules, fields.read("schedule", schedule::schedule))
+        (
+            rules,
+            fields.read("schedule", schedule::schedule),
+            fields.read("autoscale", super::autoscale::autoscale),
+        )
     };
     fields.read("x-mesita", |cursor| cursor.fields(read)).unwrap_or_default()
 }

@@ -70,7 +70,7 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
 }
 
 /// Removes a volume, and before it the containers that only remain from ended tasks.
-async fn remove_with_stopped_users(client: &Docker, name: &str) -> Result<bool, String> {
+pub(super) async fn remove_with_stopped_users(client: &Docker, name: &str) -> Result<bool, String> {
     let filters =
         HashMap::from([("volume", vec![name]), ("label", vec![KEPT]), ("status", vec!["exited", "created"])]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();

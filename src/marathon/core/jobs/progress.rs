@@ -63,6 +63,11 @@ impl JobProgress {
         self.next_check.filter(|_| self.is_supported)
     }
 
+    /// Whether every master understands the records of jobs, which came together with those of operations.
+    pub(in crate::core) fn is_supported(&self) -> bool {
+        self.is_supported
+    }
+
     pub(super) fn definition(&self, id: &str) -> Option<&JobDefinition> {
         self.jobs.get(id)?.definition.as_ref()
     }

@@ -182,6 +182,12 @@ impl Model {
                 Effect::CheckReadiness { task_id, .. } => panic!("{task_id} has no readiness check"),
                 Effect::Prune { request, .. } => panic!("there is no project {}", request.project),
                 Effect::DrainAgent { agent_id } => panic!("no operator drains {agent_id}"),
+                effect @ (Effect::OrderVolumes { .. }
+                | Effect::SetAvailability { .. }
+                | Effect::CheckVotes { .. }
+                | Effect::MeasureLoad { .. }) => {
+                    panic!("no operation asks for {effect:?}")
+                }
                 Effect::ReportDamage { app_id, problem } => panic!("{app_id} is damaged: {problem}"),
                 Effect::Publish(event) => {
                     self.has_news |= matches!(

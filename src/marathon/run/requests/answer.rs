@@ -119,6 +119,7 @@ pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> A
         Request::Pods(request) => pods::answer(request, context),
         Request::Projects(request) => super::projects::answer(request, context),
         Request::Jobs(request) => super::jobs::answer(request, context),
+        Request::Operations(request) => super::operations::answer(&request, context),
         Request::ForgetVolume { name } => volumes::forget(context, &name).into(),
         Request::Secrets(request) => secrets::change(context, request).into(),
         Request::ResetDelay { id } => {
@@ -146,8 +147,7 @@ pub(super) fn refusal(reply: mesita_definitions::Reply) -> Result<(), MarathonEr
         mesita_definitions::Reply::Exists(id) => Err(show::exists(&id)),
         mesita_definitions::Reply::Missing(id) => Err(not_found(&id)),
         mesita_definitions::Reply::Outdated => {
-            let problem =
-                "nothing was changed, because a rollback or a run of the cluster came first; try again";
+            let problem = "nothing was changed, because a rollback, a run or another step of the cluster came first; try again";
             Err(MarathonError::Unavailable(problem.to_owned()))
         }
         mesita_definitions::Reply::Done => Ok(()),

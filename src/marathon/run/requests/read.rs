@@ -73,6 +73,7 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         | Request::ForgetVolume { .. }
         | Request::Secrets(_)
         | Request::Projects(_)
+        | Request::Operations(_)
         | Request::Jobs(_)
         | Request::ResetDelay { .. }
         | Request::Abdicate
@@ -102,6 +103,7 @@ pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[Clust
     json!({
         "id": id,
         "reasons": core.reasons(id, now),
+        "autoscaling": core.autoscaling_notes(id, context.now),
         "blocked": blocked,
         "remedy": remedy,
         "changedSecrets": core.changed_secrets(id),

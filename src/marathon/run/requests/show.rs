@@ -114,8 +114,8 @@ pub(super) fn app(
         // The wanted number of instances is unknown, and the framework keeps those that run.
         object.insert("instances".to_owned(), json!(counts.staged + counts.running));
     }
-    if let Some(global) = context.core.app(id).filter(|app| app.is_global) {
-        object.insert("instances".to_owned(), json!(global.definition.instances));
+    if let Some(placed) = context.core.app(id).filter(|app| app.is_global || app.deploy.autoscale.is_some()) {
+        object.insert("instances".to_owned(), json!(placed.definition.instances));
     }
     if embed.counts {
         for (key, count) in [

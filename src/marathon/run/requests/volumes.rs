@@ -11,7 +11,7 @@ use super::answer::{ChangeReply, Proposal, RequestContext};
 
 pub(super) fn list(context: RequestContext<'_>) -> Value {
     let users = context.core.volume_users();
-    let shown = |name: &str, host: &str, agent_id: &str, user: Option<&str>| json!({ "name": name, "host": host, "slaveId": agent_id, "taskId": user });
+    let shown = |name: &str, host: &str, agent_id: &str, user: Option<&str>| json!({ "name": name, "host": host, "slaveId": agent_id, "taskId": user, "copies": context.core.old_copies(name), "transfer": context.core.transfer_of(name).map(|transfer| transfer.number) });
     let named = context.state.volumes().values().map(|volume| {
         let user = users.get(volume.name.as_str()).copied();
         shown(&volume.name, &volume.host, &volume.agent_id, user)
@@ -24,11 +24,17 @@ pub(super) fn list(context: RequestContext<'_>) -> Value {
     json!({ "volumes": named.chain(persistent).collect::<Vec<_>>() })
 }
 
-/// The persistent volumes that no user has given up, with their reservations.
+/// The persistent volumes that no user has given up, with their reservations. Those that a move has left are only copies.
 fn persistent_volumes(context: RequestContext<'_>) -> impl Iterator<Item = (&Reservation, &LocalVolume)> {
     let kept = context.state.reservations().iter().filter(|reservation| !reservation.is_released);
-    kept.flat_map(|reservation| {
+    let all = kept.flat_map(|reservation| {
         reservation.local_volumes.volumes.iter().map(move |volume| (reservation.as_ref(), volume))
+    });
+    all.filter(move |(reservation, volume)| {
+        context
+            .core
+            .reservation_of(&volume.persistence_id)
+            .is_none_or(|used| used.instance_id == reservation.instance_id)
     })
 }
 
@@ -42,6 +48,12 @@ fn reservation_users(context: RequestContext<'_>) -> BTreeMap<&str, &str> {
 /// Gives up the data in a volume, so that its apps may start on another machine. A persistent volume is destroyed; any
 /// other stays where it is.
 pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Proposal>, MarathonError> {
+    if let Some(transfer) = context.core.transfer_of(name) {
+        let number = transfer.number;
+        return Err(MarathonError::BadRequest(format!(
+            "{transfer} goes on; end it first with `mesita volume cancel {number}`"
+        )));
+    }
     let persistent = persistent_volumes(context).find(|(_, volume)| volume.persistence_id == name);
     let (command, user, remedy) = if let Some((reservation, _)) = persistent {
         let instance_ids = vec![reservation.instance_id.clone()];

@@ -1,0 +1,53 @@
+//! The way from the leader to the volumes of all nodes, and between these nodes.
+
+use async_trait::async_trait;
+use mesita_base::id::NodeId;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::sessions::SessionStream;
+use crate::ApiError;
+use crate::archives::ArchiveId;
+use crate::autoscaling::RequestCounts;
+use crate::secrets::SecretValue;
+use crate::transfers::FileAccess;
+use crate::volume_orders::{OrderState, VolumeOrder};
+
+/// Bytes in both directions.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// A connection to the worker of a node.
+pub type Connection = Box<dyn Duplex>;
+
+/// Leads a master to the workers of all nodes.
+#[async_trait]
+pub trait NodeWorkers: Send + Sync {
+    /// Passes an order to its agent. `login` is the value of the secret that its store needs.
+    async fn order(&self, order: VolumeOrder, login: Option<SecretValue>) -> OrderState;
+
+    /// The requests that the ingress beside an agent has answered, and the id of that node.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    async fn ingress_requests(&self, agent_id: &str) -> Result<(String, RequestCounts), ApiError>;
+
+    /// Waits until this node has its own copy of an image or of files that apps need.
+    ///
+    /// # Errors
+    /// No other master has the archive, or none answers.
+    async fn keep_archive(&self, archive: ArchiveId) -> Result<(), ApiError>;
+
+    /// Passes the stream of a client to the file of a backup, and returns what the node answers.
+    ///
+    /// # Errors
+    /// The node does not answer.
+    async fn open_file(&self, file: FileAccess, input: SessionStream) -> Result<SessionStream, ApiError>;
+}
+
+/// Lets other nodes reach the worker of this one.
+#[async_trait]
+pub trait OwnWorker: Send + Sync {
+    /// Answers a connection until its end. `is_master` says whether the certificate of the peer is that of a master.
+    async fn serve(&self, peer: NodeId, is_master: bool, connection: Connection);
+}

@@ -1,0 +1,415 @@
+//! Transfers of the data in volumes (moves, backups and restores), and mesita's API for them.
+//!
+//! The types are both the documents of the API and the records in the registry, so later versions must still read them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::jobs::Time;
+use crate::migration::{MigrationRequest, RebalanceRequest};
+
+/// The path of the transfers.
+pub const TRANSFERS_PATH: &str = "/mesita/v1/transfers";
+/// The path of the backups.
+pub const BACKUPS_PATH: &str = "/mesita/v1/backups";
+/// The path below which each volume has its schedule of backups.
+pub const SCHEDULES_PATH: &str = "/mesita/v1/backup-schedules";
+/// The path through which clients upload and download the files of backups. Its query is a [`FileAccess`].
+pub const BACKUP_FILES_PATH: &str = "/mesita/v1/backup-files";
+
+/// Most backups of one volume. Every master has their records in memory.
+pub const MAX_BACKUPS: usize = 200;
+
+/// A request about operations that the cluster carries through in many steps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OperationRequest {
+    /// Lists the open transfers, and the last ones that have ended.
+    Transfers,
+    /// Shows the transfer with this number.
+    Transfer(u64),
+    /// Begins a transfer.
+    Begin {
+        /// What to do.
+        request: Box<TransferRequest>,
+        /// Only shows the transfer that would begin.
+        is_dry_run: bool,
+    },
+    /// Cancels the transfer with this number.
+    Cancel(u64),
+    /// Lists the backups and their schedules.
+    Backups,
+    /// Removes the backup with this number.
+    RemoveBackup(u64),
+    /// Sets the schedule of a volume, or removes it.
+    Schedule(String, Option<Box<ScheduleRequest>>),
+    /// Shows the last migration.
+    Migration,
+    /// Plans, begins or changes a migration.
+    Migrate(MigrationRequest),
+    /// Shows what a rebalancing would do.
+    Rebalancing,
+    /// Begins a rebalancing, or changes its settings.
+    Rebalance(RebalanceRequest),
+}
+
+/// What a client wants done with a volume. Nodes are given by their names, their addresses, or the ids of their agents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "action", rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
+pub enum TransferRequest {
+    /// Moves a volume, and those that its services use together with it.
+    Move {
+        /// Its name.
+        volume: String,
+        /// The node that gets it.
+        to: String,
+        /// Moves it even if its services also write to paths of their host, which stay behind.
+        #[serde(default)]
+        leaves_host_paths: bool,
+    },
+    /// Makes a backup of the same volumes.
+    Backup {
+        /// Its name.
+        volume: String,
+        /// Where the backup goes. Without this, it goes to the store of the schedule, or else to the node of the volume.
+        store: Option<BackupStore>,
+        /// Commands that make the data consistent. Without them, the services stop.
+        hooks: Option<Hooks>,
+    },
+    /// Replaces the data by that of a backup.
+    Restore {
+        /// Its name.
+        volume: String,
+        /// The number of a backup. Without this and without a file, it is the last one of the volume.
+        backup: Option<u64>,
+        /// A backup that the cluster has no record of.
+        file: Option<BackupFile>,
+        /// The node that gets the data. Without this, it is that of the volume, or another one if that is down.
+        to: Option<String>,
+    },
+    /// Removes the copy that a move has left on a node.
+    RemoveCopy {
+        /// The name of the volume.
+        volume: String,
+        /// The node.
+        node: String,
+    },
+}
+
+/// A machine with an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Machine {
+    /// The id of its agent.
+    pub agent_id: String,
+    /// Its address, as instances record it.
+    pub host: String,
+    /// Its name for people.
+    pub name: String,
+}
+
+/// A volume of the engine, or a persistent volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Volume {
+    /// Its name in the engine, or its persistence id.
+    pub name: String,
+    /// The labels that it gets in an engine.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub labels: BTreeMap<String, String>,
+    /// The role of a persistent volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+}
+
+/// Where backups are kept.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
+pub enum BackupStore {
+    /// A directory of a node.
+    Node {
+        /// The name of the node.
+        node: String,
+        /// The id of its agent. The cluster fills it in.
+        #[serde(default)]
+        agent_id: String,
+        /// An absolute path. Without one, the backups are in the data directory of the node.
+        directory: Option<String>,
+    },
+    /// A bucket of a store that has the API of Amazon S3.
+    S3(Bucket),
+}
+
+/// A place in an S3 bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct Bucket {
+    /// The URL of the store.
+    pub endpoint: String,
+    /// Its region.
+    pub region: String,
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The beginning of the keys: empty, or a text that ends with a slash.
+    #[serde(default)]
+    pub prefix: String,
+    /// The secret of the cluster with `ACCESS_KEY:SECRET_KEY`.
+    pub secret: String,
+}
+
+/// The archive of a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BackupFile {
+    /// Where it is kept.
+    pub store: BackupStore,
+    /// Its name there.
+    pub name: String,
+}
+
+/// The beginning of the names of files that clients upload for a restore. The cluster removes them afterwards.
+pub const UPLOAD_PREFIX: &str = "upload-";
+
+/// Shell commands that run in an instance around a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Hooks {
+    /// Makes the files consistent. If it fails, there is no backup.
+    pub before: String,
+    /// Undoes that. It also runs after a failure.
+    pub after: Option<String>,
+}
+
+/// What a transfer does.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "action", rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub enum Purpose {
+    /// Brings the volumes to another machine.
+    Move,
+    /// Writes them into an archive.
+    Backup {
+        /// The archive.
+        file: BackupFile,
+        /// Commands that run instead of a stop.
+        hooks: Option<Hooks>,
+        /// Whether a schedule has asked for it, and removes it later.
+        is_scheduled: bool,
+    },
+    /// Fills them from an archive.
+    Restore {
+        /// The archive.
+        file: BackupFile,
+    },
+    /// Removes an old copy.
+    RemoveCopy,
+}
+
+/// How far a transfer has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Phase {
+    /// The data is copied while the services run.
+    Copying,
+    /// The services stop, and the rest is copied and verified.
+    Finishing,
+    /// The services run again, and the archive of a backup is written.
+    Storing,
+    /// The data is in its new place, and the services start.
+    Starting,
+    /// The transfer has succeeded.
+    Done,
+    /// It has failed.
+    Failed,
+    /// A user has cancelled it.
+    Cancelled,
+}
+
+/// A move, a backup or a restore of volumes that belong together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Transfer {
+    /// Its number. A backup has the number of its transfer.
+    pub number: u64,
+    /// What it does.
+    #[serde(flatten)]
+    pub purpose: Purpose,
+    /// The volumes. The first is the one that the user has named.
+    pub volumes: Vec<Volume>,
+    /// The ids of the apps that use them.
+    pub services: Vec<String>,
+    /// The machine that had the volumes at the beginning.
+    pub from: Machine,
+    /// The machine that has them at the end.
+    pub to: Machine,
+    /// How far it has come.
+    pub phase: Phase,
+    /// Identifies the attempt ([`crate::volume_orders::VolumeOrder::epoch`]).
+    pub epoch: u64,
+    /// Number of times that the services were started again because the last copy was interrupted.
+    #[serde(default)]
+    pub interruptions: u32,
+    /// When it began.
+    pub started: Time,
+    /// When the services were told to stop. `None` while they need not.
+    pub stopped: Option<Time>,
+    /// When they could start again.
+    pub released: Option<Time>,
+    /// When it ended.
+    pub ended: Option<Time>,
+    /// The size of the data in bytes, once it is known.
+    pub bytes: Option<u64>,
+    /// Why it has failed, or what it waits for.
+    pub problem: Option<String>,
+    /// What happens now. The registry does not record this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Progress>,
+}
+
+/// The work that a node is doing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// A few words, such as "copying".
+    pub activity: String,
+    /// Bytes that the activity has handled.
+    pub bytes: u64,
+    /// Bytes that it has to handle. Zero if that is not known.
+    pub total: u64,
+}
+
+/// A backup that is complete.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backup {
+    /// The number of its transfer.
+    pub number: u64,
+    /// The moment whose data it has.
+    pub time: Time,
+    /// The names of its volumes.
+    pub volumes: Vec<String>,
+    /// The size of its archive in bytes.
+    pub bytes: u64,
+    /// Its archive.
+    pub file: BackupFile,
+    /// Whether a schedule has made it, and removes it later.
+    pub is_scheduled: bool,
+}
+
+/// When backups of a volume are made, and how many stay.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct ScheduleRequest {
+    /// A cron expression.
+    pub cron: String,
+    /// Its time zone.
+    pub time_zone: String,
+    /// Number of scheduled backups that stay.
+    pub keep: usize,
+    /// Where they go.
+    pub store: BackupStore,
+    /// Commands that run instead of a stop.
+    pub hooks: Option<Hooks>,
+}
+
+/// What the cluster records of a volume beside its place.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VolumeRecord {
+    /// The machines that may have old copies of a volume of the engine.
+    pub copies: Vec<Machine>,
+    /// Its backups, the newest last.
+    pub backups: Vec<Backup>,
+    /// Its schedule.
+    pub schedule: Option<ScheduleRequest>,
+    /// No time of the schedule up to this one leads to a backup any more.
+    pub done_until: Time,
+    /// Why the last scheduled backup has failed, if it has.
+    pub failure: Option<String>,
+}
+
+/// The file of a backup that a client uploads or downloads. It is in the data directory of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileAccess {
+    /// The id of the node's agent.
+    pub agent: String,
+    /// The name of the file.
+    pub name: String,
+    /// Whether the client sends it.
+    pub upload: bool,
+}
+
+impl OperationRequest {
+    /// Whether the request may change a record.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        !matches!(
+            self,
+            Self::Transfers | Self::Transfer(_) | Self::Backups | Self::Migration | Self::Rebalancing
+        )
+    }
+}
+
+impl Phase {
+    /// Whether the cluster still works on the transfer.
+    #[must_use]
+    pub fn is_open(self) -> bool {
+        !matches!(self, Self::Done | Self::Failed | Self::Cancelled)
+    }
+}
+
+impl Transfer {
+    /// Whether it concerns the volume with this name.
+    #[must_use]
+    pub fn has_volume(&self, name: &str) -> bool {
+        self.volumes.iter().any(|volume| volume.name == name)
+    }
+
+    /// The names of its volumes.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        self.volumes.iter().map(|volume| volume.name.clone()).collect()
+    }
+
+    /// Whether no instance may use its volumes now.
+    #[must_use]
+    pub fn holds_services(&self) -> bool {
+        self.phase == Phase::Finishing && self.stopped.is_some()
+    }
+}
+
+impl fmt::Display for Transfer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (names, to) = (self.names().join(", "), &self.to.name);
+        match self.purpose {
+            Purpose::Move => write!(f, "the move of {names} to {to}"),
+            Purpose::Backup { .. } => write!(f, "the backup of {names}"),
+            Purpose::Restore { .. } => write!(f, "the restore of {names} on {to}"),
+            Purpose::RemoveCopy => write!(f, "the removal of the old copy of {names} on {to}"),
+        }
+    }
+}
+
+impl fmt::Display for BackupStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Node { node, directory: None, .. } => write!(f, "node:{node}:"),
+            Self::Node { node, directory: Some(directory), .. } => {
+                write!(f, "node:{node}:{}/", directory.trim_end_matches('/'))
+            }
+            Self::S3(Bucket { bucket, prefix, .. }) => write!(f, "s3://{bucket}/{prefix}"),
+        }
+    }
+}
+
+impl fmt::Display for BackupFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.store, self.name)
+    }
+}
+
+/// Whether a text can be the name of a file in a directory.
+#[must_use]
+pub fn is_file_name(name: &str) -> bool {
+    !["", ".", ".."].contains(&name) && !name.contains(['/', '\0'])
+}

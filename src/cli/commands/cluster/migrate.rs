@@ -1,0 +1,226 @@
+//! `mesita cluster migrate`: moves the services of a zone with their volumes, and then its masters.
+
+use clap::Args;
+use indicatif::HumanBytes;
+use mesita_api::migration::{
+    MachineSet, MigrationRequest, MigrationState, MigrationStatus, MigrationStep, Route, StepAction,
+};
+use mesita_api::transfers::{Machine, Phase};
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::services::operations::{OperationClient, POLL_INTERVAL};
+use mesita_deploy::{ClientError, Exit, Reporter as _};
+use serde_json::json;
+
+use crate::commands::volume::transfers;
+use crate::output::{Printer, Report, Table};
+
+/// Arguments of `cluster migrate`.
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("action").args(["from", "pause", "continues", "reverse", "cancel"]))]
+pub(crate) struct MigrateArgs {
+    /// The zone to empty: the nodes with the label `zone:ZONE`.
+    #[arg(long, value_name = "ZONE", requires = "to")]
+    from: Option<String>,
+    /// The zone to fill.
+    #[arg(long, value_name = "ZONE", requires = "from")]
+    to: Option<String>,
+    /// Only show the steps, the data to copy and the expected pauses.
+    #[arg(long, requires = "from", alias = "dry-run")]
+    plan: bool,
+    /// Also move services that write to paths of their host. That data stays behind.
+    #[arg(long, requires = "from")]
+    leave_host_paths: bool,
+    /// Let the present step end, and begin no other.
+    #[arg(long)]
+    pause: bool,
+    /// Go on after a pause, and wait for the end.
+    #[arg(long = "continue")]
+    continues: bool,
+    /// Move everything in the new zone to the old one, also after the end of the migration.
+    #[arg(long)]
+    reverse: bool,
+    /// End the migration where it is.
+    #[arg(long)]
+    cancel: bool,
+    /// Return as soon as the cluster has begun.
+    #[arg(short, long, conflicts_with_all = ["plan", "pause", "cancel"])]
+    detach: bool,
+}
+
+pub(super) async fn migrate(
+    arguments: MigrateArgs,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let MigrateArgs { from, to, plan, leave_host_paths, pause, continues, reverse, cancel, detach } =
+        arguments;
+    let route = from.zip(to).map(|(from, to)| Route {
+        from: MachineSet::Zone(from),
+        to: MachineSet::Zone(to),
+        leaves_host_paths: leave_host_paths,
+    });
+    let flags = [
+        (pause, MigrationRequest::Pause),
+        (continues, MigrationRequest::Continue),
+        (reverse, MigrationRequest::Reverse),
+        (cancel, MigrationRequest::Cancel),
+    ];
+    let of_route = route.map(if plan { MigrationRequest::Plan } else { MigrationRequest::Begin });
+    match of_route.or_else(|| flags.into_iter().find_map(|(is_set, request)| is_set.then_some(request))) {
+        Some(request) => run(&request, !detach, target, printer).await,
+        None => Ok(report(&OperationClient::new(target)?.migration().await?)),
+    }
+}
+
+/// Sends a request. If the migration runs afterwards and `waits` is set, shows its progress until its end.
+pub(super) async fn run(
+    request: &MigrationRequest,
+    waits: bool,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let operations = OperationClient::new(target)?;
+    let mut status = operations.migrate(request).await?;
+    if !waits || status.migration.state != MigrationState::Running {
+        return Ok(report(&status));
+    }
+    status.warnings.iter().for_each(|warning| printer.warning(warning));
+    let (mut display, mut transfer) = (printer.progress(), None);
+    let (has_bar, mut shown) = (display.replaces_texts(), None::<String>);
+    while status.migration.state == MigrationState::Running {
+        let now = present_step(&status, has_bar);
+        if let Some(earlier) = shown.take_if(|earlier| now.as_ref().is_some_and(|(name, _)| name != earlier))
+        {
+            display.set(&earlier, &outcome(&operations, transfer.take()).await?);
+        }
+        if let Some((name, text)) = now {
+            text.iter().for_each(|text| display.set(&name, text));
+            (shown, transfer) = (Some(name), status.migration.transfer.or(transfer));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        status = operations.migration().await.map_err(|error| {
+            error.hint("the cluster goes on; `mesita cluster migrate --continue` waits for it again")
+        })?;
+    }
+    if let Some(last) = shown.filter(|_| status.migration.state == MigrationState::Done) {
+        display.set(&last, &outcome(&operations, transfer).await?);
+    }
+    display.finish();
+    match (status.migration.state, &status.migration.problem) {
+        (MigrationState::Cancelled, _) => Err(ClientError::new("the migration was cancelled")),
+        (MigrationState::Paused, Some(problem)) => {
+            let hint = "mend that, and then use `mesita cluster migrate --continue`; `--reverse` and `--cancel` give it up";
+            Err(ClientError::with(Exit::Error, format!("the migration has paused: {problem}")).hint(hint))
+        }
+        _ => Ok(report(&status)),
+    }
+}
+
+/// How a step has ended.
+async fn outcome(operations: &OperationClient, transfer: Option<u64>) -> Result<String, ClientError> {
+    let Some(number) = transfer else { return Ok("done".to_owned()) };
+    let found = operations
+        .transfers()
+        .await?
+        .into_iter()
+        .find(|transfer| transfer.number == number && transfer.phase == Phase::Done);
+    Ok(found
+        .and_then(|transfer| transfers::report(&transfer).lines.into_iter().next())
+        .unwrap_or_else(|| "ended".to_owned()))
+}
+
+/// The subject of the step that goes on, and what it does.
+fn present_step(status: &MigrationStatus, has_bar: bool) -> Option<(String, Option<String>)> {
+    if let Some(transfer) = &status.current {
+        return Some((transfer.names().join(", "), transfers::progress_text(transfer, has_bar)));
+    }
+    let step = status.steps.first()?;
+    let text = match (&step.problem, status.reasons.last()) {
+        (Some(problem), _) => format!("waiting: {problem}"),
+        (None, Some(reason)) if has_bar || step.action == StepAction::Move => {
+            format!("{}: {reason}", verb(step.action))
+        }
+        (None, _) => verb(step.action).to_owned(),
+    };
+    Some((subject(step), Some(text)))
+}
+
+fn verb(action: StepAction) -> &'static str {
+    match action {
+        StepAction::Replace => "replace",
+        StepAction::Move => "move",
+        StepAction::Drain => "drain",
+        StepAction::HandOver => "hand over",
+    }
+}
+
+fn subject(step: &MigrationStep) -> String {
+    match step.action {
+        StepAction::Replace => step.services.join(", "),
+        StepAction::Move => {
+            step.volumes.iter().map(|volume| volume.name.as_str()).collect::<Vec<_>>().join(", ")
+        }
+        StepAction::Drain => "the old machines".to_owned(),
+        StepAction::HandOver => "the masters".to_owned(),
+    }
+}
+
+fn report(status: &MigrationStatus) -> Report {
+    let Route { from, to, .. } = &status.migration.route;
+    let mut lines = vec![match status.migration.state {
+        MigrationState::Planned => {
+            format!("a migration from {from} to {to} would take {} step(s)", status.steps.len())
+        }
+        MigrationState::Running => format!(
+            "the migration from {from} to {to} goes on; `mesita cluster migrate --continue` waits for it"
+        ),
+        MigrationState::Paused => format!(
+            "the migration from {from} to {to} is paused; `mesita cluster migrate --continue` goes on"
+        ),
+        MigrationState::Done => format!(
+            "{from} has moved to {to}, and takes no tasks; `mesita volume ls` shows the old copies there"
+        ),
+        MigrationState::Cancelled => format!("the migration from {from} to {to} is cancelled"),
+    }];
+    lines.extend(status.migration.problem.iter().map(|problem| format!("problem: {problem}")));
+    lines.extend(status.current.iter().map(|transfer| {
+        format!("now: {transfer}: {}", transfers::progress_text(transfer, false).unwrap_or_default())
+    }));
+    if !status.steps.is_empty() {
+        lines.extend(steps_table(&status.steps).lines());
+    }
+    lines.extend(
+        status.steps.iter().zip(1..).filter_map(|(step, number)| {
+            Some(format!("problem in step {number}: {}", step.problem.as_ref()?))
+        }),
+    );
+    lines.extend(status.reasons.iter().map(|reason| format!("- {reason}")));
+    lines.extend(status.warnings.iter().map(|warning| format!("warning: {warning}")));
+    let mut json = json!(status);
+    json["schema"] = json!(1);
+    Report { json, items: Some("steps"), lines, ids: status.steps.iter().map(subject).collect() }
+}
+
+fn steps_table(steps: &[MigrationStep]) -> Table {
+    let mut table = Table::new(&["STEP", "ACTION", "SERVICES", "VOLUMES", "FROM", "TO", "DATA", "PAUSE"]);
+    let listed = |names: Vec<&str>| if names.is_empty() { "-".to_owned() } else { names.join(", ") };
+    let machines =
+        |machines: &[Machine]| listed(machines.iter().map(|machine| machine.name.as_str()).collect());
+    for (step, number) in steps.iter().zip(1..) {
+        table.row(vec![
+            format!("{number}"),
+            verb(step.action).to_owned(),
+            listed(step.services.iter().map(String::as_str).collect()),
+            listed(step.volumes.iter().map(|volume| volume.name.as_str()).collect()),
+            machines(&step.from),
+            machines(&step.to),
+            step.bytes.map_or_else(|| "-".to_owned(), |bytes| HumanBytes(bytes).to_string()),
+            match step.pause_ms {
+                0 if step.action == StepAction::Drain && !step.services.is_empty() => "they end".to_owned(),
+                0 => "none".to_owned(),
+                millis => format!("about {} s", millis.div_ceil(1_000)),
+            },
+        ]);
+    }
+    table
+}

@@ -1,0 +1,336 @@
+//! `mesita volume backup`, `backups` and `restore`.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use indicatif::HumanBytes;
+use mesita_api::transfers::{
+    Backup, BackupFile, BackupStore, Bucket, Hooks, Purpose, ScheduleRequest, TransferRequest,
+};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::services::backup_files;
+use mesita_deploy::services::operations::OperationClient;
+use mesita_deploy::{ClientError, Exit};
+use serde_json::{Value, json};
+
+use super::transfers::{self, StartArgs};
+use crate::interaction::data_loss;
+use crate::output::{Printer, Report, Table, ago};
+
+/// Arguments of `volume backup`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupArgs {
+    /// Name of the volume, as shown by `mesita volume ls`.
+    name: String,
+    /// A file on this machine, `node:NAME`, `node:NAME:/DIRECTORY` or `s3://BUCKET/PREFIX` [default: as in the schedule, or
+    /// else the node of the volume].
+    #[arg(long, value_name = "PLACE")]
+    to: Option<String>,
+    /// Run this shell command in the service to make its files consistent, instead of stopping it.
+    #[arg(long, value_name = "COMMAND")]
+    before: Option<String>,
+    /// Run this shell command in the service after the copy, also after a failure.
+    #[arg(long, value_name = "COMMAND", requires = "before")]
+    after: Option<String>,
+    /// Make no backup now, but at the times of this cron expression, such as "30 3 * * *" or @daily.
+    #[arg(long, value_name = "CRON", requires = "to", conflicts_with_all = ["detach", "dry_run"])]
+    schedule: Option<String>,
+    /// Number of scheduled backups that stay.
+    #[arg(long, value_name = "COUNT", default_value_t = 7, requires = "schedule")]
+    keep: usize,
+    /// Time zone of the schedule.
+    #[arg(long, value_name = "ZONE", default_value = "UTC", requires = "schedule")]
+    time_zone: String,
+    /// Remove the schedule. Its backups stay.
+    #[arg(long, conflicts_with_all = ["schedule", "to", "before", "detach", "dry_run"])]
+    no_schedule: bool,
+    #[command(flatten)]
+    s3: S3Args,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+/// Arguments of `volume restore`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// Name of the volume.
+    name: String,
+    /// The number of a backup, a file on this machine, `node:NAME:FILE` or `s3://BUCKET/KEY` [default: the last backup].
+    #[arg(long, value_name = "BACKUP")]
+    from: Option<String>,
+    /// Name of the node that gets the data [default: that of the volume, or another one if it is down].
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+    /// Do not ask for a confirmation.
+    #[arg(short, long)]
+    yes: bool,
+    #[command(flatten)]
+    s3: S3Args,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+/// Arguments of `volume backups`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupsArgs {
+    /// List only the backups of this volume.
+    name: Option<String>,
+    /// Remove the backup with this number, and its archive.
+    #[arg(long, value_name = "NUMBER", conflicts_with = "name")]
+    rm: Option<u64>,
+    /// Do not ask for a confirmation.
+    #[arg(short, long, requires = "rm")]
+    yes: bool,
+}
+
+/// How the nodes reach an S3 store.
+#[derive(Debug, Args)]
+struct S3Args {
+    /// URL of the S3 store [default: that of Amazon in the region].
+    #[arg(long, value_name = "URL")]
+    s3_endpoint: Option<String>,
+    /// Region of the bucket.
+    #[arg(long, value_name = "REGION", default_value = "us-east-1")]
+    s3_region: String,
+    /// The secret of the cluster that has `ACCESS_KEY:SECRET_KEY`.
+    #[arg(long, value_name = "NAME", default_value = "backup/s3")]
+    s3_secret: String,
+}
+
+impl S3Args {
+    /// The store that a user means. `None` for a file on this machine.
+    fn store(&self, typed: &str) -> Result<Option<BackupStore>, ClientError> {
+        let malformed = || {
+            ClientError::with(Exit::Usage, format!("{typed:?} is no place for backups"))
+                .hint("use FILE, node:NAME, node:NAME:/DIRECTORY or s3://BUCKET/PREFIX")
+        };
+        if let Some(rest) = typed.strip_prefix("node:") {
+            let (node, directory) = rest.split_once(':').unwrap_or((rest, ""));
+            let directory = Some(directory.to_owned()).filter(|directory| !directory.is_empty());
+            let store = BackupStore::Node { node: node.to_owned(), agent_id: String::new(), directory };
+            return if node.is_empty() { Err(malformed()) } else { Ok(Some(store)) };
+        }
+        let Some(rest) = typed.strip_prefix("s3://") else {
+            return if typed.contains("://") || typed.is_empty() { Err(malformed()) } else { Ok(None) };
+        };
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if bucket.is_empty() {
+            return Err(malformed());
+        }
+        Ok(Some(BackupStore::S3(Bucket {
+            endpoint: self
+                .s3_endpoint
+                .clone()
+                .unwrap_or_else(|| format!("https://s3.{}.amazonaws.com", self.s3_region)),
+            region: self.s3_region.clone(),
+            bucket: bucket.to_owned(),
+            prefix: prefix
+                .split('/')
+                .filter(|part| !part.is_empty())
+                .map(|part| format!("{part}/"))
+                .collect(),
+            secret: self.s3_secret.clone(),
+        })))
+    }
+
+    /// The archive that a user means, in the form in which lists show it. `None` for a file on this machine.
+    fn file(&self, typed: &str) -> Result<Option<BackupFile>, ClientError> {
+        let Some(store) = self.store(typed)? else { return Ok(None) };
+        let separators: &[char] = if matches!(store, BackupStore::S3(_)) { &['/'] } else { &['/', ':'] };
+        let (store, name) = typed.split_at(typed.rfind(separators).map_or(0, |at| at + 1));
+        Ok(self.store(store)?.map(|store| BackupFile { store, name: name.to_owned() }))
+    }
+}
+
+pub(super) async fn backup(
+    arguments: BackupArgs,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let BackupArgs { name, to, before, after, schedule, keep, time_zone, no_schedule, s3, start } = arguments;
+    let store = to.as_deref().map(|typed| s3.store(typed)).transpose()?.flatten();
+    let local = to.filter(|_| store.is_none()).map(PathBuf::from);
+    if local.is_some() && (schedule.is_some() || start.detach) {
+        let problem = "the cluster cannot write to this machine without this command";
+        return Err(
+            ClientError::with(Exit::Usage, problem).hint("use --to node:NAME:/DIRECTORY or --to s3://BUCKET")
+        );
+    }
+    let operations = OperationClient::new(target)?;
+    let (volume, hooks) =
+        (operations.volume_name(&name).await?, before.map(|before| Hooks { before, after }));
+    if no_schedule || schedule.is_some() {
+        let schedule =
+            schedule.zip(store).map(|(cron, store)| ScheduleRequest { cron, time_zone, keep, store, hooks });
+        operations.set_schedule(&volume, schedule.as_ref()).await?;
+        let mut report = listing(&operations.backups().await?, Some(&volume))?;
+        report.lines = schedule_lines(&report.json["schedules"]);
+        report
+            .lines
+            .extend(no_schedule.then(|| format!("{volume} has no schedule any more; its backups stay")));
+        return Ok(report);
+    }
+    match local.filter(|_| !start.dry_run) {
+        Some(path) => backup_to_file(volume, hooks, path, target, printer).await,
+        None => {
+            transfers::run(&TransferRequest::Backup { volume, store, hooks }, start, &operations, printer)
+                .await
+        }
+    }
+}
+
+/// Makes a backup on the node of the volume, and fetches it from there.
+async fn backup_to_file(
+    volume: String,
+    hooks: Option<Hooks>,
+    path: PathBuf,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let directory =
+        path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
+    tempfile::tempfile_in(if path.is_dir() { &path } else { directory })
+        .map_err(|error| ClientError::unwritable(&path.display().to_string(), &error))?;
+    let operations = OperationClient::new(target)?;
+    let request = |store| TransferRequest::Backup { volume: volume.clone(), store, hooks: hooks.clone() };
+    let node = operations.begin(&request(None), true).await?.from;
+    let begun = operations.begin(&request(Some(backup_files::upload_place(&node).store)), false).await?;
+    let transfer = transfers::follow(begun.number, &operations, printer).await?;
+    let Purpose::Backup { file, .. } = &transfer.purpose else { return Ok(transfers::report(&transfer)) };
+    let (path, number) = (if path.is_dir() { path.join(&file.name) } else { path }, transfer.number);
+    let fetched = backup_files::download(target, path.clone(), &node, &file.name).await;
+    fetched
+        .map_err(|error| error.hint(format!("the backup stays on {} with the number {number}", node.name)))?;
+    operations.remove_backup(number).await?;
+    let mut report = transfers::report(&transfer);
+    report.json["path"] = json!(path.display().to_string());
+    report.lines = vec![format!(
+        "wrote the backup of {} ({}) to {}",
+        transfer.names().join(", "),
+        HumanBytes(transfer.bytes.unwrap_or(0)),
+        path.display()
+    )];
+    Ok(report)
+}
+
+pub(super) async fn restore(
+    arguments: RestoreArgs,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let RestoreArgs { name, from, to, yes, s3, start } = arguments;
+    let backup: Option<u64> = from.as_deref().and_then(|typed| typed.parse().ok());
+    let from = from.filter(|_| backup.is_none());
+    let mut file = from.as_deref().map(|typed| s3.file(typed)).transpose()?.flatten();
+    let local = from.filter(|_| file.is_none()).map(PathBuf::from);
+    let operations = OperationClient::new(target)?;
+    let volume = operations.volume_name(&name).await?;
+    let request = |file, to| TransferRequest::Restore { volume: volume.clone(), backup, file, to };
+    if let Some(path) = &local {
+        backup_files::check(path).await?;
+        // A store without a node means the one that gets the data, which the plan tells.
+        file = Some(backup_files::upload_place(&Default::default()));
+    }
+    let plan = operations.begin(&request(file, to), true).await?;
+    let Purpose::Restore { file } = &plan.purpose else { return Ok(transfers::report(&plan)) };
+    if !start.dry_run {
+        let source = local.as_ref().map_or_else(|| file.to_string(), |path| path.display().to_string());
+        if !yes {
+            data_loss::ask(
+                &format!("this replaces all data of {} by that in {source}", plan.names().join(", ")),
+                &name,
+                printer,
+            )?;
+        }
+        printer.note(&format!("restoring from {source}"));
+        if let Some(path) = local {
+            backup_files::upload(target, path, &plan.to, &file.name).await?;
+        }
+    }
+    transfers::run(&request(Some(file.clone()), Some(plan.to.agent_id.clone())), start, &operations, printer)
+        .await
+}
+
+pub(super) async fn list(
+    arguments: BackupsArgs,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    if let Some(number) = arguments.rm {
+        if !arguments.yes {
+            data_loss::ask(&format!("this destroys the backup {number}"), &number.to_string(), printer)?;
+        }
+        operations.remove_backup(number).await?;
+        let (json, lines) =
+            (json!({ "schema": 1, "removed": number }), vec![format!("removed the backup {number}")]);
+        return Ok(Report { json, items: None, lines, ids: vec![number.to_string()] });
+    }
+    let volume = match &arguments.name {
+        Some(name) => Some(operations.volume_name(name).await?),
+        None => None,
+    };
+    listing(&operations.backups().await?, volume.as_deref())
+}
+
+fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError> {
+    let mut backups: Vec<Backup> = serde_json::from_value(document["backups"].clone())
+        .map_err(|error| ClientError::new(error.to_string()))?;
+    backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
+    let (mut table, now) =
+        (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE"]), SystemClock::new().now().wall);
+    for Backup { number, volumes, time, bytes, file, .. } in &backups {
+        table.row(vec![
+            number.to_string(),
+            volumes.join(", "),
+            ago(&String::from(*time), now),
+            HumanBytes(*bytes).to_string(),
+            file.to_string(),
+        ]);
+    }
+    let numbers = backups.iter().map(|backup| backup.number.to_string()).collect();
+    let mut report =
+        Report::table("backups", backups.iter().map(|backup| json!(backup)).collect(), &table, numbers);
+    let schedules = document["schedules"].as_array().into_iter().flatten();
+    report.json["schedules"] =
+        schedules.filter(|one| volume.is_none_or(|volume| one["volume"] == volume)).cloned().collect();
+    report.lines.extend(schedule_lines(&report.json["schedules"]));
+    Ok(report)
+}
+
+fn schedule_lines(schedules: &Value) -> Vec<String> {
+    let lines = |one: &Value| {
+        let ScheduleRequest { cron, time_zone, keep, store, .. } =
+            serde_json::from_value(one["schedule"].clone()).ok()?;
+        let (volume, next) = (one["volume"].as_str()?, one["next"].as_str().unwrap_or("never"));
+        let store = store.to_string();
+        let first = format!(
+            "{volume} is backed up at \"{cron}\" ({time_zone}) to {}, next at {next}; the last {keep} stay",
+            store.trim_end_matches(':')
+        );
+        let failure = one["failure"]
+            .as_str()
+            .map(|failure| format!("warning: the last scheduled backup of {volume} has failed: {failure}"));
+        Some(std::iter::once(first).chain(failure))
+    };
+    schedules.as_array().into_iter().flatten().filter_map(lines).flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_is_named_as_lists_show_it() {
+        let s3 = S3Args { s3_endpoint: None, s3_region: "eu".to_owned(), s3_secret: "s".to_owned() };
+        for typed in ["s3://b/x.tar", "s3://b/p/q/x.tar", "node:two:x.tar", "node:two:/mnt/b/x.tar"] {
+            let file = s3.file(typed).expect("valid").expect("not local");
+            assert_eq!((file.to_string().as_str(), file.name.as_str()), (typed, "x.tar"));
+        }
+        assert_eq!(s3.file("./node:x.tar").expect("valid"), None);
+        for typed in ["s3://", "s3://bucket", "node:two", "gs://b/x.tar", ""] {
+            assert!(s3.file(typed).is_err(), "{typed}");
+        }
+    }
+}

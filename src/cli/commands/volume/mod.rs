@@ -1,0 +1,218 @@
+//! `mesita volume`: lists the volumes that bind services to machines, and removes them with their data. Its other subcommands
+//! are in `transfers` and `backups`.
+
+mod backups;
+pub(crate) mod transfers;
+
+use clap::Subcommand;
+use mesita_api::transfers::TransferRequest;
+use mesita_deploy::cluster::target::Target;
+use mesita_deploy::services::agent_names::NamesOfAgents;
+use mesita_deploy::services::client::MarathonClient;
+use mesita_deploy::services::names::with_short_names;
+use mesita_deploy::services::operations::OperationClient;
+use mesita_deploy::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
+use mesita_deploy::{ClientError, Exit};
+use serde_json::{Value, json};
+
+use self::backups::{BackupArgs, BackupsArgs, RestoreArgs};
+use self::transfers::MoveArgs;
+use crate::interaction::data_loss;
+use crate::output::{Printer, Report, Table};
+
+/// Subcommands of `volume`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum VolumeCommand {
+    /// List the volumes with their machines, the tasks that use them, and their old copies.
+    Ls,
+    /// Move a volume to another node, and its services with it.
+    ///
+    /// The data is copied while the services run. They stop only for the rest, and start on the new node. Other volumes of
+    /// the same instances move, too. The old copy stays until `mesita volume rm NAME --node NODE`. The cluster carries the
+    /// move through even if this command ends.
+    Move(MoveArgs),
+    /// Make a backup of a volume, now or on a schedule.
+    ///
+    /// The backup has all volumes of the same instances, at one moment. The services stop for the last part of a local copy,
+    /// unless `--before` names a command that makes their data consistent.
+    Backup(Box<BackupArgs>),
+    /// List the backups and their schedules, or remove a backup.
+    Backups(BackupsArgs),
+    /// Replace the data of a volume by that of a backup.
+    ///
+    /// If the node of the volume is down, the service starts on another one. The backup is unpacked and checked before
+    /// anything is replaced.
+    Restore(Box<RestoreArgs>),
+    /// List the last moves, backups and restores, or wait for one of them.
+    Transfers {
+        /// Number of the transfer to wait for.
+        number: Option<u64>,
+    },
+    /// Cancel a move, a backup or a restore. The services go on with the data that they had.
+    Cancel {
+        /// Number of the transfer, as shown by `mesita volume transfers`.
+        number: u64,
+    },
+    /// Remove volumes with their data, so that their services can start on another machine.
+    ///
+    /// The machine of a compose project's volume removes it at once. If that machine does not answer, the volume stays
+    /// there, as do other volumes of the Docker engine. On a terminal, you confirm each volume by typing its name.
+    Rm {
+        /// Names of the volumes.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+        /// Remove only the old copies that moves have left on this node.
+        #[arg(long)]
+        node: Option<String>,
+        /// Do not ask for a confirmation.
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+/// Runs a subcommand of `mesita volume`.
+pub(crate) async fn volume(
+    command: VolumeCommand,
+    target: &Target,
+    printer: Printer,
+) -> Result<Exit, ClientError> {
+    let (services, operations) = (MarathonClient::new(target)?, OperationClient::new(target)?);
+    let report = match command {
+        VolumeCommand::Move(arguments) => transfers::move_volume(arguments, &operations, printer).await?,
+        VolumeCommand::Backup(arguments) => Box::pin(backups::backup(*arguments, target, printer)).await?,
+        VolumeCommand::Backups(arguments) => backups::list(arguments, &operations, printer).await?,
+        VolumeCommand::Restore(arguments) => Box::pin(backups::restore(*arguments, target, printer)).await?,
+        VolumeCommand::Transfers { number: None } => transfers::list(&operations.transfers().await?),
+        VolumeCommand::Transfers { number: Some(number) } => {
+            transfers::report(&transfers::follow(number, &operations, printer).await?)
+        }
+        VolumeCommand::Cancel { number } => {
+            operations.cancel(number).await?;
+            transfers::report(&operations.follow(number, |_| {}).await?)
+        }
+        VolumeCommand::Rm { names, node: Some(node), yes } => {
+            remove_copies(names, &node, yes, &operations, printer).await?
+        }
+        VolumeCommand::Ls => {
+            list(&services.get(VOLUMES_PATH).await?, services.project(), &NamesOfAgents::read(target).await)
+        }
+        VolumeCommand::Rm { names, node: None, yes } => {
+            if !yes && data_loss::can_ask() {
+                confirm(&names, &services.get(VOLUMES_PATH).await?, printer)?;
+            }
+            let listed = services.get(VOLUMES_PATH).await?;
+            for name in &names {
+                remove(&services, &listed, name, printer).await?;
+            }
+            let lines = names.iter().map(|name| format!("gave up the data in {name}")).collect();
+            Report { json: json!({ "schema": 1, "removed": names }), items: None, lines, ids: names }
+        }
+    };
+    printer.report(&report).map(|()| Exit::Ok)
+}
+
+async fn remove_copies(
+    names: Vec<String>,
+    node: &str,
+    yes: bool,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let mut lines = Vec::new();
+    for name in &names {
+        let request = TransferRequest::RemoveCopy {
+            volume: operations.volume_name(name).await?,
+            node: node.to_owned(),
+        };
+        if !yes && data_loss::can_ask() {
+            operations.begin(&request, true).await?;
+            data_loss::ask(&format!("this destroys the old copy of {name} on {node}"), name, printer)?;
+        }
+        let number = operations.begin(&request, false).await?.number;
+        lines.extend(transfers::report(&transfers::follow(number, operations, printer).await?).lines);
+    }
+    Ok(Report {
+        json: json!({ "schema": 1, "removed": names, "node": node }),
+        items: None,
+        lines,
+        ids: names,
+    })
+}
+
+/// Asks for all volumes before the first one is removed. The cluster refuses those that it does not list.
+fn confirm(names: &[String], listed: &Value, printer: Printer) -> Result<(), ClientError> {
+    for name in names {
+        let mut volumes = listed["volumes"].as_array().into_iter().flatten();
+        let Some(volume) = volumes.find(|volume| volume["name"] == **name) else { continue };
+        let host = volume["host"].as_str().unwrap_or_default();
+        data_loss::ask(&format!("removing the volume {name} destroys its data on {host}"), name, printer)?;
+    }
+    Ok(())
+}
+
+/// Removes a volume, or at least gives up its data. Warns if the volume stays on its machine.
+async fn remove(
+    services: &MarathonClient,
+    listed: &Value,
+    name: &str,
+    printer: Printer,
+) -> Result<(), ClientError> {
+    let in_engine = UnusedVolume::all(listed).find(|volume| volume.name == name);
+    let problem = match in_engine {
+        Some(volume) => volume.remove(services.target()).await.err().map(|problem| (volume.host, problem)),
+        None => None,
+    };
+    give_up(services, name).await?;
+    if let Some((host, problem)) = problem {
+        printer.warning(&format!(
+            "the volume {name} stays on {host}: {problem}; `docker volume rm {name}` removes it there"
+        ));
+    }
+    Ok(())
+}
+
+fn list(volumes: &Value, project: Option<&str>, agents: &NamesOfAgents) -> Report {
+    let copies = |volume: &Value| -> Vec<String> {
+        let machines = volume["copies"].as_array().into_iter().flatten();
+        machines.filter_map(|machine| machine["name"].as_str().map(str::to_owned)).collect()
+    };
+    let has_copies =
+        volumes["volumes"].as_array().into_iter().flatten().any(|volume| !copies(volume).is_empty());
+    let columns = if has_copies { 4 } else { 3 };
+    let mut table = Table::new(&["NAME", "HOST", "USED BY", "OLD COPIES"][..columns]);
+    let (mut rows, mut names) = (Vec::new(), Vec::new());
+    for volume in volumes["volumes"].as_array().into_iter().flatten() {
+        let text = |key: &str| volume[key].as_str().unwrap_or_default();
+        let row = [
+            text("name").to_owned(),
+            agents.node(text("slaveId")).unwrap_or_else(|| text("host")).to_owned(),
+            with_short_names(text("taskId"), project),
+            copies(volume).join(", "),
+        ];
+        table.row(row[..columns].to_vec());
+        names.push(text("name").to_owned());
+        rows.push(json!({
+            "name": volume["name"], "host": volume["host"], "agent": volume["slaveId"],
+            "task": volume["taskId"], "copies": copies(volume),
+        }));
+    }
+    Report::table("volumes", rows, &table, names)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_deploy::services::volumes::path;
+
+    use super::*;
+
+    #[test]
+    fn volumes_are_listed_with_their_users() {
+        let name = "notes_db#data#0b6fa3f8";
+        let volume = json!({ "name": name, "host": "one", "slaveId": "S1", "taskId": null });
+        let report = list(&json!({ "volumes": [volume] }), None, &NamesOfAgents::default());
+        assert_eq!(report.ids, [name]);
+        assert_eq!(report.json["volumes"][0]["agent"], "S1");
+        assert!(report.lines[1].contains(name) && report.lines[1].contains("one"), "{:?}", report.lines);
+        assert_eq!(path(name), "/v2/volumes/notes_db%23data%230b6fa3f8");
+    }
+}

@@ -1,0 +1,197 @@
+//! `mesita volume move` and `transfers`, and the progress of any transfer.
+
+use clap::Args;
+use indicatif::HumanBytes;
+use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use mesita_deploy::services::operations::OperationClient;
+use mesita_deploy::{ClientError, Reporter as _};
+use serde_json::json;
+
+use crate::output::{Printer, Report, Table, ago};
+
+/// Characters of the progress bar.
+const BAR_WIDTH: u64 = 24;
+
+/// Arguments of `volume move`.
+#[derive(Debug, Args)]
+pub(crate) struct MoveArgs {
+    /// Name of the volume, as shown by `mesita volume ls`.
+    name: String,
+    /// Name of the node that gets it.
+    #[arg(long, value_name = "NODE")]
+    to: String,
+    /// Move it even if its services also write to paths of their host. That data stays behind.
+    #[arg(long)]
+    leave_host_paths: bool,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+/// How a command begins its transfer.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct StartArgs {
+    /// Return as soon as the cluster has begun.
+    #[arg(short, long)]
+    pub(super) detach: bool,
+    /// Only check the request, and show what it would do.
+    #[arg(long, conflicts_with = "detach")]
+    pub(super) dry_run: bool,
+}
+
+pub(super) async fn move_volume(
+    arguments: MoveArgs,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let MoveArgs { name, to, leave_host_paths, start } = arguments;
+    let request = TransferRequest::Move {
+        volume: operations.volume_name(&name).await?,
+        to,
+        leaves_host_paths: leave_host_paths,
+    };
+    run(&request, start, operations, printer).await
+}
+
+/// Begins a transfer, and waits for its success unless the user does not want that.
+pub(super) async fn run(
+    request: &TransferRequest,
+    start: StartArgs,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let transfer = operations.begin(request, start.dry_run).await?;
+    if start.dry_run {
+        let services =
+            if transfer.services.is_empty() { "no service".to_owned() } else { transfer.services.join(", ") };
+        return Ok(Report {
+            lines: vec![format!("{transfer} could begin; it concerns {services}")],
+            ..report(&transfer)
+        });
+    }
+    Ok(report(&if start.detach { transfer } else { follow(transfer.number, operations, printer).await? }))
+}
+
+/// Shows the progress of a transfer until it has succeeded.
+pub(super) async fn follow(
+    number: u64,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Transfer, ClientError> {
+    let mut display = printer.progress();
+    let has_bar = display.replaces_texts();
+    let followed = operations.follow(number, |transfer| {
+        if let Some(text) = progress_text(transfer, has_bar) {
+            display.set(&transfer.names().join(", "), &text);
+        }
+    });
+    let followed = followed.await;
+    display.finish();
+    let transfer = followed.map_err(|error| {
+        error.hint(format!("the cluster goes on; `mesita volume transfers {number}` waits for it again"))
+    })?;
+    match (transfer.phase, &transfer.problem) {
+        (Phase::Done, _) => Ok(transfer),
+        (_, Some(problem)) => Err(ClientError::new(format!("{transfer} has failed: {problem}"))),
+        (_, None) => Err(ClientError::new(format!("{transfer} was cancelled"))),
+    }
+}
+
+/// What a transfer does now. Without `has_bar`, the text changes only in large steps, because each becomes a line.
+pub(crate) fn progress_text(transfer: &Transfer, has_bar: bool) -> Option<String> {
+    if !transfer.phase.is_open() {
+        return has_bar.then(|| phase_name(transfer.phase).to_owned());
+    }
+    if let Some(problem) = &transfer.problem {
+        return Some(format!("waiting: {problem}"));
+    }
+    let Progress { activity, bytes, total } = transfer.progress.as_ref()?;
+    let Some(percent) = (bytes.min(total) * 100).checked_div(*total) else { return Some(activity.clone()) };
+    if !has_bar {
+        return Some(format!("{activity}, {} % of {}", percent / 25 * 25, HumanBytes(*total)));
+    }
+    let bar: String =
+        (0..BAR_WIDTH).map(|cell| if cell * 100 < percent * BAR_WIDTH { '#' } else { '-' }).collect();
+    Some(format!("{activity} [{bar}] {percent} % of {}", HumanBytes(*total)))
+}
+
+fn phase_name(phase: Phase) -> &'static str {
+    match phase {
+        Phase::Copying => "copying",
+        Phase::Finishing => "finishing",
+        Phase::Storing => "storing",
+        Phase::Starting => "starting",
+        Phase::Done => "done",
+        Phase::Failed => "failed",
+        Phase::Cancelled => "cancelled",
+    }
+}
+
+/// The state of a transfer, and after its success what the user should know.
+pub(crate) fn report(transfer: &Transfer) -> Report {
+    let Transfer { number, from, to, .. } = transfer;
+    let (names, size) = (
+        transfer.names(),
+        transfer.bytes.map(|bytes| format!(" ({})", HumanBytes(bytes))).unwrap_or_default(),
+    );
+    let volumes = format!("{}{size}", names.join(", "));
+    let is_backup = matches!(transfer.purpose, Purpose::Backup { .. });
+    let pause = transfer
+        .stopped
+        .zip(if is_backup { transfer.released } else { transfer.ended })
+        .filter(|_| !transfer.services.is_empty());
+    let pause = pause.map(|(stopped, end)| {
+        let state = if is_backup { "was stopped" } else { "was down" };
+        format!(
+            "; {} {state} for {:.1} s",
+            transfer.services.join(", "),
+            end.0.since(stopped.0).as_secs_f64()
+        )
+    });
+    let pause = pause.unwrap_or_default();
+    let mut lines = vec![match (transfer.phase, &transfer.purpose) {
+        (Phase::Done, Purpose::Move) => format!("moved {volumes} from {} to {}{pause}", from.name, to.name),
+        (Phase::Done, Purpose::Backup { file, .. }) => {
+            format!("backup {number} of {volumes} is in {file}{pause}")
+        }
+        (Phase::Done, Purpose::Restore { .. }) => format!("restored {volumes} on {}{pause}", to.name),
+        (Phase::Done, Purpose::RemoveCopy) => format!("removed the old copy of {volumes} on {}", to.name),
+        (Phase::Cancelled | Phase::Failed, _) => {
+            format!("{transfer} has ended: {}", phase_name(transfer.phase))
+        }
+        _ => format!("{transfer} goes on; `mesita volume transfers {number}` waits for it"),
+    }];
+    if transfer.phase == Phase::Done && from.agent_id != to.agent_id {
+        // The agents of `mesita dev` have one name.
+        let node = if from.name == to.name { &from.agent_id } else { &from.name };
+        lines.push(format!(
+            "the old copy stays on {} until `mesita volume rm {} --node {node}`",
+            from.name,
+            names.join(" ")
+        ));
+    }
+    Report {
+        json: json!({ "schema": 1, "transfer": transfer }),
+        items: None,
+        lines,
+        ids: vec![number.to_string()],
+    }
+}
+
+pub(super) fn list(transfers: &[Transfer]) -> Report {
+    let (mut table, now) =
+        (Table::new(&["NUMBER", "TRANSFER", "STARTED", "STATE", "DETAILS"]), SystemClock::new().now().wall);
+    for transfer in transfers {
+        let details = transfer.problem.clone().or_else(|| progress_text(transfer, false));
+        table.row(vec![
+            transfer.number.to_string(),
+            transfer.to_string().trim_start_matches("the ").to_owned(),
+            ago(&String::from(transfer.started), now),
+            phase_name(transfer.phase).to_owned(),
+            details.unwrap_or_default(),
+        ]);
+    }
+    let numbers = transfers.iter().map(|transfer| transfer.number.to_string()).collect();
+    Report::table("transfers", transfers.iter().map(|transfer| json!(transfer)).collect(), &table, numbers)
+}

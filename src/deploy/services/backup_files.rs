@@ -1,0 +1,93 @@
+//! Carries the archives of backups between this machine and a node, through a master.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use mesita_api::interfaces::volumes::Connection;
+use mesita_api::transfers::{BACKUP_FILES_PATH, BackupFile, BackupStore, Machine, UPLOAD_PREFIX};
+use mesita_api::volume_orders::TransferError;
+use mesita_volumes::{Meter, archive, files, link};
+
+use crate::ClientError;
+use crate::cluster::target::Target;
+
+fn failed(error: TransferError) -> ClientError {
+    ClientError::new(error.reason)
+}
+
+/// A name for an upload to a node.
+#[must_use]
+pub fn upload_place(node: &Machine) -> BackupFile {
+    let store =
+        BackupStore::Node { node: node.name.clone(), agent_id: node.agent_id.clone(), directory: None };
+    BackupFile { store, name: format!("{UPLOAD_PREFIX}{:016x}.tar", rand::random::<u64>()) }
+}
+
+/// Reads a whole archive on this machine.
+///
+/// # Errors
+/// It cannot be read, or is damaged.
+pub async fn check(path: &Path) -> Result<(), ClientError> {
+    let own = path.to_owned();
+    let checked =
+        tokio::task::spawn_blocking(move || archive::read(&mut files::open(&own)?, &[], &Meter::default()));
+    let checked = checked.await.map_err(|error| ClientError::new(error.to_string()))?;
+    checked.map(drop).map_err(|error| ClientError::new(format!("{}: {error}", path.display())))
+}
+
+/// Sends an archive to the data directory of a node. An earlier request to `target` must have found its token.
+///
+/// # Errors
+/// The file cannot be read, the node cannot write it, or the connection breaks.
+pub async fn upload(target: &Target, path: PathBuf, node: &Machine, name: &str) -> Result<(), ClientError> {
+    let connection = connect(target, node, name, true).await?;
+    let sent = link::run(connection, move |link| {
+        files::send(link, |to| files::copy(&mut files::open(&path)?, to, &path))
+    });
+    sent.await.map(drop).map_err(failed)
+}
+
+/// Gets an archive from the data directory of a node, and checks it.
+///
+/// # Errors
+/// As for [`upload`].
+pub async fn download(target: &Target, path: PathBuf, node: &Machine, name: &str) -> Result<(), ClientError> {
+    let connection = connect(target, node, name, false).await?;
+    let received = link::run(connection, move |link| {
+        files::receive(link, |from| {
+            files::create(&path, |to| archive::read(&mut Copying { from, to }, &[], &Meter::default()))
+        })
+    });
+    received.await.map(drop).map_err(failed)
+}
+
+async fn connect(
+    target: &Target,
+    node: &Machine,
+    name: &str,
+    is_upload: bool,
+) -> Result<Connection, ClientError> {
+    let pairs = [
+        ("agent", node.agent_id.as_str()),
+        ("name", name),
+        ("upload", if is_upload { "true" } else { "false" }),
+    ];
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
+    let (near, far) = link::pipe();
+    let (request, write) = link::as_streams(far);
+    write(target.client()?.exchange(&format!("{BACKUP_FILES_PATH}?{query}"), request).await?);
+    Ok(near)
+}
+
+/// Writes all that is read.
+struct Copying<'a> {
+    from: &'a mut dyn io::Read,
+    to: &'a mut dyn io::Write,
+}
+
+impl io::Read for Copying<'_> {
+    fn read(&mut self, data: &mut [u8]) -> io::Result<usize> {
+        let count = self.from.read(data)?;
+        self.to.write_all(&data[..count]).map(|()| count)
+    }
+}

@@ -1,0 +1,156 @@
+//! A client for the operations that the cluster carries through: transfers of volumes, migrations and rebalancing.
+
+use std::time::Duration;
+
+use mesita_api::migration::{
+    MIGRATION_PATH, MigrationRequest, MigrationStatus, REBALANCING_PATH, RebalanceRequest, RebalancingStatus,
+};
+use mesita_api::transfers::{
+    BACKUPS_PATH, SCHEDULES_PATH, ScheduleRequest, TRANSFERS_PATH, Transfer, TransferRequest,
+};
+use mesita_client::http::HttpClient;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::client::MarathonClient;
+use super::jobs::read;
+use super::outage::through_outage;
+use super::volumes::VOLUMES_PATH;
+use crate::cluster::target::Target;
+use crate::{ClientError, Exit};
+
+/// Interval between two looks at an operation.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Attempts of a change, which another step of the cluster or an election may overtake.
+const MAX_ATTEMPTS: u32 = 25;
+
+/// Begins and follows operations. They go on whatever becomes of this client.
+#[derive(Clone, Debug)]
+pub struct OperationClient {
+    services: MarathonClient,
+    client: HttpClient,
+}
+
+enum Change {
+    Post(Value),
+    Put(Value),
+    Delete,
+}
+
+impl OperationClient {
+    /// A client for the cluster of a target.
+    ///
+    /// # Errors
+    /// The address is not valid. All other functions fail if the cluster refuses, or does not answer.
+    pub fn new(target: &Target) -> Result<Self, ClientError> {
+        Ok(Self { services: MarathonClient::new(target)?, client: target.client()? })
+    }
+
+    /// The name of a volume in the cluster. In a project, users may type the one of the compose file.
+    pub async fn volume_name(&self, typed: &str) -> Result<String, ClientError> {
+        let Some(project) = self.services.project() else { return Ok(typed.to_owned()) };
+        let (volumes, backups) = (self.services.get(VOLUMES_PATH).await?, self.backups().await?);
+        let list = |document: &Value, key: &str| document[key].as_array().cloned().unwrap_or_default();
+        let mut names: Vec<Value> =
+            list(&volumes, "volumes").iter().map(|volume| volume["name"].clone()).collect();
+        names.extend(list(&backups, "backups").iter().flat_map(|backup| list(backup, "volumes")));
+        let own = format!("{project}_{typed}");
+        Ok(if names.contains(&json!(own)) && !names.contains(&json!(typed)) { own } else { typed.to_owned() })
+    }
+
+    /// Begins a transfer, or with `is_dry_run` only returns it.
+    pub async fn begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Transfer, ClientError> {
+        self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), Change::Post(json!(request))).await
+    }
+
+    /// The open transfers, and the last ones that have ended.
+    pub async fn transfers(&self) -> Result<Vec<Transfer>, ClientError> {
+        read(self.get(TRANSFERS_PATH).await?["transfers"].take())
+    }
+
+    /// Waits for the end of a transfer, also through a change of the leader. `show` gets each state that it finds.
+    pub async fn follow(
+        &self,
+        number: u64,
+        mut show: impl FnMut(&Transfer),
+    ) -> Result<Transfer, ClientError> {
+        loop {
+            let transfer: Transfer = self.poll(&format!("{TRANSFERS_PATH}/{number}")).await?;
+            show(&transfer);
+            if !transfer.phase.is_open() {
+                return Ok(transfer);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Cancels a transfer.
+    pub async fn cancel(&self, number: u64) -> Result<(), ClientError> {
+        self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), Change::Delete).await.map(drop)
+    }
+
+    /// The document with the `backups` and their `schedules`.
+    pub async fn backups(&self) -> Result<Value, ClientError> {
+        self.get(BACKUPS_PATH).await
+    }
+
+    /// Removes a backup with its archive.
+    pub async fn remove_backup(&self, number: u64) -> Result<(), ClientError> {
+        self.change::<Value>(&format!("{BACKUPS_PATH}/{number}"), Change::Delete).await.map(drop)
+    }
+
+    /// Sets the schedule of a volume's backups, or removes it.
+    pub async fn set_schedule(
+        &self,
+        volume: &str,
+        schedule: Option<&ScheduleRequest>,
+    ) -> Result<(), ClientError> {
+        let name: String = form_urlencoded::byte_serialize(volume.as_bytes()).collect();
+        let change = schedule.map_or(Change::Delete, |schedule| Change::Put(json!(schedule)));
+        self.change::<Value>(&format!("{SCHEDULES_PATH}/{name}"), change).await.map(drop)
+    }
+
+    /// Plans, begins or changes the migration.
+    pub async fn migrate(&self, request: &MigrationRequest) -> Result<MigrationStatus, ClientError> {
+        self.change(MIGRATION_PATH, Change::Post(json!(request))).await
+    }
+
+    /// The last migration. Waits for a leader.
+    pub async fn migration(&self) -> Result<MigrationStatus, ClientError> {
+        self.poll(MIGRATION_PATH).await
+    }
+
+    /// Begins the rebalancing, or changes it.
+    pub async fn rebalance(&self, request: &RebalanceRequest) -> Result<RebalancingStatus, ClientError> {
+        self.change(REBALANCING_PATH, Change::Post(json!(request))).await
+    }
+
+    /// What the rebalancing does, or would do. Waits for a leader.
+    pub async fn rebalancing(&self) -> Result<RebalancingStatus, ClientError> {
+        self.poll(REBALANCING_PATH).await
+    }
+
+    async fn get(&self, path: &str) -> Result<Value, ClientError> {
+        self.services.get(path).await
+    }
+
+    async fn poll<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        read(through_outage(|| self.get(path)).await?)
+    }
+
+    async fn change<T: DeserializeOwned>(&self, path: &str, change: Change) -> Result<T, ClientError> {
+        let mut attempts = 1;
+        loop {
+            let reply = match &change {
+                Change::Post(body) => self.client.post(path, body).await,
+                Change::Put(body) => self.client.put(path, body).await,
+                Change::Delete => self.client.delete(path).await,
+            };
+            match self.services.check(reply?) {
+                Err(error) if error.exit == Exit::NoLeader && attempts < MAX_ATTEMPTS => attempts += 1,
+                answer => return read(answer?),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Finds the files of the engine's volumes on this machine, so that a node can copy them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+
+use bollard::models::{Volume, VolumeCreateRequest};
+use bollard::query_parameters::ListContainersOptionsBuilder;
+use mesita_api::docker::is_name;
+use mesita_api::interfaces::archives::ArchiveSource;
+use mesita_api::volume_orders::TransferError;
+
+use super::creation::remove_with_stopped_users;
+use crate::containerizer::archives::load_kept_image;
+use crate::engine::volumes::VolumeSettings;
+use crate::engine::{Engine, RegistryLogins, explain, find_image, is_absent, pull_for};
+
+/// The volumes of the engine that the `docker` command would use.
+#[derive(Debug, Default)]
+pub struct EngineVolumes {
+    engine: Engine,
+}
+
+fn no_answer(error: &bollard::errors::Error) -> TransferError {
+    TransferError::passing(explain(error))
+}
+
+impl EngineVolumes {
+    async fn client(&self) -> Result<&bollard::Docker, TransferError> {
+        self.engine.client().await.map_err(|error| TransferError::passing(error.to_string()))
+    }
+
+    /// The directory with the files of a volume. `None` if there is no such volume.
+    ///
+    /// # Errors
+    /// The engine does not answer, or the data is not in a directory that this process sees.
+    pub async fn find(&self, name: &str) -> Result<Option<PathBuf>, TransferError> {
+        // In a request to the engine, other names could mean another volume.
+        if !is_name(name) {
+            return Err(TransferError::lasting(format!("{name:?} is not the name of a volume")));
+        }
+        match self.client().await?.inspect_volume(name).await {
+            Ok(volume) => directory_of(volume).map(Some),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(no_answer(&error)),
+        }
+    }
+
+    /// Like [`Self::find`], but creates a missing volume with these labels.
+    ///
+    /// # Errors
+    /// As for [`Self::find`].
+    pub async fn create(
+        &self,
+        name: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<PathBuf, TransferError> {
+        if let Some(directory) = self.find(name).await? {
+            return Ok(directory);
+        }
+        let request = VolumeCreateRequest {
+            name: Some(name.to_owned()),
+            labels: Some(HashMap::from_iter(labels.clone())),
+            ..Default::default()
+        };
+        directory_of(self.client().await?.create_volume(request).await.map_err(|error| no_answer(&error))?)
+    }
+
+    /// Checks that no container runs with a volume, also none that somebody has started by hand.
+    ///
+    /// # Errors
+    /// One does, or the engine does not answer.
+    pub async fn check_unused(&self, name: &str) -> Result<(), TransferError> {
+        let filters = HashMap::from([("volume", vec![name])]);
+        let options = ListContainersOptionsBuilder::new().filters(&filters).build();
+        let running =
+            self.client().await?.list_containers(Some(options)).await.map_err(|error| no_answer(&error))?;
+        let Some(user) = running.into_iter().next() else { return Ok(()) };
+        let user = user.names.into_iter().flatten().next().or(user.id).unwrap_or_default();
+        Err(TransferError::passing(format!(
+            "the container {} still uses {name}",
+            user.trim_start_matches('/')
+        )))
+    }
+
+    /// Removes a volume, and the stopped containers that ended tasks have left with it.
+    ///
+    /// # Errors
+    /// Another container uses it, or the engine does not answer.
+    pub async fn remove(&self, name: &str) -> Result<(), TransferError> {
+        let removed = remove_with_stopped_users(self.client().await?, name).await;
+        removed.map(drop).map_err(|problem| TransferError::lasting(format!("{name} stays: {problem}")))
+    }
+
+    /// Gets an image that the engine lacks: from the masters if they keep it, and otherwise from its registry.
+    ///
+    /// # Errors
+    /// Neither has it.
+    pub async fn get_image(
+        &self,
+        name: &str,
+        masters: Option<&dyn ArchiveSource>,
+    ) -> Result<(), TransferError> {
+        let client = self.client().await?;
+        if find_image(client, name)
+            .await
+            .map_err(|error| TransferError::passing(error.to_string()))?
+            .is_some()
+        {
+            return Ok(());
+        }
+        if let Some(masters) = masters
+            && load_kept_image(client, masters, name, &|_, _| {})
+                .await
+                .map_err(|failure| TransferError::passing(failure.to_string()))?
+        {
+            return Ok(());
+        }
+        let pulled = pull_for(client, name, None, &RegistryLogins::of_user(), |_| {}).await;
+        pulled.map_err(|error| TransferError::lasting(format!("{error}. {}", error.remedy)))
+    }
+}
+
+fn directory_of(volume: Volume) -> Result<PathBuf, TransferError> {
+    let Volume { name, driver, options, mountpoint, .. } = volume;
+    if !VolumeSettings::new(Some(driver), options).are_default() {
+        return Err(TransferError::lasting(format!(
+            "{name} has a driver or options, so the engine does not keep its data; if every node can reach that data, `mesita volume rm {name}` lets its services start elsewhere"
+        )));
+    }
+    let problem = match Path::new(&mountpoint).parent().map(std::fs::metadata) {
+        Some(Ok(_)) => return Ok(mountpoint.into()),
+        Some(Err(error)) => error.to_string(),
+        None => "it has no directory".to_owned(),
+    };
+    Err(TransferError::lasting(format!(
+        "the node cannot reach {mountpoint} ({problem}); run it as root, on the machine of the engine"
+    )))
+}

@@ -1,0 +1,140 @@
+//! Operations that take many steps: transfers of volumes, scheduled backups, migrations, rebalancing and autoscaling.
+//!
+//! Each has a record in the registry (`records`), from which any leader goes on. A move takes this way:
+//!
+//! 1. `transfer_plan` checks the request, finds the volumes that belong together (`volume_groups`), and records a transfer.
+//! 2. `transfers` repeats the order of each step ([`Effect::OrderVolumes`]) until the node is done with it.
+//! 3. In the phase `Finishing`, the rest of the core ends the instances that use the volumes, and launches none (`holds`).
+//! 4. One update records the new place and ends that hold. So the services have exactly one copy, whoever leads.
+//!
+//! The core waits for each of its updates before it decides on the next one.
+
+mod autoscaling;
+#[cfg(test)]
+mod autoscaling_tests;
+mod backups;
+mod holds;
+mod machines;
+mod migration;
+mod migration_plan;
+mod rebalancing;
+mod records;
+mod requests;
+#[cfg(test)]
+mod tests;
+mod transfer_plan;
+mod transfers;
+mod volume_groups;
+
+use std::collections::BTreeMap;
+
+use mesita_base::time::{Mono, Now};
+use mesita_definitions::{Command, State};
+
+use self::autoscaling::Autoscaler;
+pub(super) use self::autoscaling::Scale;
+use self::backups::CleanupProgress;
+use self::holds::Eviction;
+use self::migration::MigrationProgress;
+use self::rebalancing::Rebalancer;
+use self::records::{Records, RecordsDraft};
+use self::transfers::TransferWork;
+use super::{Effect, Services};
+
+/// Advances one kind of operation. Returns the update that it needs.
+type Part = fn(&mut Services, Now, &mut Vec<Effect>) -> Option<RecordsDraft>;
+
+/// The records, and what only this leader knows of the work on them.
+#[derive(Debug, Default)]
+pub(super) struct OperationProgress {
+    records: Records,
+    /// By the numbers of the open transfers.
+    transfers: BTreeMap<u64, TransferWork>,
+    cleanups: CleanupProgress,
+    migration: MigrationProgress,
+    rebalancer: Rebalancer,
+    autoscaler: Autoscaler,
+    /// The instances that a migration or a rebalancing replaces now.
+    eviction: Option<Eviction>,
+    /// The number of the last order.
+    round: u64,
+    /// The number of the last proposal.
+    proposal: u64,
+    /// Something has happened that may let an operation go on.
+    is_due: bool,
+    next_check: Option<Mono>,
+}
+
+impl OperationProgress {
+    pub(super) fn next_deadline(&self) -> Option<Mono> {
+        self.next_check
+    }
+
+    /// Notes a change of an app or its instances.
+    pub(super) fn note_change(&mut self) {
+        self.is_due |= !self.transfers.is_empty();
+    }
+
+    /// Notes a change of the agents. `has_room` says that one takes tasks that did not before.
+    pub(super) fn note_agents(&mut self, has_room: bool) {
+        self.is_due = true;
+        self.rebalancer.is_wanted |= has_room;
+    }
+
+    /// Asks for the next look at this time at the latest.
+    fn wake_at(&mut self, time: Mono) {
+        self.next_check = Some(self.next_check.map_or(time, |earlier| earlier.min(time)));
+    }
+
+    fn next_round(&mut self) -> u64 {
+        self.round += 1;
+        self.round
+    }
+}
+
+impl Services {
+    /// Takes over the changes of the records.
+    pub(super) fn operations_changed(&mut self, old: &State, new: &State) {
+        if old.operations().revision() == new.operations().revision() {
+            return;
+        }
+        let held = self.held_services();
+        for (key, _, value) in old.operations().records().changes(new.operations().records()) {
+            self.operations.records.take_over(key, value.map(|text| text.as_str()));
+        }
+        let now_held = self.held_services();
+        held.symmetric_difference(&now_held).for_each(|id| self.mark_dirty(id));
+        if !held.is_subset(&now_held) || !old.volumes().changes(new.volumes()).is_empty() {
+            self.demand.on_relaxed_requirements();
+        }
+        self.follow_scales();
+        self.operations.migration.look_again();
+        self.operations.is_due = true;
+    }
+
+    /// Gives the orders that are due, and proposes the first update that is.
+    pub(super) fn advance_operations(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        let progress = &mut self.operations;
+        progress.is_due |= progress.next_check.take_if(|at| *at <= now.mono).is_some();
+        if !progress.is_due
+            || !self.jobs.is_supported()
+            || self.ends_all
+            || self.is_uncommitted(self.operations.proposal)
+        {
+            return;
+        }
+        (self.operations.is_due, self.operations.next_check) = (false, None);
+        let parts: [Part; 6] = [
+            Self::advance_transfers,
+            Self::advance_migration,
+            Self::advance_autoscaling,
+            Self::advance_rebalancing,
+            Self::advance_schedules,
+            Self::advance_cleanups,
+        ];
+        if let Some(draft) = parts.into_iter().find_map(|advance| advance(self, now, effects)) {
+            self.operations.proposal = self.propose(Command::Operations(Box::new(draft.finish())), effects);
+            self.operations.is_due = true;
+        }
+    }
+}

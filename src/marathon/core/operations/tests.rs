@@ -1,0 +1,298 @@
+//! Transfers, backups, migrations and rebalancing on three nodes: `a` and `b` in the zone `x`, and `c` in the zone `y`.
+
+use mesita_api::marathon::MarathonError;
+use mesita_api::migration::{MachineSet, MigrationRequest, RebalanceRequest, Route};
+use mesita_api::transfers::{BackupStore, OperationRequest, ScheduleRequest, TransferRequest};
+use mesita_api::v1::TaskState::{TaskRunning, TaskUnreachable};
+use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
+use mesita_definitions::Command;
+use serde_json::{Value, json};
+
+use crate::core::departures_tests::{Nodes, database};
+use crate::core::script_tests::{app, seconds};
+use crate::core::{AgentAvailability, Effect, Input};
+
+const DONE: OrderState = OrderState::Done(DataSize { bytes: 7, active_bytes: 0, files: 1 });
+
+pub(super) fn cluster(apps: &[Value]) -> Nodes {
+    let mut nodes = Nodes::running(apps);
+    nodes.script.core.set_job_records(true);
+    nodes.script.settle();
+    nodes
+}
+
+/// A cluster whose database runs on `a`.
+fn with_database() -> Nodes {
+    let nodes = cluster(&[database(&json!({}))]);
+    assert_eq!(nodes.hosts("/db"), "a");
+    nodes
+}
+
+fn move_to(node: &str) -> TransferRequest {
+    TransferRequest::Move { volume: "data".to_owned(), to: node.to_owned(), leaves_host_paths: false }
+}
+
+fn store() -> BackupStore {
+    BackupStore::Node { node: "node-c".to_owned(), agent_id: String::new(), directory: None }
+}
+
+fn east_to_west() -> Route {
+    let zone = |name: &str| MachineSet::Zone(name.to_owned());
+    Route { from: zone("x"), to: zone("y"), leaves_host_paths: false }
+}
+
+impl Nodes {
+    fn ask(&mut self, request: &OperationRequest) -> Result<Value, MarathonError> {
+        let (document, update) = self.script.core.answer_operation(request, self.script.now)?;
+        update.into_iter().for_each(|update| self.script.apply(Command::Operations(Box::new(update))));
+        self.script.commit();
+        Ok(document)
+    }
+
+    fn begin(&mut self, request: TransferRequest) -> Result<Value, MarathonError> {
+        self.ask(&OperationRequest::Begin { request: Box::new(request), is_dry_run: false })
+    }
+
+    fn transfer(&mut self, number: u64) -> Value {
+        self.ask(&OperationRequest::Transfer(number)).expect("a transfer")
+    }
+
+    /// Answers the open orders, and returns them.
+    fn answer(&mut self, state: &OrderState) -> Vec<VolumeOrder> {
+        let is_order = |effect: &mut Effect| matches!(effect, Effect::OrderVolumes { .. });
+        let mut orders = Vec::new();
+        for effect in self.script.effects.extract_if(.., is_order).collect::<Vec<_>>() {
+            let Effect::OrderVolumes { round, order } = effect else { continue };
+            self.script.handle(Input::OrderAnswered { round, state: state.clone() });
+            self.script.commit();
+            orders.push(*order);
+        }
+        orders
+    }
+
+    /// Lets the nodes do all that the framework asks for, for so many seconds. Returns the orders.
+    fn obey(&mut self, duration: u64) -> Vec<VolumeOrder> {
+        let mut orders = Vec::new();
+        for _ in 0..duration {
+            orders.extend(self.answer(&DONE));
+            self.end_killed();
+            self.start_all();
+            for effect in std::mem::take(&mut self.script.effects) {
+                let Effect::SetAvailability { agent_id, drains } = effect else {
+                    self.script.effects.push(effect);
+                    continue;
+                };
+                let new = if drains { AgentAvailability::Drained } else { AgentAvailability::Active };
+                self.change(agent_id.trim_start_matches("agent-"), |agent| agent.availability = new);
+            }
+            self.script.run_for(seconds(1));
+        }
+        orders
+    }
+
+    /// Begins a move to `b`, and lets it come as far as the stop of the database.
+    fn stop_for_move(&mut self) {
+        self.begin(move_to("node-b")).expect("begun");
+        self.answer(&DONE);
+        assert_eq!(self.script.take_kills(), Vec::<String>::new(), "it runs during the first copy");
+        self.answer(&DONE);
+        assert_eq!(self.answer(&DONE), [], "the last copy waits for its end");
+        assert_eq!(self.end_killed(), ["/db on a"]);
+        assert_eq!(self.start_all(), Vec::<String>::new(), "it starts nowhere");
+    }
+}
+
+#[test]
+fn a_service_stops_only_for_the_last_copy_and_starts_on_the_target() {
+    let mut nodes = with_database();
+    nodes.stop_for_move();
+    let reasons = nodes.script.core.reasons("/db", nodes.script.now.mono).join("; ");
+    assert!(reasons.contains("stopped for the move of data to node-b"), "{reasons}");
+    let orders = nodes.answer(&DONE);
+    assert!(
+        matches!(&orders[0].step, Step::Send { to, is_final: true, .. } if to == "agent-b"),
+        "{orders:?}"
+    );
+    assert_eq!(nodes.transfer(1)["phase"], "starting");
+    nodes.start_all();
+    assert_eq!((nodes.hosts("/db"), &nodes.transfer(1)["phase"]), ("b".to_owned(), &json!("done")));
+    let copies: Vec<String> = nodes.script.core.old_copies("data").into_iter().map(|one| one.name).collect();
+    assert_eq!(copies, ["node-a"]);
+}
+
+#[test]
+fn a_new_leader_keeps_the_service_stopped_and_finishes_the_move() {
+    let mut nodes = with_database();
+    nodes.stop_for_move();
+    nodes.script.new_term();
+    nodes.script.core.set_job_records(true);
+    nodes.tell_agents();
+    nodes.script.subscribe();
+    assert_eq!(nodes.start_all(), Vec::<String>::new());
+    nodes.obey(5);
+    assert_eq!((nodes.hosts("/db"), &nodes.transfer(1)["phase"]), ("b".to_owned(), &json!("done")));
+}
+
+#[test]
+fn a_service_goes_on_with_its_old_data_if_the_last_copy_fails() {
+    let mut nodes = with_database();
+    nodes.stop_for_move();
+    nodes.answer(&OrderState::Failed(TransferError::lasting("the disk is full")));
+    nodes.start_all();
+    let transfer = nodes.transfer(1);
+    assert_eq!((&transfer["phase"], &transfer["problem"]), (&json!("failed"), &json!("the disk is full")));
+    assert_eq!(nodes.hosts("/db"), "a");
+}
+
+#[test]
+fn a_service_does_not_wait_for_a_target_that_is_down() {
+    let mut nodes = with_database();
+    nodes.stop_for_move();
+    let epoch = nodes.transfer(1)["epoch"].as_u64();
+    nodes.change("b", |agent| agent.is_reachable = false);
+    nodes.script.commit();
+    nodes.start_all();
+    let transfer = nodes.transfer(1);
+    assert_eq!((nodes.hosts("/db"), &transfer["problem"]), ("a".to_owned(), &json!("node-b is down")));
+    assert!(transfer["epoch"].as_u64() > epoch, "late orders of the first attempt count no more");
+    nodes.change("b", |agent| agent.is_reachable = true);
+    nodes.obey(10);
+    assert_eq!(nodes.hosts("/db"), "b");
+}
+
+#[test]
+fn a_move_that_cannot_succeed_is_refused_before_anything_stops() {
+    let mut nodes = cluster(&[database(&json!({ "constraints": ["node.labels.zone == x"] }))]);
+    let unknown =
+        TransferRequest::Move { volume: "dta".to_owned(), to: "b".to_owned(), leaves_host_paths: false };
+    nodes.change("b", |agent| agent.availability = AgentAvailability::Drained);
+    for (request, words) in [
+        (move_to("node-a"), "on node-a already"),
+        (move_to("node-b"), "node-b takes no tasks"),
+        (move_to("node-c"), "/db cannot run there"),
+        (move_to("node-d"), "no node node-d"),
+        (unknown, "did you mean data?"),
+    ] {
+        let refusal = nodes.begin(request).expect_err(words).to_string();
+        assert!(refusal.contains(words), "{refusal}");
+    }
+    assert_eq!((nodes.answer(&DONE), nodes.script.take_kills()), (vec![], vec![]));
+}
+
+#[test]
+fn a_schedule_keeps_its_last_backups_and_those_of_users() {
+    let mut nodes = with_database();
+    nodes
+        .begin(TransferRequest::Backup { volume: "data".to_owned(), store: None, hooks: None })
+        .expect("begun");
+    nodes.obey(5);
+    let (cron, time_zone) = ("* * * * *".to_owned(), "UTC".to_owned());
+    let schedule = ScheduleRequest { cron, time_zone, keep: 2, store: store(), hooks: None };
+    nodes.ask(&OperationRequest::Schedule("data".to_owned(), Some(Box::new(schedule)))).expect("set");
+    let mut orders = Vec::new();
+    while nodes.ask(&OperationRequest::Transfer(5)).is_err() && orders.len() < 100 {
+        orders.extend(nodes.obey(61));
+    }
+    orders.extend(nodes.obey(10));
+    let numbers: Vec<u64> = nodes.script.core.backups().iter().map(|backup| backup.number).collect();
+    assert_eq!(numbers, [1, 4, 5]);
+    let deleted = orders.iter().filter(|order| matches!(order.step, Step::Delete(_)));
+    assert_eq!(deleted.map(|order| order.agent_id.as_str()).collect::<Vec<_>>(), ["agent-c", "agent-c"]);
+}
+
+#[test]
+fn a_service_of_a_lost_machine_starts_from_its_last_backup() {
+    let mut nodes = with_database();
+    let backup = TransferRequest::Backup { volume: "data".to_owned(), store: Some(store()), hooks: None };
+    nodes.begin(backup).expect("begun");
+    nodes.obey(8);
+    let lost = nodes.script.tasks_of("/db");
+    nodes.change("a", |agent| agent.is_reachable = false);
+    nodes.report(&lost, TaskUnreachable);
+    let restore = TransferRequest::Restore { volume: "data".to_owned(), backup: None, file: None, to: None };
+    nodes.begin(restore).expect("begun");
+    let orders = nodes.obey(10);
+    assert!(
+        orders.iter().any(|order| order.step == Step::Install && order.agent_id == "agent-b"),
+        "{orders:?}"
+    );
+    assert_eq!((nodes.hosts("/db"), &nodes.transfer(2)["phase"]), ("b".to_owned(), &json!("done")));
+}
+
+#[test]
+fn a_migration_can_be_paused_continued_and_reversed() {
+    let mut nodes = cluster(&[database(&json!({})), app("/web", 3, json!({}))]);
+    let migrate =
+        |nodes: &mut Nodes, request| nodes.ask(&OperationRequest::Migrate(request)).expect("accepted");
+    let plan = migrate(&mut nodes, MigrationRequest::Plan(east_to_west()));
+    let actions: Vec<&Value> =
+        plan["steps"].as_array().expect("steps").iter().map(|step| &step["action"]).collect();
+    assert_eq!(actions, ["replace", "move", "drain"]);
+
+    migrate(&mut nodes, MigrationRequest::Begin(east_to_west()));
+    assert_eq!(nodes.script.take_kills(), Vec::<String>::new(), "no instance ends before its successor runs");
+    migrate(&mut nodes, MigrationRequest::Pause);
+    nodes.obey(20);
+    assert_eq!((nodes.hosts("/web"), nodes.hosts("/db")), ("ccc".to_owned(), "a".to_owned()));
+
+    migrate(&mut nodes, MigrationRequest::Continue);
+    nodes.obey(20);
+    assert_eq!(nodes.hosts("/db"), "c");
+    assert_eq!(nodes.ask(&OperationRequest::Migration).expect("one")["state"], "done");
+
+    migrate(&mut nodes, MigrationRequest::Reverse);
+    nodes.obey(30);
+    assert!(
+        !nodes.hosts("/web").contains('c') && nodes.hosts("/web").len() == 3 && nodes.hosts("/db") != "c"
+    );
+    assert_eq!(nodes.ask(&OperationRequest::Migration).expect("one")["state"], "done");
+}
+
+#[test]
+fn a_migration_without_room_moves_nothing() {
+    let mut nodes = cluster(&[app("/big", 3, json!({ "cpus": 5 })), app("/a", 3, json!({}))]);
+    let refusal =
+        nodes.ask(&OperationRequest::Migrate(MigrationRequest::Begin(east_to_west()))).expect_err("no room");
+    assert!(refusal.to_string().contains("/big has no place"), "{refusal}");
+    nodes.obey(5);
+    assert_eq!(nodes.hosts("/a"), "abc");
+}
+
+/// A cluster to which `c` has just returned, empty.
+fn uneven() -> Nodes {
+    let mut nodes = cluster(&[]);
+    nodes.change("c", |agent| agent.is_reachable = false);
+    nodes.script.put(&[app("/web", 6, json!({})), database(&json!({}))]);
+    nodes.obey(3);
+    nodes.change("c", |agent| agent.is_reachable = true);
+    assert_eq!(nodes.hosts("/web"), "aaabbb");
+    nodes
+}
+
+#[test]
+fn a_rebalancing_ends_an_instance_only_when_its_successor_runs() {
+    let mut nodes = uneven();
+    let (plan, data) = (nodes.ask(&OperationRequest::Rebalancing).expect("a plan"), nodes.hosts("/db"));
+    assert_eq!(plan["moves"].as_array().map(Vec::len), Some(2), "{plan}");
+    nodes.ask(&OperationRequest::Rebalance(RebalanceRequest::Begin)).expect("begun");
+    let launched = nodes.launch();
+    nodes.script.run_for(seconds(10));
+    assert_eq!((launched.len(), nodes.script.take_kills()), (1, vec![]));
+    nodes.report(&launched, TaskRunning);
+    nodes.obey(10);
+    assert_eq!((nodes.hosts("/web"), nodes.hosts("/db")), ("aabbcc".to_owned(), data));
+    assert_eq!(nodes.ask(&OperationRequest::Rebalancing).expect("a state")["isRunning"], false);
+}
+
+#[test]
+fn the_automatic_rebalancing_moves_one_instance_in_each_interval() {
+    let mut nodes = uneven();
+    nodes.obey(100);
+    assert_eq!(nodes.hosts("/web"), "aaabbb", "it is off by default");
+    nodes.ask(&OperationRequest::Rebalance(RebalanceRequest::Automatic(Some(60)))).expect("set");
+    let on_c = |nodes: &mut Nodes, duration| {
+        nodes.obey(duration);
+        nodes.hosts("/web").matches('c').count()
+    };
+    assert_eq!([55, 20, 60, 200].map(|duration| on_c(&mut nodes, duration)), [0, 1, 2, 2]);
+}

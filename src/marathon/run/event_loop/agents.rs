@@ -1,0 +1,189 @@
+//! Carries out the effects that concern agents and their nodes, each in the background. The core repeats what it has not seen
+//! done.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mesita_api::autoscaling::LoadSample;
+use mesita_api::interfaces::OperatorApi;
+use mesita_api::interfaces::cluster::DEFAULT_DRAIN_DEADLINE_SECONDS;
+use mesita_api::projects::{Prune, Pruned};
+use mesita_api::transfers::BackupStore;
+use mesita_api::v1::{self, agent, master};
+use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
+use mesita_base::time::Clock as _;
+use mesita_registry::core::{Change, DeactivationChange, Standing};
+
+use super::{LoopEvent, ServiceLoop, Term};
+use crate::core::Input;
+use crate::run::secrets;
+
+/// How long a node may take to tell its load.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Term {
+    /// Gives the core the input that some work finds, if the term lasts until then.
+    fn await_input(&self, work: impl Future<Output = Option<Input>> + Send + 'static) {
+        let events = self.events.clone();
+        tokio::spawn(async move {
+            work.await.map(|input| events.send(LoopEvent::Input(Box::new(input))).is_ok())
+        });
+    }
+}
+
+impl ServiceLoop {
+    pub(super) fn prune(&self, term: &Term, round: u64, agent_id: String, request: Prune) {
+        let (operator, view) = (Arc::clone(&self.master.operator), self.registry.view());
+        let lost =
+            view.agent(&agent_id.clone().into()).filter(|agent| agent.standing == Standing::Unreachable);
+        let lost = lost.map(|agent| mesita_api::agent_names::machine_name(&agent.info).to_owned());
+        term.await_input(async move {
+            let result = match lost {
+                // The user need not wait for a machine that is known to be down.
+                Some(host) => {
+                    let problem = format!(
+                        "containers and volumes of {} may stay on {host}, which is down",
+                        request.project
+                    );
+                    Ok(Pruned { problems: vec![problem], ..Pruned::default() })
+                }
+                None => {
+                    operator.prune(agent_id.clone().into(), request).await.map_err(|error| error.to_string())
+                }
+            };
+            Some(Input::Pruned { round, agent_id, result })
+        });
+    }
+
+    /// Calls DRAIN_AGENT.
+    pub(super) fn drain_agent(&self, agent_id: String) {
+        let operator = Arc::clone(&self.master.operator);
+        let drain = master::call::DrainAgent {
+            agent_id: v1::AgentId { value: agent_id.clone() },
+            ..Default::default()
+        };
+        let kind = Some(master::call::Type::DrainAgent.into());
+        let call = master::Call { r#type: kind, drain_agent: Some(drain), ..Default::default() };
+        tokio::spawn(async move {
+            if let Err(error) = operator.call(call, None).await {
+                tracing::warn!(agent = %agent_id, %error, "the services have left an agent, but its drain cannot go on");
+            }
+        });
+    }
+
+    /// Does what `mesita cluster drain` or `reactivate` does.
+    pub(super) fn set_availability(&self, agent: String, drains: bool) {
+        let (operator, registry, now) =
+            (Arc::clone(&self.master.operator), self.registry.clone(), self.clock.now().wall);
+        let (agent_id, mut call) = (v1::AgentId { value: agent.clone() }, master::Call::default());
+        if drains {
+            call.set_type(master::call::Type::DeactivateAgent);
+            call.deactivate_agent = Some(master::call::DeactivateAgent { agent_id });
+        } else {
+            call.set_type(master::call::Type::ReactivateAgent);
+            call.reactivate_agent = Some(master::call::ReactivateAgent { agent_id });
+        }
+        let change = DeactivationChange::MoveServices {
+            until: now.after(Duration::from_secs(DEFAULT_DRAIN_DEADLINE_SECONDS)),
+        };
+        let change = Change::Deactivation { agent_id: agent.as_str().into(), change };
+        tokio::spawn(async move {
+            let outcome = match operator.call(call, None).await {
+                Ok(_) if drains => registry.record(change, now).await.map_err(|error| error.to_string()),
+                called => called.map(drop).map_err(|error| error.to_string()),
+            };
+            if let Err(error) = outcome {
+                tracing::warn!(%agent, %error, drains, "the migration cannot change whether an agent takes tasks");
+            }
+        });
+    }
+
+    /// The old masters may be switched off afterwards, so this one must also have the images and files of the apps.
+    pub(super) fn check_votes(&self, term: &Term, revision: u64) {
+        let (registry, workers) = (self.registry.clone(), self.master.workers.clone());
+        term.await_input(async move {
+            // Without an answer, this master no longer leads.
+            let (status, view) = (registry.status().await.ok()?, registry.view());
+            let votes = |node: u64| status.members.iter().any(|member| member.id == node && member.is_voter);
+            if view.standby_nodes().any(|node| votes(node.get())) {
+                return None;
+            }
+            for (workers, archive) in
+                view.service().needed_archives().into_iter().filter_map(|one| Some((workers.as_ref()?, one)))
+            {
+                let kept = workers.keep_archive(archive).await;
+                kept.inspect_err(
+                    |error| tracing::debug!(%archive, %error, "the migration waits for an archive"),
+                )
+                .ok()?;
+            }
+            Some(Input::HandedOver { revision })
+        });
+    }
+
+    pub(super) fn order_volumes(&self, term: &Term, round: u64, order: VolumeOrder) {
+        let login = order.file().and_then(|file| match &file.store {
+            BackupStore::S3(bucket) => Some(secrets::open(
+                self.registry.view().service().secrets(),
+                &self.secret_keys,
+                &bucket.secret,
+            )),
+            BackupStore::Node { .. } => None,
+        });
+        let workers = self.master.workers.clone();
+        term.await_input(async move {
+            let state = match (workers, login.transpose()) {
+                (Some(workers), Ok(login)) => workers.order(order, login).await,
+                (None, _) => OrderState::Failed(TransferError::lasting(
+                    "this program was built without the feature `tls`",
+                )),
+                (_, Err(error)) => OrderState::Failed(TransferError::lasting(error.to_string())),
+            };
+            Some(Input::OrderAnswered { round, state })
+        });
+    }
+
+    /// A node that does not answer is missing in the sample, and the core then removes no instance.
+    pub(super) fn measure_load(
+        &self,
+        term: &Term,
+        cpu_agents: BTreeSet<String>,
+        ingress_agents: BTreeSet<String>,
+    ) {
+        let (operator, workers) = (Arc::clone(&self.master.operator), self.master.workers.clone());
+        term.await_input(async move {
+            let cpus = cpu_agents
+                .iter()
+                .map(|id| tokio::time::timeout(LOAD_TIMEOUT, cpu_micros(operator.as_ref(), id)));
+            let requests = ingress_agents.iter().map(|id| async {
+                tokio::time::timeout(LOAD_TIMEOUT, workers.as_ref()?.ingress_requests(id)).await.ok()?.ok()
+            });
+            let (cpus, requests) = tokio::join!(join_all(cpus), join_all(requests));
+            Some(Input::Load(LoadSample {
+                cpu_micros: cpus.into_iter().flatten().flatten().collect(),
+                lacks_requests: requests.contains(&None),
+                requests: requests.into_iter().flatten().collect(),
+            }))
+        });
+    }
+}
+
+/// The CPU time of the tasks on an agent. The container of a command task has the id of its task as that of its executor.
+async fn cpu_micros(operator: &dyn OperatorApi, agent_id: &str) -> Vec<(String, u64)> {
+    let call = agent::Call { r#type: Some(agent::call::Type::GetContainers.into()), ..Default::default() };
+    let answer = operator.ask_agent(agent_id.into(), call, None).await;
+    let answer = answer
+        .inspect_err(|error| tracing::debug!(agent = %agent_id, %error, "the load of an agent is not known"));
+    let containers = answer.ok().and_then(|answer| answer.get_containers).unwrap_or_default().containers;
+    let used = containers.into_iter().filter_map(|container| {
+        let statistics = container.resource_statistics?;
+        let seconds = statistics.cpus_user_time_secs? + statistics.cpus_system_time_secs.unwrap_or(0.0);
+        Some((
+            container.executor_id?.value,
+            u64::try_from(Duration::try_from_secs_f64(seconds).ok()?.as_micros()).ok()?,
+        ))
+    });
+    used.collect()
+}

@@ -1,0 +1,194 @@
+//! The connections between workers. Each begins with a [`Request`]; then an answer or a link follows.
+
+use async_trait::async_trait;
+use mesita_api::interfaces::volumes::{Connection, OwnWorker};
+use mesita_api::transfers::{BackupFile, BackupStore, FileAccess};
+use mesita_api::volume_orders::{Step, TransferError, VolumeOrder};
+use mesita_base::id::NodeId;
+use mesita_volumes::link::{self, read_message, write_message};
+use mesita_volumes::{Result, files};
+use serde::{Deserialize, Serialize};
+
+use super::Worker;
+use super::places::identity;
+
+/// How long a node may take to say what it wants.
+const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Request {
+    /// From a master: an order with the login for its store. The answer is its state.
+    Order(VolumeOrder, Option<String>),
+    /// From a master: the agent of this order may connect. The answer is empty.
+    Expect(VolumeOrder),
+    /// From a master: the answer has the counters of the ingress, if it has answered.
+    IngressRequests,
+    /// From a master: a client sends or reads an archive.
+    File(FileAccess),
+    /// From the agent of an order: the volume at this position of the order follows, from the directory with this identity.
+    Volume(VolumeOrder, usize, String),
+    /// From the agent of an order: it sends or reads the archive of the order.
+    Archive(VolumeOrder),
+}
+
+impl Worker {
+    /// Opens a connection to the worker beside an agent, which may be this one.
+    pub(super) async fn connect(&self, agent_id: &str, request: &Request) -> Result<Connection> {
+        let mut connection = if self.0.node.agent(agent_id).is_some() {
+            let ((near, far), worker) = (link::pipe(), self.clone());
+            tokio::spawn(async move { worker.answer(None, far).await });
+            near
+        } else {
+            let credentials = self.0.cluster.get().and_then(|cluster| cluster.credentials.as_ref());
+            let (credentials, node) = credentials
+                .zip(self.0.node.node_of(agent_id))
+                .ok_or_else(|| TransferError::passing("its agent is not connected"))?;
+            let connecting = Box::pin(mesita_transport::connect_to_worker(credentials, &node)).await;
+            connecting.map_err(|error| {
+                TransferError::passing(format!(
+                    "{} does not answer, or has an earlier version: {error}",
+                    node.address
+                ))
+            })?
+        };
+        write_message(&mut connection, request).await.map_err(link::broken)?;
+        Ok(connection)
+    }
+
+    /// Answers a connection. `peer` is another node, with whether it is a master.
+    fn answer(
+        &self,
+        peer: Option<(NodeId, bool)>,
+        mut connection: Connection,
+    ) -> mesita_base::future::BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let outcome = match tokio::time::timeout(REQUEST_TIMEOUT, read_message(&mut connection)).await {
+                Ok(Ok(request)) => self.answer_request(request, peer, connection).await,
+                Ok(Err(error)) => Err(link::broken(error)),
+                Err(late) => Err(link::broken(late)),
+            };
+            // The other side has the error, too, and the leader shows it.
+            if let Err(error) = outcome {
+                tracing::debug!(%error, "a connection to the volumes of this node has failed");
+            }
+        })
+    }
+
+    async fn answer_request(
+        &self,
+        request: Request,
+        peer: Option<(NodeId, bool)>,
+        mut connection: Connection,
+    ) -> Result<()> {
+        let is_master = peer.is_none_or(|(node, is_master)| is_master && self.0.node.is_master(node));
+        let written = match request {
+            Request::Volume(order, index, source) => {
+                return self.receive_volume(self.announced(&order, peer), index, &source, connection).await;
+            }
+            Request::Archive(order) => {
+                let found = self.announced(&order, peer).and_then(|order| {
+                    let (agent_id, file) = order
+                        .peer()
+                        .zip(order.file())
+                        .ok_or_else(|| TransferError::lasting("the order has no archive"))?;
+                    Ok((self.archive_path(agent_id, file)?, matches!(order.step, Step::Store(_))))
+                });
+                return serve_archive(found, connection).await;
+            }
+            _ if !is_master => return Err(TransferError::passing("only a master may give orders")),
+            Request::File(FileAccess { agent, name, upload }) => {
+                let file = BackupFile {
+                    store: BackupStore::Node {
+                        node: String::new(),
+                        agent_id: agent.clone(),
+                        directory: None,
+                    },
+                    name,
+                };
+                return serve_archive(
+                    self.archive_path(&agent, &file).map(|path| (path, upload)),
+                    connection,
+                )
+                .await;
+            }
+            Request::Order(order, login) => {
+                write_message(&mut connection, &self.answer_order(order, login).await).await
+            }
+            Request::Expect(order) => {
+                self.jobs().expect(order);
+                write_message(&mut connection, &()).await
+            }
+            Request::IngressRequests => {
+                let counts = match self.0.parts.traffic.get() {
+                    Some(traffic) => traffic.ingress_requests().await,
+                    None => Some(Default::default()),
+                };
+                write_message(&mut connection, &counts).await
+            }
+        };
+        written.map_err(link::broken)
+    }
+
+    /// The order that a master has announced, if the peer is the node of its agent.
+    fn announced(&self, order: &VolumeOrder, peer: Option<(NodeId, bool)>) -> Result<VolumeOrder> {
+        let is_sender = peer.is_none_or(|(node, _)| {
+            self.0.node.node_of(&order.agent_id).is_some_and(|sender| sender.id == node)
+        });
+        self.jobs()
+            .expected(order)
+            .filter(|_| is_sender)
+            .ok_or_else(|| TransferError::passing("the other node does not expect this transfer"))
+    }
+
+    async fn receive_volume(
+        &self,
+        order: Result<VolumeOrder>,
+        index: usize,
+        source: &str,
+        connection: Connection,
+    ) -> Result<()> {
+        let prepared = async {
+            let order = order?;
+            let (Step::Send { to, replaces, is_final }, Some(volume)) =
+                (&order.step, order.volumes.get(index))
+            else {
+                return Err(TransferError::lasting("the order has no such volume"));
+            };
+            let place = self.needed_place(to, volume, true).await?;
+            if identity(&place.data) == source {
+                return Err(TransferError::lasting(
+                    "both nodes use the same Docker engine, so the volume is there already",
+                ));
+            }
+            if *is_final {
+                self.check_unused(volume).await?;
+            }
+            let displaced = self.jobs().begin_incoming(order.epoch, &volume.name)?;
+            Ok((place, order.epoch, replaces.contains(&volume.name), displaced))
+        };
+        let (place, epoch, may_replace, mut displaced) = match prepared.await {
+            Ok(prepared) => prepared,
+            Err(error) => return link::run(connection, |_| Err(error)).await,
+        };
+        tokio::select! {
+            received = link::run(connection, move |link| mesita_volumes::receive(link, &place, epoch, may_replace)) => received,
+            _ = displaced.changed() => Err(TransferError::passing("another order has ended the copy")),
+        }
+    }
+}
+
+/// Sends the archive at a path, or receives it if the flag is set.
+async fn serve_archive(found: Result<(std::path::PathBuf, bool)>, connection: Connection) -> Result<()> {
+    let served = link::run(connection, move |link| match found? {
+        (path, true) => files::receive(link, |from| files::create(&path, |to| files::copy(from, to, &path))),
+        (path, false) => files::send(link, |to| files::copy(&mut files::open(&path)?, to, &path)),
+    });
+    served.await.map(drop)
+}
+
+#[async_trait]
+impl OwnWorker for Worker {
+    async fn serve(&self, peer: NodeId, is_master: bool, connection: Connection) {
+        self.answer(Some((peer, is_master)), connection).await;
+    }
+}

@@ -1,0 +1,156 @@
+//! The orders that this node works on or expects. All of it is soft state: what the leader no longer asks for ends.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::transfers::Volume;
+use mesita_api::volume_orders::{DataSize, OrderState, TransferError, VolumeOrder};
+use mesita_volumes::{Meter, Result, SentFiles};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::Worker;
+
+/// Interval at which the entries age.
+pub(super) const TICK: Duration = Duration::from_secs(10);
+/// Work ends after so many ticks without a question of the leader. An election takes far less.
+const LEASE_TICKS: u32 = 6;
+/// The listing of a live copy waits for the last one for so many ticks.
+const LISTING_TICKS: u32 = 90;
+/// How long an order waits for its result before the node reports its progress.
+const ANSWER_DELAY: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Jobs {
+    running: Vec<Job>,
+    /// Orders of other nodes that a master has announced, with their ages in ticks.
+    expected: Vec<(VolumeOrder, u32)>,
+    /// What live copies have sent, by epoch and name of the volume, with the ages in ticks.
+    sent: BTreeMap<(u64, String), (SentFiles, u32)>,
+    /// The last copy that another node has sent for each volume, with its epoch. It ends when its sender here is dropped.
+    incoming: BTreeMap<String, (u64, watch::Sender<()>)>,
+}
+
+/// Dropping it ends the work.
+struct Job {
+    order: VolumeOrder,
+    meter: Meter,
+    outcome: watch::Receiver<Option<Result<DataSize>>>,
+    idle_ticks: u32,
+    _task: JoinSet<()>,
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        self.meter.cancel();
+    }
+}
+
+/// Whether two orders mean the same work. The task for hooks, or the list of images, may change meanwhile.
+fn is_same(one: &VolumeOrder, other: &VolumeOrder) -> bool {
+    use mesita_api::volume_orders::Step::{Send, Snapshot};
+
+    let is_final = |order: &VolumeOrder| {
+        matches!(order.step, Send { is_final: true, .. } | Snapshot { is_final: true, .. })
+    };
+    let key = |order: &VolumeOrder| (order.epoch, std::mem::discriminant(&order.step), is_final(order));
+    key(one) == key(other)
+        && (&one.agent_id, &one.volumes, one.file()) == (&other.agent_id, &other.volumes, other.file())
+}
+
+impl Jobs {
+    pub(super) fn tick(&mut self) {
+        let grows_until = |age: &mut u32, limit: u32| {
+            *age += 1;
+            *age <= limit
+        };
+        self.running.retain_mut(|job| grows_until(&mut job.idle_ticks, LEASE_TICKS));
+        self.expected.retain_mut(|(_, age)| grows_until(age, LEASE_TICKS));
+        self.sent.retain(|_, (_, age)| grows_until(age, LISTING_TICKS));
+        self.incoming.retain(|_, (_, sender)| !sender.is_closed());
+    }
+
+    pub(super) fn expect(&mut self, order: VolumeOrder) {
+        self.expected.retain(|(known, _)| !is_same(known, &order));
+        self.expected.push((order, 0));
+    }
+
+    /// The order as a master has announced it.
+    pub(super) fn expected(&self, order: &VolumeOrder) -> Option<VolumeOrder> {
+        self.expected.iter().map(|(known, _)| known).find(|known| is_same(known, order)).cloned()
+    }
+
+    pub(super) fn keep_sent(&mut self, epoch: u64, volume: &str, sent: SentFiles) {
+        self.sent.insert((epoch, volume.to_owned()), (sent, 0));
+    }
+
+    pub(super) fn take_sent(&mut self, epoch: u64, volume: &str) -> Option<SentFiles> {
+        self.sent.remove(&(epoch, volume.to_owned())).map(|(sent, _)| sent)
+    }
+
+    /// Notes a copy that arrives, and ends the one before, whose sender may have lost power. The receiver closes when this one
+    /// must end.
+    pub(super) fn begin_incoming(&mut self, epoch: u64, volume: &str) -> Result<watch::Receiver<()>> {
+        if self.incoming.get(volume).is_some_and(|(later, _)| *later > epoch) {
+            return Err(TransferError::passing(format!("a later copy of {volume} has begun")));
+        }
+        let (sender, receiver) = watch::channel(());
+        self.incoming.insert(volume.to_owned(), (epoch, sender));
+        Ok(receiver)
+    }
+
+    /// Ends the work on these volumes for epochs below a limit.
+    pub(super) fn end_before(&mut self, limit: u64, volumes: &[Volume]) {
+        use mesita_api::volume_orders::Step::{Discard, Measure};
+
+        let ends = |epoch: u64, name: &str| epoch < limit && volumes.iter().any(|volume| volume.name == name);
+        let is_ended = |order: &VolumeOrder| {
+            !matches!(order.step, Discard | Measure)
+                && order.volumes.iter().any(|volume| ends(order.epoch, &volume.name))
+        };
+        self.running.retain(|job| !is_ended(&job.order));
+        self.sent.retain(|(epoch, name), _| !ends(*epoch, name));
+        self.incoming.retain(|name, (epoch, _)| !ends(*epoch, name));
+    }
+}
+
+impl Worker {
+    /// Begins the work of an order unless it goes on already, and says what has become of it.
+    pub(super) async fn answer_order(&self, order: VolumeOrder, login: Option<String>) -> OrderState {
+        let (mut outcome, meter) = self.join_job(&order, login);
+        let ended = tokio::time::timeout(ANSWER_DELAY, outcome.wait_for(Option::is_some)).await;
+        let Ok(ended) = ended.map(|ended| ended.ok().and_then(|outcome| outcome.clone())) else {
+            return OrderState::Working(meter.read());
+        };
+        self.jobs().running.retain(|job| !job.outcome.same_channel(&outcome));
+        match ended.unwrap_or_else(|| Err(TransferError::passing("the work was given up"))) {
+            Ok(size) => OrderState::Done(size),
+            Err(error) => OrderState::Failed(error),
+        }
+    }
+
+    fn join_job(
+        &self,
+        order: &VolumeOrder,
+        login: Option<String>,
+    ) -> (watch::Receiver<Option<Result<DataSize>>>, Meter) {
+        let mut jobs = self.jobs();
+        if let Some(job) = jobs.running.iter_mut().find(|job| is_same(&job.order, order)) {
+            job.idle_ticks = 0;
+            return (job.outcome.clone(), job.meter.clone());
+        }
+        let ((report, outcome), meter, mut task) = (watch::channel(None), Meter::default(), JoinSet::new());
+        let (worker, own_order, own_meter) = (self.clone(), order.clone(), meter.clone());
+        task.spawn(async move {
+            report.send_replace(Some(Box::pin(worker.carry_out(&own_order, login, &own_meter)).await));
+        });
+        jobs.running.push(Job {
+            order: order.clone(),
+            meter: meter.clone(),
+            outcome: outcome.clone(),
+            idle_ticks: 0,
+            _task: task,
+        });
+        (outcome, meter)
+    }
+}

@@ -1,0 +1,79 @@
+//! Leads a master to the workers of all nodes.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use mesita_api::ApiError;
+use mesita_api::archives::ArchiveId;
+use mesita_api::autoscaling::RequestCounts;
+use mesita_api::interfaces::sessions::SessionStream;
+use mesita_api::interfaces::volumes::NodeWorkers;
+use mesita_api::secrets::SecretValue;
+use mesita_api::transfers::FileAccess;
+use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
+use mesita_volumes::{Result, link};
+use serde::de::DeserializeOwned;
+
+use super::Worker;
+use super::connections::Request;
+
+/// How long a node may take to answer. It reports the progress of an order much sooner.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Worker {
+    async fn ask<T: DeserializeOwned>(&self, agent_id: &str, request: Request) -> Result<T> {
+        let asking = async {
+            link::read_message(&mut self.connect(agent_id, &request).await?).await.map_err(link::broken)
+        };
+        tokio::time::timeout(ANSWER_TIMEOUT, asking)
+            .await
+            .unwrap_or_else(|_| Err(TransferError::passing("a node does not answer")))
+    }
+}
+
+#[async_trait]
+impl NodeWorkers for Worker {
+    async fn order(&self, order: VolumeOrder, login: Option<SecretValue>) -> OrderState {
+        let login = login.map(|login| String::from_utf8_lossy(login.bytes()).into_owned());
+        let asking = async {
+            if let Some(peer) = order.peer() {
+                self.ask::<()>(peer, Request::Expect(order.clone())).await?;
+            }
+            self.ask(&order.agent_id, Request::Order(order.clone(), login)).await
+        };
+        asking.await.unwrap_or_else(OrderState::Failed)
+    }
+
+    async fn ingress_requests(
+        &self,
+        agent_id: &str,
+    ) -> std::result::Result<(String, RequestCounts), ApiError> {
+        let counts: Option<RequestCounts> =
+            self.ask(agent_id, Request::IngressRequests).await.map_err(unavailable)?;
+        let node = self.0.node.node_of(agent_id).map(|node| node.id.to_string()).unwrap_or_default();
+        Ok((node, counts.ok_or_else(|| ApiError::Unavailable("the ingress does not answer".to_owned()))?))
+    }
+
+    async fn keep_archive(&self, archive: ArchiveId) -> std::result::Result<(), ApiError> {
+        match self.0.cluster.get().and_then(|cluster| cluster.archives.as_deref()) {
+            Some(archives) => archives.open(archive, &|_| {}).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    async fn open_file(
+        &self,
+        file: FileAccess,
+        input: SessionStream,
+    ) -> std::result::Result<SessionStream, ApiError> {
+        let agent_id = file.agent.clone();
+        let (output, write) =
+            link::as_streams(self.connect(&agent_id, &Request::File(file)).await.map_err(unavailable)?);
+        write(input);
+        Ok(output)
+    }
+}
+
+fn unavailable(error: TransferError) -> ApiError {
+    ApiError::Unavailable(error.reason)
+}

@@ -1,0 +1,84 @@
+//! Connects the service framework of a simulated leader with its master core, the registry and the nodes.
+
+use mesita_api::transfers::OperationRequest;
+use mesita_api::v1::scheduler::call;
+use mesita_api::volume_orders::OrderState;
+use mesita_base::time::Now;
+use mesita_definitions::Command;
+use mesita_marathon::core::{self as service, Effect};
+use mesita_master::core::{self as master, ConnId, ReplyId};
+use mesita_registry::core::Change;
+
+use super::master_output::Output;
+use super::masters::{Origin, Process, Work};
+
+impl Process {
+    /// A user's request about transfers, whose answer does not matter.
+    pub(super) fn request_operation(&mut self, request: &OperationRequest, now: Now) {
+        let answer = self.term.as_ref().map(|term| term.services.answer_operation(request, now));
+        if let Some(Ok((_, Some(update)))) = answer {
+            self.record(Change::Service(Command::Operations(Box::new(update))), now);
+        }
+    }
+
+    /// Passes the answer of a node on, if the framework that gave the order still runs.
+    pub(super) fn order_answered(&mut self, serial: u64, round: u64, state: OrderState) {
+        if self.term.as_ref().is_some_and(|term| term.serial == serial) {
+            self.work.push_back(Work::Services(Box::new(service::Input::OrderAnswered { round, state })));
+        }
+    }
+
+    pub(super) fn perform_services(&mut self, effects: Vec<Effect>, now: Now, out: &mut Vec<Output>) {
+        for effect in effects {
+            let Some(term) = &mut self.term else { return };
+            match effect {
+                Effect::Subscribe(info) => {
+                    self.next += 1;
+                    // This number differs from those of external schedulers, which the simulator counts up from 1.
+                    let (conn, stream_id) = (ConnId(u64::MAX - self.next), self.rng.uuid().to_string());
+                    term.stream = Some((conn, stream_id.clone()));
+                    let subscribe = Box::new(call::Subscribe { framework_info: *info, ..Default::default() });
+                    let input = master::Input::Subscribe { conn, stream_id, subscribe, principal: None };
+                    self.work.push_back(Work::Master(Box::new(input)));
+                }
+                Effect::Call(call) => {
+                    self.next += 1;
+                    let stream_id = term.stream.as_ref().map(|(_, stream_id)| stream_id.clone());
+                    let reply = ReplyId(self.next);
+                    let input = master::Input::Call { reply, call, stream_id, principal: None };
+                    self.work.push_back(Work::Master(Box::new(input)));
+                }
+                Effect::Propose { seq, command } => {
+                    self.propose(Origin::Services(seq), Change::Service(*command), now);
+                }
+                Effect::Probe { task_id, index, .. } => {
+                    let input = service::Input::Probed { task_id, index, result: Ok(()) };
+                    self.work.push_back(Work::Services(Box::new(input)));
+                }
+                Effect::CheckReadiness { task_id, ready_status, .. } => {
+                    let response = Ok(service::HttpResponse::empty(ready_status));
+                    let input = service::Input::ReadinessChecked { task_id, response };
+                    self.work.push_back(Work::Services(Box::new(input)));
+                }
+                // Simulated agents keep nothing of ended tasks.
+                Effect::Prune { round, agent_id, .. } => {
+                    let input = service::Input::Pruned { round, agent_id, result: Ok(Default::default()) };
+                    self.work.push_back(Work::Services(Box::new(input)));
+                }
+                Effect::DrainAgent { agent_id } => self.drain(agent_id),
+                Effect::OrderVolumes { round, order } => {
+                    out.push(Output::Order { serial: term.serial, round, order })
+                }
+                Effect::SetAvailability { .. } | Effect::CheckVotes { .. } | Effect::MeasureLoad { .. } => {
+                    panic!("no client of the simulator asks for migrations or autoscaling")
+                }
+                // No client of the simulator reads events.
+                Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
+                // A node of the simulator refuses damaged data, so every definition that it has is valid.
+                Effect::ReportDamage { app_id, problem } => {
+                    panic!("the definition of {app_id} cannot be read: {problem}");
+                }
+            }
+        }
+    }
+}

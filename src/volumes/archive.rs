@@ -1,0 +1,305 @@
+//! The archive of a backup: a tar file that `tar` can unpack, too.
+//!
+//! Its first member is a [`Manifest`], and each volume is a directory with its name. Extended attributes and exact times are
+//! in pax headers, and holes in the sparse format of GNU. One more block after the end has the SHA-256 of all before it.
+
+use std::ffi::OsStr;
+use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use mesita_api::volume_orders::{DataSize, TransferError};
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode, percent_encode};
+use ring::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
+use tar::{EntryType, Header};
+
+use crate::apply::Applier;
+use crate::blocks::{BLOCK_BYTES, block_length};
+use crate::entry::{Attribute, Entry, FileKind, below};
+use crate::walk::{Found, Walk};
+use crate::{Meter, Result, failed, measure};
+
+const MANIFEST: &str = "mesita-backup.json";
+/// The version of this format.
+const FORMAT: u32 = 1;
+const MAX_MANIFEST_BYTES: u64 = 1 << 20;
+const TAR_BLOCK_BYTES: usize = 512;
+/// The pax keys of extended attributes: that of GNU tar, and that of libarchive, which can hold any name and value.
+const PLAIN_ATTRIBUTE: &str = "SCHILY.xattr.";
+const ENCODED_ATTRIBUTE: &str = "LIBARCHIVE.xattr.";
+/// The kinds of entries in tar.
+const KINDS: [(FileKind, EntryType); 8] = [
+    (FileKind::Directory, EntryType::Directory),
+    (FileKind::Regular, EntryType::Regular),
+    (FileKind::Regular, EntryType::GNUSparse),
+    (FileKind::Symlink, EntryType::Symlink),
+    (FileKind::HardLink, EntryType::Link),
+    (FileKind::Fifo, EntryType::Fifo),
+    (FileKind::CharacterDevice, EntryType::Char),
+    (FileKind::BlockDevice, EntryType::Block),
+];
+
+/// What an archive has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Manifest {
+    /// The version of the format.
+    pub format: u32,
+    /// The names of the volumes.
+    pub volumes: Vec<String>,
+    /// Bytes in their files.
+    pub bytes: u64,
+}
+
+/// Counts and digests the bytes that pass.
+struct Digesting<'a, T> {
+    inner: T,
+    digest: Context,
+    bytes: u64,
+    meter: &'a Meter,
+    /// Why `inner` has failed. That says nothing about the archive.
+    failure: Option<TransferError>,
+}
+
+impl<'a, T> Digesting<'a, T> {
+    fn new(inner: T, meter: &'a Meter) -> Self {
+        Self { inner, digest: Context::new(&SHA256), bytes: 0, meter, failure: None }
+    }
+
+    fn count(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.digest.update(data);
+        self.bytes += data.len() as u64;
+        self.meter.advance(data.len() as u64).map(|()| data.len()).map_err(io::Error::other)
+    }
+
+    fn trailer(&self) -> Vec<u8> {
+        let digest: String =
+            self.digest.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let mut block = format!("sha256 {digest}\n").into_bytes();
+        block.resize(TAR_BLOCK_BYTES, 0);
+        block
+    }
+}
+
+impl<W: Write> Write for Digesting<'_, W> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let count = self.inner.write(data)?;
+        self.count(&data[..count])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
+    }
+}
+
+impl<R: Read> Read for Digesting<'_, R> {
+    fn read(&mut self, data: &mut [u8]) -> io::Result<usize> {
+        self.inner.read(data).and_then(|count| self.count(&data[..count])).map_err(|error| {
+            io::Error::other(self.failure.insert(failed("read", Path::new("the backup"), error)).clone())
+        })
+    }
+}
+
+/// Writes the archive of volumes that do not change: their names with their directories. Returns its size. Blocks.
+///
+/// # Errors
+/// A file cannot be read, or `to` fails.
+pub fn write(volumes: &[(String, PathBuf)], to: &mut dyn Write, meter: &Meter) -> Result<DataSize> {
+    let bytes = volumes.iter().map(|(_, root)| Ok(measure(root, meter)?.bytes)).sum::<Result<u64>>()?;
+    meter.begin("writing the archive", bytes);
+    let unwritten = |error| failed("write", Path::new("the backup"), error);
+    let mut builder = tar::Builder::new(Digesting::new(io::BufWriter::with_capacity(BLOCK_BYTES, to), meter));
+    let manifest =
+        Manifest { format: FORMAT, volumes: volumes.iter().map(|(name, _)| name.clone()).collect(), bytes };
+    let text = serde_json::json!(manifest).to_string();
+    let mut header = header_of(&Entry { kind: FileKind::Regular.into(), mode: 0o644, ..Entry::default() })
+        .map_err(unwritten)?;
+    header.set_size(text.len() as u64);
+    builder.append_data(&mut header, MANIFEST, text.as_bytes()).map_err(unwritten)?;
+    for (name, root) in volumes {
+        let mut walk = Walk::new(root);
+        while let Some(found) = walk.next()? {
+            let path = below(root, &found.entry.path);
+            append(&mut builder, Path::new(name), found).map_err(|error| failed("archive", &path, error))?;
+        }
+    }
+    let mut written = builder.into_inner().map_err(unwritten)?;
+    let trailer = written.trailer();
+    written.write_all(&trailer).and_then(|()| written.flush()).map_err(unwritten)?;
+    Ok(DataSize { bytes: written.bytes, ..DataSize::default() })
+}
+
+fn header_of(entry: &Entry) -> io::Result<Header> {
+    let mut header = Header::new_gnu();
+    header.set_entry_type(
+        KINDS.iter().find(|(kind, _)| *kind == entry.kind()).map_or(EntryType::Regular, |found| found.1),
+    );
+    header.set_mode(entry.mode);
+    header.set_uid(entry.uid.into());
+    header.set_gid(entry.gid.into());
+    header.set_mtime(u64::try_from(entry.modified_seconds).unwrap_or(0));
+    header.set_size(0);
+    let device = i128::from(entry.device).try_into().map_err(io::Error::other)?;
+    header.set_device_major(rustix::fs::major(device))?;
+    header.set_device_minor(rustix::fs::minor(device))?;
+    Ok(header)
+}
+
+fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: Found) -> io::Result<()> {
+    let Found { entry, file, .. } = found;
+    let mut extensions = vec![(
+        "mtime".to_owned(),
+        format!("{}.{:09}", entry.modified_seconds, entry.modified_nanos).into_bytes(),
+    )];
+    extensions.extend(entry.attributes.iter().map(|Attribute { name, value }| {
+        match std::str::from_utf8(name) {
+            // The crate `tar` ends a value at a newline.
+            Ok(name) if !name.contains(['=', '%', '\n']) && !value.contains(&b'\n') => {
+                (format!("{PLAIN_ATTRIBUTE}{name}"), value.clone())
+            }
+            _ => (
+                format!("{ENCODED_ATTRIBUTE}{}", percent_encode(name, NON_ALPHANUMERIC)),
+                STANDARD_NO_PAD.encode(value).into_bytes(),
+            ),
+        }
+    }));
+    if entry.kind() != FileKind::HardLink {
+        builder
+            .append_pax_extensions(extensions.iter().map(|(key, value)| (key.as_str(), value.as_slice())))?;
+    }
+    let (path, mut header) = (below(volume, &entry.path), header_of(&entry)?);
+    match (file, entry.kind()) {
+        (Some(mut file), _) => builder.append_file(path, &mut file),
+        (None, FileKind::HardLink) => builder.append_link(&mut header, path, below(volume, &entry.target)),
+        // The literal form keeps the text as it is, but has room for only 100 bytes.
+        (None, FileKind::Symlink) if header.set_link_name_literal(&entry.target).is_err() => {
+            builder.append_link(&mut header, path, OsStr::from_bytes(&entry.target))
+        }
+        (None, _) => builder.append_data(&mut header, path, io::empty()),
+    }
+}
+
+/// Reads a whole archive and checks it. Unpacks the volumes with these names into their empty directories; after an error,
+/// those have no value. Blocks.
+///
+/// # Errors
+/// The archive is damaged or lacks a volume, `from` fails, or a file cannot be written.
+pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Meter) -> Result<Manifest> {
+    let mut source = Digesting::new(io::BufReader::with_capacity(BLOCK_BYTES, from), meter);
+    let checked = unpack(&mut source, volumes, meter).and_then(|manifest| {
+        // The reader of tar stops after the first of the two empty blocks.
+        source.read_exact(&mut [0; TAR_BLOCK_BYTES]).map_err(damaged)?;
+        let (expected, mut rest) = (source.trailer(), Vec::new());
+        source.by_ref().take(TAR_BLOCK_BYTES as u64 + 1).read_to_end(&mut rest).map_err(damaged)?;
+        if rest == expected { Ok(manifest) } else { Err(damaged("its checksum does not match")) }
+    });
+    checked.map_err(|error| source.failure.unwrap_or(error))
+}
+
+fn damaged(problem: impl std::fmt::Display) -> TransferError {
+    TransferError::lasting(format!(
+        "the backup is damaged, or is none of mesita ({problem}); use another one"
+    ))
+}
+
+fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Meter) -> Result<Manifest> {
+    let mut archive = tar::Archive::new(from);
+    let mut members = archive.entries().map_err(damaged)?;
+    let first =
+        members.next().ok_or_else(|| damaged("it is empty"))?.map_err(|_| damaged("it is no tar archive"))?;
+    let manifest: Manifest = serde_json::from_reader(first.take(MAX_MANIFEST_BYTES))
+        .map_err(|_| damaged(format!("it has no {MANIFEST}")))?;
+    if manifest.format != FORMAT {
+        let format = manifest.format;
+        return Err(TransferError::lasting(format!(
+            "the backup has the format {format}; upgrade this version, which reads {FORMAT}"
+        )));
+    }
+    meter.begin("reading the archive", manifest.bytes);
+    let mut appliers = Vec::new();
+    for (name, root) in volumes {
+        appliers.push((counterpart(name, volumes.len(), &manifest.volumes)?.as_bytes(), Applier::new(root)));
+    }
+    let mut buffer = vec![0; BLOCK_BYTES];
+    for member in members {
+        let mut member = member.map_err(damaged)?;
+        let (volume, entry) = entry_of(&mut member).map_err(damaged)?;
+        let Some((_, applier)) = appliers.iter_mut().find(|(name, _)| *name == volume) else { continue };
+        let size = entry.size;
+        applier.put(entry)?;
+        for offset in (0..size).step_by(BLOCK_BYTES) {
+            let block = &mut buffer[..block_length(size, offset)];
+            member.read_exact(block).map_err(damaged)?;
+            meter.advance(0)?;
+            applier.write(offset, block)?;
+        }
+    }
+    appliers.iter_mut().try_for_each(|(_, applier)| applier.finish())?;
+    Ok(manifest)
+}
+
+/// The volume in an archive that has the data for one of `wanted` volumes: the one with its name, the persistent volume of the
+/// same app and path, or the only one.
+fn counterpart<'a>(name: &str, wanted: usize, present: &'a [String]) -> Result<&'a str> {
+    let without_uuid = |id: &str| id.rsplit_once('#').map(|(first, _)| first.to_owned());
+    let similar = || {
+        present.iter().find(|other| without_uuid(name).is_some() && without_uuid(other) == without_uuid(name))
+    };
+    let only = present.first().filter(|_| wanted == 1 && present.len() == 1);
+    let found = present.iter().find(|other| *other == name).or_else(similar).or(only);
+    found.map(String::as_str).ok_or_else(|| {
+        TransferError::lasting(format!(
+            "the backup has no data for the volume {name}, only for {}",
+            present.join(", ")
+        ))
+    })
+}
+
+/// Splits the path of a member into its volume and the rest.
+fn in_volume(path: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    let mut parts =
+        path.strip_suffix(b"/").unwrap_or(path).splitn(2, |byte| *byte == b'/').map(<[u8]>::to_vec);
+    (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
+}
+
+fn entry_of(member: &mut tar::Entry<'_, impl Read>) -> io::Result<(Vec<u8>, Entry)> {
+    let (header, (volume, path)) = (member.header(), in_volume(&member.path_bytes()));
+    let known = KINDS.iter().find(|(_, kind)| *kind == header.entry_type());
+    let (kind, _) = *known.ok_or_else(|| io::Error::other("a member has an unknown type"))?;
+    let target = member.link_name_bytes().unwrap_or_default();
+    let id = |number: u64| u32::try_from(number).map_err(io::Error::other);
+    let mut entry = Entry {
+        path,
+        kind: kind.into(),
+        size: if kind == FileKind::Regular { member.size() } else { 0 },
+        target: if kind == FileKind::HardLink { in_volume(&target).1 } else { target.into_owned() },
+        mode: header.mode()? & 0o7777,
+        uid: id(header.uid()?)?,
+        gid: id(header.gid()?)?,
+        is_sparse: header.entry_type() == EntryType::GNUSparse,
+        ..Entry::default()
+    };
+    if matches!(kind, FileKind::CharacterDevice | FileKind::BlockDevice) {
+        let device =
+            rustix::fs::makedev(header.device_major()?.unwrap_or(0), header.device_minor()?.unwrap_or(0));
+        entry.device = i128::from(device).try_into().map_err(io::Error::other)?;
+    }
+    for extension in member.pax_extensions()?.into_iter().flatten() {
+        let extension = extension?;
+        let (key, value) = (extension.key_bytes(), extension.value_bytes());
+        if let Some(name) = key.strip_prefix(PLAIN_ATTRIBUTE.as_bytes()) {
+            entry.attributes.push(Attribute { name: name.to_vec(), value: value.to_vec() });
+        } else if let Some(name) = key.strip_prefix(ENCODED_ATTRIBUTE.as_bytes()) {
+            let value = STANDARD_NO_PAD.decode(value).map_err(io::Error::other)?;
+            entry.attributes.push(Attribute { name: percent_decode(name).collect(), value });
+        } else if let (b"mtime", Some((seconds, nanos))) =
+            (key, String::from_utf8_lossy(value).split_once('.'))
+        {
+            entry.modified_seconds = seconds.parse().map_err(io::Error::other)?;
+            entry.modified_nanos = nanos.parse().map_err(io::Error::other)?;
+        }
+    }
+    Ok((volume, entry))
+}

@@ -1,0 +1,40 @@
+//! Copies the files of a volume to another machine or into an archive, with owners, modes, times, links, extended attributes
+//! and holes. It knows directories and connections, and nothing of engines or of the cluster.
+//!
+//! A move takes this way:
+//!
+//! 1. [`link::run`] turns a connection into a blocking [`link::Link`] on each side.
+//! 2. [`copy_live`] copies while the service runs. In each pass, the sender compares its sorted walk with a sorted listing of
+//!    the other side, and sends the differences. No file costs a round trip.
+//! 3. [`receive`] applies them to a directory beside the volume ([`Place`]).
+//! 4. After the service has stopped, [`copy_final`] reads only the files that have changed since, verifies the copy, and has
+//!    it put in the place of the volume.
+//!
+//! A backup does the same on one machine, and [`archive::write`] turns that snapshot into a tar archive for [`files`] or [`s3`].
+//!
+//! Memory does not grow with the data. It holds the names in the open directories, and the paths of files with several links.
+
+mod apply;
+pub mod archive;
+mod blocks;
+mod entry;
+mod error;
+pub mod files;
+pub mod link;
+mod meter;
+mod place;
+mod receive;
+mod records;
+pub mod s3;
+mod send;
+#[cfg(test)]
+mod tests;
+mod walk;
+
+pub use apply::remove_tree;
+pub use error::{Result, failed};
+pub use meter::Meter;
+pub use place::{Place, Staging};
+pub use receive::receive;
+pub use send::{SentFiles, copy_final, copy_live};
+pub use walk::measure;

@@ -1,0 +1,227 @@
+//! Replaces the data of a volume by a complete copy, so that a crash at any moment leaves one of the two.
+//!
+//! The copy grows in a workspace on the same file system. A file there records the epoch of the last order and how far it came,
+//! so that a repeated order changes nothing, and an earlier one is refused.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use mesita_api::volume_orders::TransferError;
+use mesita_os::files::{private_directory, private_options, sync_directory, write_private};
+use serde::{Deserialize, Serialize};
+
+use crate::{Result, failed, remove_tree};
+
+const STATE: &str = "state.json";
+const INCOMING: &str = "incoming";
+const REPLACED: &str = "replaced";
+
+/// Where a volume is, or will be, on this machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The directory with its files.
+    pub data: PathBuf,
+    /// A directory on the same file system that no container sees.
+    pub workspace: PathBuf,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Stage {
+    #[default]
+    Receiving,
+    /// The copy is complete. It may have been renamed already.
+    Sealed,
+    Installed,
+    Discarded,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct State {
+    epoch: u64,
+    stage: Stage,
+}
+
+/// The exclusive right to work in the workspace of a volume.
+pub struct Staging {
+    place: Place,
+    state: State,
+    _lock: File,
+}
+
+impl Place {
+    /// Waits until no other work uses the workspace, and takes it for an order. All functions here block.
+    ///
+    /// # Errors
+    /// A later order has been there, or the workspace cannot be written.
+    pub fn claim(&self, epoch: u64) -> Result<Staging> {
+        let mut staging = self.lock()?;
+        if staging.state.epoch > epoch
+            || (staging.state.epoch, staging.state.stage) == (epoch, Stage::Discarded)
+        {
+            let file = self.workspace.join(STATE);
+            return Err(TransferError::lasting(format!("{} says that this attempt is over", file.display())));
+        }
+        if staging.state.epoch < epoch {
+            staging.record(State { epoch, stage: Stage::Receiving })?;
+        }
+        Ok(staging)
+    }
+
+    /// Removes what orders up to this epoch have left in the workspace, and refuses them from now on.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn discard(&self, epoch: u64) -> Result<()> {
+        if !self.workspace.exists() {
+            return Ok(());
+        }
+        let mut staging = self.lock()?;
+        if staging.state.epoch > epoch {
+            return Ok(());
+        }
+        let is_installed = staging.is_installed();
+        let state = State { epoch, stage: if is_installed { Stage::Installed } else { Stage::Discarded } };
+        // A full disk may have no room for the record. A sealed copy must not vanish without it: it would count as installed.
+        if staging.state.stage == Stage::Receiving {
+            staging.remove(INCOMING)?;
+        }
+        staging.record(state)?;
+        [INCOMING, REPLACED].into_iter().try_for_each(|name| staging.remove(name))
+    }
+
+    /// Like [`Self::discard`], for a snapshot, whose data goes, too.
+    ///
+    /// # Errors
+    /// A file cannot be removed.
+    pub fn discard_with_data(&self, epoch: u64) -> Result<()> {
+        self.discard(epoch)?;
+        match self.workspace.exists().then(|| self.lock()).transpose()? {
+            Some(mut staging) if staging.state.epoch <= epoch => {
+                staging.record(State { epoch, stage: Stage::Discarded })?;
+                remove_tree(&self.data).map_err(|error| failed("remove", &self.data, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_empty(&self) -> Result<bool> {
+        match fs::read_dir(&self.data) {
+            Ok(mut entries) => Ok(entries.next().is_none()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
+            Err(error) => Err(failed("read", &self.data, error)),
+        }
+    }
+
+    fn lock(&self) -> Result<Staging> {
+        let locking = || {
+            private_directory(&self.workspace)?;
+            let lock = private_options().create(true).append(true).open(self.workspace.join("lock"))?;
+            lock.lock()?;
+            let state = match fs::read(self.workspace.join(STATE)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => State::default(),
+                text => serde_json::from_slice(&text?)?,
+            };
+            // A crash came between the two renames of an installation.
+            let replaced = self.workspace.join(REPLACED);
+            if replaced.exists() && !self.data.exists() {
+                fs::rename(replaced, &self.data)?;
+            }
+            io::Result::Ok(Staging { place: self.clone(), state, _lock: lock })
+        };
+        locking().map_err(|error| failed("use", &self.workspace, error))
+    }
+}
+
+impl Staging {
+    /// Whether the copy of this order is the volume by now.
+    #[must_use]
+    pub fn is_installed(&self) -> bool {
+        self.state.stage == Stage::Installed || self.state.stage == Stage::Sealed && !self.incoming().exists()
+    }
+
+    /// Whether the copy of this order is complete.
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        matches!(self.state.stage, Stage::Sealed | Stage::Installed)
+    }
+
+    /// The directory of the copy.
+    #[must_use]
+    pub fn incoming(&self) -> PathBuf {
+        self.place.workspace.join(INCOMING)
+    }
+
+    /// Prepares that directory for changes. It keeps the files of an earlier attempt, unless it should be `empty`.
+    ///
+    /// # Errors
+    /// The volume has files that may not be replaced, or the workspace cannot be written.
+    pub fn open(&mut self, may_replace: bool, empty: bool) -> Result<PathBuf> {
+        if !may_replace && !self.place.is_empty()? {
+            return Err(TransferError::lasting(format!(
+                "{} has files that the cluster does not know; if they are not needed, remove that volume there",
+                self.place.data.display()
+            )));
+        }
+        if self.state.stage != Stage::Receiving {
+            self.record(State { stage: Stage::Receiving, ..self.state })?;
+        }
+        if empty {
+            self.remove(INCOMING)?;
+        }
+        let incoming = self.incoming();
+        fs::create_dir_all(&incoming).map_err(|error| failed("create", &incoming, error))?;
+        Ok(incoming)
+    }
+
+    /// Records that the copy is complete and on the disk.
+    ///
+    /// # Errors
+    /// The workspace cannot be written.
+    pub fn seal(&mut self) -> Result<()> {
+        self.record(State { stage: Stage::Sealed, ..self.state })
+    }
+
+    /// Makes the complete copy the volume. [`Place::discard`] removes the earlier data, which may take long.
+    ///
+    /// # Errors
+    /// The copy is not complete, or the system refuses.
+    pub fn install(&mut self) -> Result<()> {
+        if !self.is_sealed() {
+            return Err(TransferError::lasting(format!(
+                "{} is not a complete copy",
+                self.incoming().display()
+            )));
+        }
+        let Place { data, workspace } = &self.place;
+        let parent = data.parent().unwrap_or_else(|| Path::new("/"));
+        if !self.is_installed() {
+            self.remove(REPLACED)?;
+            let renaming = || {
+                fs::create_dir_all(parent)?;
+                if data.exists() {
+                    fs::rename(data, workspace.join(REPLACED))?;
+                }
+                fs::rename(self.incoming(), data)
+            };
+            renaming().map_err(|error| failed("replace", data, error))?;
+        }
+        sync_directory(parent).map_err(|error| failed("write", parent, error))?;
+        self.record(State { stage: Stage::Installed, ..self.state })
+    }
+
+    fn remove(&self, name: &str) -> Result<()> {
+        let path = self.place.workspace.join(name);
+        remove_tree(&path).map_err(|error| failed("remove", &path, error))
+    }
+
+    fn record(&mut self, state: State) -> Result<()> {
+        let written = serde_json::to_vec(&state)
+            .map_err(io::Error::from)
+            .and_then(|text| write_private(&self.place.workspace, STATE, &text));
+        written.map_err(|error| failed("write to", &self.place.workspace, error))?;
+        self.state = state;
+        Ok(())
+    }
+}

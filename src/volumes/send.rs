@@ -1,0 +1,310 @@
+//! The sending side of a copy.
+//!
+//! Each pass writes what it has sent to a temporary file, in the form of a listing. The next pass can compare with that file
+//! instead of asking the other side, and can skip the files whose inodes have not changed.
+
+use std::cmp::Ordering;
+use std::fs::File;
+use std::path::Path;
+
+use mesita_api::volume_orders::{DataSize, TransferError};
+use mesita_os::files::{sync_file_system, times_follow_mapped_writes};
+
+use crate::blocks::{Blocks, digest};
+use crate::entry::{Entry, FileKind, below, is_below, walk_order};
+use crate::error::unexpected;
+use crate::link::Link;
+use crate::receive::TIME_MARGIN;
+use crate::records::{Record, RecordReader, RecordWriter};
+use crate::walk::{Found, Walk, seconds_before_now};
+use crate::{Meter, Result, failed, measure};
+
+/// A pass that has sent less than this leaves little for the time in which the service is down.
+const SMALL_PASS_BYTES: u64 = 16 << 20;
+/// Most further passes after the verification. A service may write faster than the link carries.
+const MAX_CATCH_UP_PASSES: usize = 3;
+
+/// What the other side has after a pass.
+#[derive(Debug)]
+pub struct SentFiles {
+    listing: File,
+    seed: u64,
+    size: DataSize,
+    /// Bytes of content that the pass has sent.
+    sent_bytes: u64,
+}
+
+impl SentFiles {
+    /// The amount of data.
+    #[must_use]
+    pub fn size(&self) -> DataSize {
+        self.size
+    }
+}
+
+/// Copies a directory that may change meanwhile. Then both sides read all data again and compare it, which also brings over
+/// what has changed. `spool` is a directory for temporary files. Blocks.
+///
+/// Returns `None` if the other side has already installed the copy of this attempt.
+///
+/// # Errors
+/// A file cannot be read, the other side has failed, or the link broke.
+pub fn copy_live(mut link: Link, root: &Path, spool: &Path, meter: &Meter) -> Result<Option<SentFiles>> {
+    if !is_wanted(&mut link)? {
+        return Ok(None);
+    }
+    let sender = Sender { root, spool, meter, seed: rand::random() };
+    let total = measure(root, meter)?.bytes;
+    meter.begin("copying", total);
+    sender.pass(&mut link, None, i64::MIN)?;
+    meter.begin("verifying", total);
+    let mut sent = sender.pass(&mut link, None, sender.settled_before()?)?;
+    for _ in 0..MAX_CATCH_UP_PASSES {
+        if sent.sent_bytes < SMALL_PASS_BYTES {
+            break;
+        }
+        meter.begin("copying changes", sent.size.bytes);
+        sent = sender.pass(&mut link, Some(sent), sender.settled_before()?)?;
+    }
+    link.writer.send(&Record::End)?;
+    Ok(Some(sent))
+}
+
+/// Copies the rest of a directory that no longer changes, verifies the copy, and has it installed. Without `earlier`, both
+/// sides read all data. Blocks.
+///
+/// # Errors
+/// As for [`copy_live`], or the copy differs.
+pub fn copy_final(
+    mut link: Link,
+    root: &Path,
+    spool: &Path,
+    earlier: Option<SentFiles>,
+    meter: &Meter,
+) -> Result<DataSize> {
+    if !is_wanted(&mut link)? {
+        return measure(root, meter);
+    }
+    let sender =
+        Sender { root, spool, meter, seed: earlier.as_ref().map_or_else(rand::random, |sent| sent.seed) };
+    meter.begin("copying the rest", earlier.as_ref().map_or(0, |sent| sent.size.bytes));
+    let sent = sender.pass(&mut link, earlier, i64::MIN)?;
+    let size = sent.size;
+    meter.begin("verifying the rest", size.bytes);
+    sender.verify(&mut link, sent)?;
+    link.writer.send(&Record::Install)?;
+    link.reader.expect_done().map(|()| size)
+}
+
+fn is_wanted(link: &mut Link) -> Result<bool> {
+    match link.reader.next()? {
+        Record::Done => Ok(true),
+        Record::Installed => Ok(false),
+        _ => Err(unexpected()),
+    }
+}
+
+struct Sender<'a> {
+    root: &'a Path,
+    spool: &'a Path,
+    meter: &'a Meter,
+    seed: u64,
+}
+
+/// One comparison of the directory with what the other side has.
+struct Pass<'a> {
+    sender: &'a Sender<'a>,
+    /// The listing of the other side, and its first entry that is not handled yet.
+    theirs: &'a mut RecordReader,
+    next: Option<Box<Entry>>,
+    /// Whether the listing is that of an earlier pass, whose stamps are from this machine.
+    has_stamps: bool,
+    changes: &'a mut RecordWriter,
+    listing: RecordWriter,
+    sent_bytes: u64,
+}
+
+impl Sender<'_> {
+    /// A time before which a file must have changed last, so that its next change shows in its inode. Writes to a memory
+    /// mapping show there only once after each write-back.
+    fn settled_before(&self) -> Result<i64> {
+        let time = seconds_before_now(TIME_MARGIN);
+        let synced = File::open(self.root)
+            .and_then(|root| sync_file_system(&root).map(|()| times_follow_mapped_writes(&root)));
+        Ok(if synced.map_err(|error| failed("sync", self.root, error))? { time } else { i64::MIN })
+    }
+
+    /// Makes the other side equal to this one. Files that have changed last before `settled_before` get stamps.
+    fn pass(&self, link: &mut Link, earlier: Option<SentFiles>, settled_before: i64) -> Result<SentFiles> {
+        let mut recorded = earlier.map(|sent| RecordReader::of_file(sent.listing, self.spool)).transpose()?;
+        let has_stamps = recorded.is_some();
+        if !has_stamps {
+            link.writer.send(&Record::List(self.seed, false))?;
+        }
+        let file =
+            tempfile::tempfile_in(self.spool).map_err(|error| failed("write to", self.spool, error))?;
+        let (theirs, listing) =
+            (recorded.as_mut().unwrap_or(&mut link.reader), RecordWriter::to_file(&file, self.spool)?);
+        let next = theirs.next_entry()?;
+        let mut pass = Pass {
+            sender: self,
+            theirs,
+            next,
+            has_stamps,
+            changes: &mut link.writer,
+            listing,
+            sent_bytes: 0,
+        };
+        let (mut walk, mut size) = (Walk::new(self.root), DataSize::default());
+        while let Some(found) = walk.next()? {
+            (size.files, size.bytes) = (size.files + 1, size.bytes + found.bytes);
+            pass.handle(found, settled_before)?;
+        }
+        pass.remove_before(None)?;
+        pass.listing.send(&Record::End)?;
+        pass.changes.send(&Record::End)?;
+        let sent_bytes = pass.sent_bytes;
+        link.reader.expect_done()?;
+        Ok(SentFiles { listing: file, seed: self.seed, size, sent_bytes })
+    }
+
+    /// Compares all entries of the other side with what was sent, and the content of the files that this link has changed.
+    fn verify(&self, link: &mut Link, sent: SentFiles) -> Result<()> {
+        link.writer.send(&Record::List(self.seed, true))?;
+        let (mut own, theirs) = (RecordReader::of_file(sent.listing, self.spool)?, &mut link.reader);
+        let differs = |entry: &Entry| {
+            TransferError::passing(format!(
+                "the copy of {} differs from it",
+                below(self.root, &entry.path).display()
+            ))
+        };
+        loop {
+            let (entry, copy) = match (own.next_entry()?, theirs.next_entry()?) {
+                (None, None) => return Ok(()),
+                (Some(entry), Some(copy)) if entry.matches(&copy) => (entry, copy),
+                (Some(entry), _) | (None, Some(entry)) => return Err(differs(&entry)),
+            };
+            if copy.stamp.is_empty() {
+                self.meter.advance(entry.size)?;
+                continue;
+            }
+            while let digests @ ((Some(_), _) | (_, Some(_))) = (own.next_digest()?, theirs.next_digest()?) {
+                self.meter.advance(crate::blocks::BLOCK_BYTES as u64)?;
+                if digests.0 != digests.1 {
+                    return Err(differs(&entry));
+                }
+            }
+        }
+    }
+}
+
+impl Pass<'_> {
+    fn handle(&mut self, found: Found, settled_before: i64) -> Result<()> {
+        let Found { mut entry, file, changed_seconds, bytes } = found;
+        self.sender.meter.advance(0)?;
+        self.remove_before(Some(&entry.path))?;
+        if self.next.as_ref().is_some_and(|copy| copy.path == entry.path && !copy.can_become(&entry)) {
+            self.remove_next()?;
+        }
+        let copy = self.next.take_if(|copy| copy.path == entry.path);
+        let is_equal = copy
+            .as_ref()
+            .is_some_and(|copy| copy.matches(&entry) && copy.modified_nanos == entry.modified_nanos);
+        let is_untouched =
+            is_equal && self.has_stamps && copy.as_ref().is_some_and(|copy| copy.stamp == entry.stamp);
+        if changed_seconds >= settled_before {
+            entry.stamp.clear();
+        }
+        self.listing.entry(&entry)?;
+        match file {
+            Some(_) if is_untouched => {
+                while let Some((offset, digest)) = self.theirs.next_digest()? {
+                    self.listing.write(&Record::Digest(offset, digest))?;
+                }
+                self.sender.meter.advance(bytes)?;
+            }
+            Some(file) => self.compare_blocks(&file, &entry, copy.is_some(), is_equal)?,
+            // The other side must know which directory it is in. The first name of a link may have a new inode there.
+            None if !is_equal || matches!(entry.kind(), FileKind::Directory | FileKind::HardLink) => {
+                self.changes.entry(&entry)?
+            }
+            None => {}
+        }
+        if copy.is_some() {
+            self.next = self.theirs.next_entry()?;
+        }
+        Ok(())
+    }
+
+    /// Sends the blocks that differ. `is_equal` says that nothing else does, so that an equal file costs no record.
+    fn compare_blocks(&mut self, file: &File, entry: &Entry, has_copy: bool, is_equal: bool) -> Result<()> {
+        let Sender { root, meter, seed, .. } = *self.sender;
+        let unreadable = |error| failed("read", &below(root, &entry.path), error);
+        let mut is_announced = !is_equal;
+        if is_announced {
+            self.changes.entry(entry)?;
+        }
+        let mut announce = |changes: &mut RecordWriter| match std::mem::replace(&mut is_announced, true) {
+            true => Ok(false),
+            false => changes.entry(entry).map(|()| true),
+        };
+        let mut blocks = Blocks::new(file, entry);
+        let mut theirs = if has_copy { self.theirs.next_digest()? } else { None };
+        loop {
+            let block = blocks.next().map_err(unreadable)?;
+            // These blocks have become holes.
+            while let Some((offset, _)) =
+                theirs.filter(|(offset, _)| *offset < block.map_or(entry.size, |block| block.0))
+            {
+                announce(self.changes)?;
+                self.changes.write(&Record::Zero(offset))?;
+                theirs = self.theirs.next_digest()?;
+            }
+            let Some((offset, length)) = block else { return Ok(()) };
+            let copied = theirs.filter(|(at, _)| *at == offset).map(|(_, digest)| digest);
+            if copied.is_some() {
+                theirs = self.theirs.next_digest()?;
+            }
+            let own = loop {
+                let data = self.changes.draft_block(offset, length)?;
+                blocks.read(offset, data).map_err(unreadable)?;
+                let own = digest(seed, data);
+                // Zeros are sent for a new file without holes, because its program may count on the space.
+                if own == copied && (has_copy || entry.is_sparse) {
+                    break own;
+                }
+                // The entry takes the place of the draft, so the block is read again.
+                if !announce(self.changes)? {
+                    self.changes.keep_block(length);
+                    self.sent_bytes += length as u64;
+                    break own;
+                }
+            };
+            if let Some(digest) = own {
+                self.listing.write(&Record::Digest(offset, digest))?;
+            }
+            meter.advance(length as u64)?;
+        }
+    }
+
+    /// Removes the entries of the other side that come before a path, or all.
+    fn remove_before(&mut self, path: Option<&[u8]>) -> Result<()> {
+        while self
+            .next
+            .as_ref()
+            .is_some_and(|copy| path.is_none_or(|path| walk_order(&copy.path, path) == Ordering::Less))
+        {
+            self.remove_next()?;
+        }
+        Ok(())
+    }
+
+    fn remove_next(&mut self) -> Result<()> {
+        let Some(removed) = self.next.take() else { return Ok(()) };
+        self.next = self.theirs.next_entry()?;
+        while self.next.as_ref().is_some_and(|copy| is_below(&copy.path, &removed.path)) {
+            self.next = self.theirs.next_entry()?;
+        }
+        self.changes.write(&Record::Remove(removed.path.into()))
+    }
+}
