@@ -72,7 +72,9 @@ deploy_in_the_east() {
     cat "$work/certificate.pem" "$work/key.pem" | mesita secret set ingress/certificates/orders >/dev/null
     mesita deploy --file compose.yaml --file moving.yaml >"$work/deploy.log" 2>&1 || fail "$(<"$work/deploy.log")"
     wait_until "the database" query -c 'SELECT 1'
-    query -c "CREATE TABLE history AS SELECT n, repeat(md5(n::text), 33) AS text FROM generate_series(1, $ROWS) n" -c CHECKPOINT
+    # The clients write to the same table, so its large file keeps changing.
+    query -c "ALTER TABLE orders ADD history text" \
+        -c "INSERT INTO orders SELECT n, repeat(md5(n::text), 33) FROM generate_series(1, $ROWS) n" -c CHECKPOINT
     echo "the database has $(query -c "SELECT pg_size_pretty(pg_database_size('postgres'))")"
 }
 
@@ -89,16 +91,17 @@ start_clients() {
 check_rows() {
     requests | awk -v until="${1:-1e99}" '$4 == 201 && $2 < until + 0 { print $3 }' | sort >"$work/acknowledged"
     wait_until "the database" query -c 'SELECT 1'
-    missing=$(query -c 'SELECT id FROM orders' | sort | comm -23 "$work/acknowledged" - | wc -l)
+    missing=$(query -c 'SELECT id FROM orders WHERE history IS NULL' | sort | comm -23 "$work/acknowledged" - | wc -l)
     echo "$(wc -l <"$work/acknowledged") rows acknowledged, $missing missing"
-    [ "$missing" -eq 0 ] && [ "$(query -c 'SELECT count(*) FROM history')" -eq "$ROWS" ]
+    [ "$missing" -eq 0 ] && [ "$(query -c 'SELECT count(history) FROM orders')" -eq "$ROWS" ]
 }
 
 migrate() {
     local began=$SECONDS failed pause
     mesita cluster migrate --from east --to west --plan
     mesita cluster migrate --from east --to west
-    failed=$(requests | awk '$4 != 201' | tee /dev/stderr | wc -l)
+    requests | awk '$4 != 201' >&2
+    failed=$(requests | awk '$4 != 201' | wc -l)
     pause=$(requests | awk '$2 - $1 > most { most = $2 - $1 } END { printf "%.1f", most }')
     echo "migration: $((SECONDS - began)) s, $(requests | wc -l) requests, $failed failed, the slowest took $pause s"
     for host in "${east[@]}"; do

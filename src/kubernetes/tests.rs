@@ -94,6 +94,17 @@ fn the_controller_follows_from_how_a_service_runs() {
 }
 
 #[test]
+fn autoscaling_by_cpus_becomes_an_autoscaler_and_that_by_requests_a_note() {
+    let mut web = service("web", &[]);
+    web["labels"]["mesita/deploy"] = json!(r#"{"autoscale":{"min":2,"max":5,"milliCpus":250,"requests":9}}"#);
+    let export = convert(&input(&json!([web])));
+    let spec = &find(&export, "HorizontalPodAutoscaler", "web")["spec"];
+    assert_eq!([&spec["minReplicas"], &spec["maxReplicas"]], [2, 5]);
+    assert_eq!(spec["metrics"][0]["resource"]["target"]["averageValue"], "250m");
+    assert!(export.to_yaml().contains("autoscaling by requests"));
+}
+
+#[test]
 fn a_marathon_app_gets_its_port_its_route_and_secrets_on_request() {
     let mut input = input(&json!({
         "id": "/site", "cmd": "serve $PORT0", "labels": { "HAPROXY_0_VHOST": "example.com" },

@@ -85,6 +85,21 @@ mod tests {
     }
 
     #[test]
+    fn autoscaling_becomes_a_part_of_the_policy_if_it_is_complete() {
+        let (labels, _) =
+            mapped("{}, x-mesita: {autoscale: {max: 5, cpus: 0.25, requests: 10, down_cooldown: 1m}}");
+        let expected = json!({ "autoscale": { "min": 1, "max": 5, "milliCpus": 250, "requests": 10, "downCooldownMs": 60_000 } });
+        assert_eq!(serde_json::from_str::<Value>(&labels[DEPLOY_POLICY]).ok(), Some(expected));
+        for (rules, words) in
+            [("{max: 5}", "a target"), ("{min: 3, max: 2, cpus: 1}", "max from min"), ("{cpus: 1}", "max")]
+        {
+            let text = format!("services: {{web: {{image: i, x-mesita: {{autoscale: {rules}}}}}}}");
+            let problem = read(&[("compose.yaml", &text)]).map(drop).expect_err(rules);
+            assert!(problem.contains(words) && problem.contains("x-mesita.autoscale"), "{problem}");
+        }
+    }
+
+    #[test]
     fn doubtful_values_are_warnings_so_that_the_file_still_starts() {
         for (deploy, path) in [
             ("{placement: {constraints: ['node.hostname == ']}}", "placement.constraints[0]"),

@@ -123,7 +123,9 @@ async fn frames_are_not_sent_to_another_node_at_the_address() {
     assert_eq!(one.network.send(id(3), message("for three")), Err(SendError::NotConnected));
     let verifier =
         MasterVerifier::member(&one.credentials.identity(), Some(id(3))).expect("good certificates");
-    let error = open(&two.address, Some(&one.credentials), verifier, 1 << 20).await.expect_err("not three");
+    let error = open(&two.address, Some(&one.credentials), verifier, 1 << 20, crate::limits::STREAM_WINDOW)
+        .await
+        .expect_err("not three");
     assert!(error.to_string().contains("it is the node 0000000000000002, not 0000000000000003"), "{error}");
     one.peers(&[&two, &three]);
     one.send(id(3), message("for three")).await;

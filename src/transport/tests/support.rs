@@ -355,5 +355,5 @@ pub(super) async fn raw(
     trusted: &Identity,
 ) -> Result<crate::dial::Connection, crate::CallError> {
     let verifier = crate::verify::MasterVerifier::member(trusted, None).expect("a good authority");
-    crate::dial::open(address, shown, verifier, 1 << 20).await
+    crate::dial::open(address, shown, verifier, 1 << 20, crate::limits::STREAM_WINDOW).await
 }
