@@ -15,7 +15,8 @@ use crate::args::{Cli, Command};
 use crate::commands::{
     checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down, events,
     exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, quota, reap,
-    releases, restart, rollback, run, scale, secret, stop, top, ui, up, version, volume, wait, with,
+    rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up, version, volume, wait,
+    with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -123,9 +124,7 @@ async fn dispatch(
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global, printer)).await,
-        Command::Releases(arguments) => {
-            show(printer, &releases::releases(&arguments, &target().await?).await?)
-        }
+        Command::Releases(flags) => show(printer, &releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {
             Box::pin(rollback::rollback(arguments, &target().await?, printer)).await
         }
@@ -162,11 +161,7 @@ async fn dispatch(
             show(printer, &Box::pin(image::image(command, &target().await?, printer)).await?)
         }
         Command::Quota(command) => show(printer, &Box::pin(quota::quota(command, &target().await?)).await?),
-        Command::Rebalance(arguments) => show(
-            printer,
-            &Box::pin(crate::commands::rebalance::rebalance(&arguments, &any_cluster(global)?, printer))
-                .await?,
-        ),
+        Command::Rebalance(flags) => Box::pin(rebalance::run(&flags, &any_cluster(global)?, printer)).await,
         Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
         Command::Node(arguments) => {

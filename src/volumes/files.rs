@@ -33,7 +33,7 @@ pub fn receive<T>(mut link: Link, consume: impl FnOnce(&mut dyn Read) -> Result<
     link.writer.send(&Record::Done).map(|()| outcome)
 }
 
-/// Creates a file that only its owner can read. It gets its name when it is complete and on the disk.
+/// Creates a file that only its owner can read, and its missing directories. It gets its name when it is complete and on the disk.
 ///
 /// # Errors
 /// `produce` has failed, or the file cannot be written.
@@ -41,6 +41,7 @@ pub fn create<T>(path: &Path, produce: impl FnOnce(&mut dyn Write) -> Result<T>)
     let directory =
         path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     let unwritten = |error| failed("write", path, error);
+    std::fs::create_dir_all(directory).map_err(|error| failed("create", directory, error))?;
     // A fixed name, so that the next attempt or [`remove`] finds what a crash has left.
     remove_file(&partial(path))?;
     let name = partial(path).file_name().unwrap_or_default().to_owned();

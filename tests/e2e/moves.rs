@@ -39,7 +39,7 @@ impl Counting {
             n=$(wc -l < data/log); echo $n >> data/log; echo $n $MESOS_TASK_ID >> $OUT/numbers; sleep 0.05; done";
         let volume = json!({ "containerPath": "data", "persistent": { "size": 64 }, "mode": "RW" });
         let test = format!("test -e {}", counting.path("healthy").display());
-        let check = json!({ "protocol": "COMMAND", "command": { "value": test }, "intervalSeconds": 1, "timeoutSeconds": 20 });
+        let check = json!({ "protocol": "COMMAND", "command": { "value": test }, "delaySeconds": 0, "intervalSeconds": 1, "timeoutSeconds": 20 });
         counting.deploy(&json!({
             "id": "/db", "cmd": script, "cpus": 0.1, "mem": 32, "env": { "OUT": counting.folder.path() },
             "container": { "type": "MESOS", "volumes": [volume] }, "healthChecks": [check], "taskKillGracePeriodSeconds": 100,

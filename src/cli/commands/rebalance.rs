@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::migration::{InstanceMove, RebalanceRequest, RebalancingStatus};
-use mesita_deploy::ClientError;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::services::operations::{OperationClient, POLL_INTERVAL};
+use mesita_deploy::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table};
@@ -32,11 +32,15 @@ pub(crate) struct Rebalance {
     no_auto: bool,
 }
 
-pub(crate) async fn rebalance(
+pub(crate) async fn run(
     arguments: &Rebalance,
     target: &Target,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Exit, ClientError> {
+    printer.report(&rebalance(arguments, target, printer).await?).map(|()| Exit::Ok)
+}
+
+async fn rebalance(arguments: &Rebalance, target: &Target, printer: Printer) -> Result<Report, ClientError> {
     let operations = OperationClient::new(target)?;
     let request = match *arguments {
         Rebalance { plan: true, .. } => return Ok(plan(&operations.rebalancing().await?)),

@@ -163,11 +163,8 @@ impl PeerEndpoint {
             node_reports: local.node_reports,
         });
         let server = PeerServer::new(self.credentials.clone(), peer_service, &self.network);
-        let server = server
-            .map_err(refused)?
-            .with_tasks(local.tasks)
-            .with_sessions(local.sessions)
-            .with_worker(local.worker);
+        let server = server.map_err(refused)?.with_tasks(local.tasks);
+        let server = server.with_sessions(local.sessions).with_worker(local.worker);
         let (listener, mut ended) = (self.listener, jobs.shutdown());
         jobs.spawn("peer server", async move {
             server.serve(listener, async move { ended.requested().await }).await;

@@ -6,7 +6,7 @@ use mesita_api::resources::volume_directory;
 use mesita_api::transfers::{BackupFile, BackupStore, Volume, is_file_name};
 use mesita_api::volume_orders::TransferError;
 use mesita_base::id::Role;
-use mesita_os::files::private_directory;
+use mesita_os::files::{passable_directory, private_directory};
 use mesita_volumes::{Place, Result, failed};
 
 use super::Worker;
@@ -49,8 +49,12 @@ impl Worker {
     ) -> Result<Option<Place>> {
         let name = checked(&volume.name)?;
         if let Some(role) = &volume.role {
-            let data = self.work_directory(agent_id)?.join(volume_directory(&Role::new(role), name));
-            return Ok(Some(Place { data, workspace: self.spool(agent_id)?.join("volumes").join(name) }));
+            let work = self.work_directory(agent_id)?;
+            let data = work.join(volume_directory(&Role::new(role), name));
+            let of_role = data.parent().unwrap_or(&work);
+            passable_directory(of_role).map_err(|error| failed("create", of_role, error))?;
+            // The directory of the volumes may be a disk of its own.
+            return Ok(Some(Place { workspace: work.join("volumes").join(TRANSFERS).join(name), data }));
         }
         #[cfg(feature = "docker")]
         {

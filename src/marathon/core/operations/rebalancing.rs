@@ -258,17 +258,8 @@ impl Services {
                 percent(target.id())
             )
         };
-        Some((
-            at,
-            target,
-            InstanceMove {
-                service: app.id().to_owned(),
-                task: instances[at].task_id.clone(),
-                from: source,
-                to,
-                reason,
-            },
-        ))
+        let (service, task) = (app.id().to_owned(), instances[at].task_id.clone());
+        Some((at, target, InstanceMove { service, task, from: source, to, reason }))
     }
 
     pub(super) fn rebalancing_status(&self, rebalancing: Rebalancing) -> RebalancingStatus {

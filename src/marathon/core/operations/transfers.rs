@@ -141,7 +141,7 @@ impl Services {
         effects: &mut Vec<Effect>,
     ) -> Option<RecordsDraft> {
         if transfer.phase == Phase::Starting {
-            return self.await_start(transfer, work, now, effects);
+            return self.follow_start(transfer, work, now, effects);
         }
         if let Some(draft) = self.give_up(transfer, work, now) {
             return Some(draft);
@@ -453,7 +453,7 @@ impl Services {
     }
 
     /// Ends the instances that a lost machine still has, and the transfer when its services are healthy.
-    fn await_start(
+    fn follow_start(
         &mut self,
         transfer: &Transfer,
         work: &TransferWork,
