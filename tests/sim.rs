@@ -111,8 +111,9 @@ fn with_moves() -> Options {
 
 #[test]
 fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
-    let reports =
-        run_all(&seeds().into_iter().step_by(2).map(|seed| (seed, with_moves())).collect::<Vec<_>>());
+    // With the last seed, the newest copy of a volume is lost, and a user tries to move an old one.
+    let seeds = seeds().into_iter().step_by(2).chain([29]);
+    let reports = run_all(&seeds.map(|seed| (seed, with_moves())).collect::<Vec<_>>());
     let (moves, disturbed) = (sum(&reports, |it| it.moves), sum(&reports, |it| it.disturbed_moves));
     eprintln!("{} worlds: {moves} moves, {disturbed} interrupted or failed", reports.len());
     assert!(reports.len() < 10 || moves > 0 && disturbed > 0);

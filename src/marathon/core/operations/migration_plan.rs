@@ -121,7 +121,9 @@ impl Services {
             );
         }
         for group in self.volume_groups() {
-            if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str())) {
+            if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
+                && !group.volumes.iter().any(|volume| self.is_outdated(volume))
+            {
                 steps.push(self.move_step(group, route, &to, &mut loads));
             }
         }

@@ -37,6 +37,11 @@ impl Services {
                 {
                     return refused(problem);
                 }
+                if group.volumes.iter().any(|volume| self.is_outdated(volume)) {
+                    return refused(format!(
+                        "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
+                    ));
+                }
                 let (from, to) = (self.readable_machine(&group)?, self.agent_named(to)?);
                 self.check_target(&group, to)?;
                 Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))

@@ -298,6 +298,10 @@ impl Services {
         {
             return fail(format!("{name} was removed meanwhile"));
         }
+        if transfer.purpose == Purpose::Move && transfer.volumes.iter().any(|volume| self.is_outdated(volume))
+        {
+            return fail(format!("the data on {} was given up meanwhile", transfer.from.name));
+        }
         let (stalled, failure) = (now.mono.since(work.advanced_at), work.failure.as_ref());
         if let Some(failure) =
             failure.filter(|failure| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS)

@@ -153,6 +153,11 @@ impl Services {
         ))
     }
 
+    /// Whether a persistent volume has only data that its app has left behind. A move would bring that back into use.
+    pub(super) fn is_outdated(&self, volume: &Volume) -> bool {
+        self.reservation_of(&volume.name).is_some_and(|one| one.is_abandoned)
+    }
+
     /// Names data of these services that would stay behind.
     pub(super) fn host_path_problem(&self, services: &[String]) -> Option<String> {
         let (id, path) = services.iter().find_map(|id| Some((id, written_host_path(self.app(id)?)?)))?;
