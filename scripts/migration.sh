@@ -162,7 +162,7 @@ start_store() {
     printf key:secret | mesita secret set backup/s3 >/dev/null
 }
 
-is_down() { mesita cluster status --json | jq -e --arg name "$1" '.masters[] | select(.name == $name) | .is_alive | not'; }
+is_down() { mesita volume restore orders_data --dry-run --json | jq -e --arg name "$1" '.transfer.to.name != $name'; }
 
 loss() {
     local lost before

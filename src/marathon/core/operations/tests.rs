@@ -207,16 +207,18 @@ fn a_service_of_a_lost_machine_starts_from_its_last_backup() {
     nodes.begin(backup).expect("begun");
     nodes.obey(8);
     let lost = nodes.script.tasks_of("/db");
+    let restore = TransferRequest::Restore { volume: "data".to_owned(), backup: None, file: None, to: None };
+    nodes.begin(restore.clone()).expect("begun before the loss is known");
     nodes.change("a", |agent| agent.is_reachable = false);
     nodes.report(&lost, TaskUnreachable);
-    let restore = TransferRequest::Restore { volume: "data".to_owned(), backup: None, file: None, to: None };
+    assert_eq!(nodes.transfer(2)["problem"], "node-a is down; restore again, and another node gets the data");
     nodes.begin(restore).expect("begun");
     let orders = nodes.obey(10);
     assert!(
         orders.iter().any(|order| order.step == Step::Install && order.agent_id == "agent-b"),
         "{orders:?}"
     );
-    assert_eq!((nodes.hosts("/db"), &nodes.transfer(2)["phase"]), ("b".to_owned(), &json!("done")));
+    assert_eq!((nodes.hosts("/db"), &nodes.transfer(3)["phase"]), ("b".to_owned(), &json!("done")));
 }
 
 #[test]

@@ -309,6 +309,12 @@ impl Services {
             return fail(failure.reason.clone());
         }
         let lost = self.lost_machine_of(transfer).map(|machine| format!("{} is down", machine.name));
+        // The cluster may notice the loss only after a user has asked for the restore.
+        if let Some(lost) =
+            lost.as_ref().filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))
+        {
+            return fail(format!("{lost}; restore again, and another node gets the data"));
+        }
         let is_interrupted = lost.is_some()
             || stalled >= if failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
         let problem = lost
