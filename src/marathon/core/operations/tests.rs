@@ -213,7 +213,9 @@ fn a_service_of_a_lost_machine_starts_from_its_last_backup() {
     nodes.report(&lost, TaskUnreachable);
     assert_eq!(nodes.transfer(2)["problem"], "node-a is down; restore again, and another node gets the data");
     nodes.begin(restore).expect("begun");
-    let orders = nodes.obey(10);
+    let orders: Vec<VolumeOrder> = (0..3).flat_map(|_| nodes.answer(&DONE)).collect();
+    assert_eq!(nodes.transfer(3)["phase"], "starting");
+    nodes.obey(10);
     assert!(
         orders.iter().any(|order| order.step == Step::Install && order.agent_id == "agent-b"),
         "{orders:?}"

@@ -491,7 +491,10 @@ impl Services {
         let lacks_user = |id: &&String| {
             // The other instances of an app with volumes for each may wait for anything.
             let is_shared = self.app(id).is_some_and(|app| app.named_volumes().next().is_some());
-            let is_missing = self.missing_ignoring_delay(id) > 0 || self.unrecorded(id).next().is_some();
+            // An instance counts as missing only when the registry has forgotten the one before.
+            let is_missing = self.missing_ignoring_delay(id) > 0
+                || self.unrecorded(id).next().is_some()
+                || self.instances_of(id).any(|(_, status)| status.removal_proposed);
             is_missing && (is_shared || self.users_of(transfer).all(|status| status.instance.app_id != **id))
         };
         users
