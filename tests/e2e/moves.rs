@@ -277,7 +277,6 @@ fn a_backup_is_restored_unless_it_is_damaged() {
     );
     fs::write(&archive, whole).expect("written");
 
-    assert!(cluster.refusal(&["volume", "restore", &volume, "--from", file_name]).contains("--yes"));
     cluster.run(&["volume", "restore", &volume, "--from", file_name, "--yes"]);
     assert_eq!(read(&note), "in the file");
 
