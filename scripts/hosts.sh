@@ -87,11 +87,14 @@ power_off() {
     kill -9 "${pids[@]}" 2>/dev/null || true
 }
 
-remove_hosts() {
+# Removes the hosts and `work`. KEEP_LOGS=FOLDER saves the logs.
+cleanup() {
     local name
     for name in "${namespaces[@]}"; do
         power_off "$name"
         ip netns delete "$prefix-$name"
     done
     awk -v below="$work/" 'index($2, below) == 1 { print $2 }' /proc/mounts | sort -r | xargs -r umount --lazy
+    if [ -n "${KEEP_LOGS:-}" ]; then (cd "$work" && find . -maxdepth 4 -name "*log" -type f -exec cp --parents {} "$KEEP_LOGS" \;); fi
+    rm -rf --one-file-system "$work"
 }

@@ -23,12 +23,6 @@ east=(east1 east2 east3) west=(west1 west2 west3)
 desk=east1
 # shellcheck source=scripts/hosts.sh
 . scripts/hosts.sh
-
-cleanup() {
-    remove_hosts
-    if [ -n "${KEEP_LOGS:-}" ]; then (cd "$work" && find . -maxdepth 4 -name "*log" -type f -exec cp --parents {} "$KEEP_LOGS" \;); fi
-    rm -rf --one-file-system "$work"
-}
 trap cleanup EXIT
 
 fail() { echo "$*" >&2; exit 1; }

@@ -17,12 +17,6 @@ cp "${MESITA:-target/debug/mesita}" "$program"
 hosts=(one two three)
 # shellcheck source=scripts/hosts.sh
 . scripts/hosts.sh
-
-cleanup() {
-    remove_hosts
-    if [ -n "${KEEP_LOGS:-}" ]; then (cd "$work" && find . -maxdepth 4 -name "*log" -type f -exec cp --parents {} "$KEEP_LOGS" \;); fi
-    rm -rf --one-file-system "$work"
-}
 trap cleanup EXIT
 
 mesita() { (cd "$stack" && on one "$program" "$@") >>"$work/commands.log" 2>&1 || { tail "$work/commands.log" >&2; return 1; }; }
