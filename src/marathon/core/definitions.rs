@@ -184,8 +184,14 @@ impl Services {
         let version = |stored: &AppVersion| {
             let mut parsed = known.into_iter().flat_map(AppDefinitions::versions);
             let parsed = parsed.find(|version| version.version_ns == stored.version_ns).cloned();
-            let placed =
-                |read: Version| Version { app: self.nodes.placed(&read.stored, self.has_one_node), ..read };
+            let placed = |read: Version| Version {
+                app: self.nodes.placed(
+                    &read.stored,
+                    self.operations.scale(read.stored.id()),
+                    self.has_one_node,
+                ),
+                ..read
+            };
             parsed.map_or_else(|| Version::read(stored).map(placed), Ok)
         };
         let config_ns = entry.current.last_config_change_ns;

@@ -3,7 +3,7 @@
 //! Offers show only the agents that have room now. A global service and a drain need all agents, so the run loop passes
 //! on what the registry records of them ([`Services::refresh_agents`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesita_api::agent_names::{machine_name, node_name};
@@ -39,7 +39,9 @@ pub enum AgentAvailability {
     Paused,
     /// The framework must move its instances away, and end them at this time at the latest.
     MovesServices(Timestamp),
-    /// The agent ends all its tasks, or has done so.
+    /// The agent ends all its tasks.
+    Draining,
+    /// The agent has ended all its tasks.
     Drained,
 }
 
@@ -51,10 +53,6 @@ pub(super) struct Nodes {
     /// The names of nodes, by the host name or address that instances record. Clusters on a developer's machine have
     /// none.
     names: BTreeMap<String, String>,
-    /// The agents that the master drains, and that still have tasks.
-    open_drains: BTreeSet<String>,
-    /// What the autoscaler has chosen, by app id.
-    scales: BTreeMap<String, Scale>,
 }
 
 impl KnownAgent {
@@ -101,23 +99,14 @@ impl Nodes {
         self.get(agent_id).map_or_else(|| self.name(host), |agent| machine_name(&agent.info))
     }
 
-    /// Whether an agent that the master drains still has tasks.
-    pub(super) fn still_drains(&self, agent_id: &str) -> bool {
-        self.open_drains.contains(agent_id)
-    }
-
-    /// Takes over the numbers of the autoscaler. Returns whether they have changed.
-    pub(super) fn set_scales(&mut self, scales: &BTreeMap<String, Scale>) -> bool {
-        let has_changed = self.scales != *scales;
-        if has_changed {
-            self.scales.clone_from(scales);
-        }
-        has_changed
-    }
-
-    /// The definition that the framework follows for a stored one.
-    pub(super) fn placed(&self, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
-        Scale::apply(self.scales.get(stored.id()), self.with_placement(stored, has_one_node))
+    /// The definition that the framework follows for a stored one. `scale` is what the autoscaler has chosen.
+    pub(super) fn placed(
+        &self,
+        stored: &Arc<AppSpec>,
+        scale: Option<&Scale>,
+        has_one_node: bool,
+    ) -> Arc<AppSpec> {
+        Scale::apply(scale, self.with_placement(stored, has_one_node))
     }
 
     /// Docker Compose ignores `placement` and `mode`. So do clusters on a developer's machine, whose agents belong to no
@@ -146,7 +135,8 @@ fn known_agent(entry: &AgentEntry) -> Option<KnownAgent> {
         None => AgentAvailability::Active,
         Some(Deactivation::TasksContinue) => AgentAvailability::Paused,
         Some(Deactivation::MovesServices { until }) => AgentAvailability::MovesServices(until),
-        Some(Deactivation::Drain(_)) => AgentAvailability::Drained,
+        Some(Deactivation::Drain(drain)) if drain.is_finished => AgentAvailability::Drained,
+        Some(Deactivation::Drain(_)) => AgentAvailability::Draining,
     };
     let is_reachable = entry.standing == Standing::Admitted;
     (entry.standing != Standing::Gone).then(|| KnownAgent {
@@ -164,16 +154,9 @@ impl Services {
         self.windows.set_schedule(view.maintenance());
         let present = view.agents().filter(|(_, agent)| agent.standing != Standing::Gone);
         self.set_nodes(present.map(|(_, agent)| agent.node));
-        let changed: Vec<_> = seen.changed_agents(view).map(|(id, entry)| (id.to_string(), entry)).collect();
-        for (id, entry) in &changed {
-            match entry.and_then(|entry| entry.deactivation) {
-                Some(Deactivation::Drain(drain)) if !drain.is_finished => {
-                    self.nodes.open_drains.insert(id.clone())
-                }
-                _ => self.nodes.open_drains.remove(id),
-            };
-        }
-        self.set_agents(changed.into_iter().map(|(id, entry)| (id, entry.and_then(known_agent))));
+        self.set_agents(
+            seen.changed_agents(view).map(|(id, entry)| (id.to_string(), entry.and_then(known_agent))),
+        );
     }
 
     /// Tells the framework which agents have changed, by their ids. `None` means that the agent is gone or has left.
@@ -221,7 +204,8 @@ impl Services {
             for version in versions
                 .filter(|version| version.stored.deploy.places() || version.stored.deploy.autoscale.is_some())
             {
-                version.app = self.nodes.placed(&version.stored, self.has_one_node);
+                version.app =
+                    self.nodes.placed(&version.stored, self.operations.scale(id), self.has_one_node);
                 changed.push(id.clone());
             }
         }

@@ -43,17 +43,17 @@ pub(in crate::core) struct Scale {
 #[derive(Debug, Default)]
 pub(super) struct Autoscaler {
     /// By the ids of the apps that have a policy.
-    apps: BTreeMap<String, Demands>,
+    apps: BTreeMap<String, Recommendations>,
     last: Option<(Mono, LoadSample)>,
     next_sample: Option<Mono>,
     is_measuring: bool,
 }
 
 /// The numbers of instances that the load has asked for, since all of it is known. The newest is last.
-type Demands = VecDeque<Demand>;
+type Recommendations = VecDeque<Recommendation>;
 
 #[derive(Clone, Debug)]
-struct Demand {
+struct Recommendation {
     /// The beginning of the interval.
     since: Mono,
     instances: u32,
@@ -85,15 +85,8 @@ impl Services {
             (self.app(id).and_then(policy_of).is_some(), &mut self.operations.autoscaler.apps);
         if has_policy != apps.contains_key(id) {
             apps.remove(id);
-            apps.extend(has_policy.then(|| (id.to_owned(), Demands::new())));
+            apps.extend(has_policy.then(|| (id.to_owned(), Recommendations::new())));
             self.operations.is_due = true;
-        }
-    }
-
-    /// Gives the apps the numbers in their records.
-    pub(super) fn follow_scales(&mut self) {
-        if self.nodes.set_scales(&self.operations.records.scales) {
-            self.place_again();
         }
     }
 
@@ -134,7 +127,7 @@ impl Services {
         samples: (&LoadSample, &LoadSample),
         since: Mono,
         now: Mono,
-    ) -> (Demand, bool) {
+    ) -> (Recommendation, bool) {
         let ((before, after), present) = (samples, u64::from(app.definition.instances));
         let millis = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX).max(1);
         // `total` is in thousandths of the target's unit.
@@ -176,7 +169,11 @@ impl Services {
             ));
         }
         (
-            Demand { since, instances: u32::try_from(instances).unwrap_or(u32::MAX), load: load.join("; ") },
+            Recommendation {
+                since,
+                instances: u32::try_from(instances).unwrap_or(u32::MAX),
+                load: load.join("; "),
+            },
             is_complete,
         )
     }

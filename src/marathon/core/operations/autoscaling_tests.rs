@@ -9,12 +9,12 @@ use crate::core::script_tests::seconds;
 use crate::core::{Effect, Input};
 
 /// A service under a load that the test sets.
-struct Loaded {
+struct LoadedCluster {
     nodes: Nodes,
     counters: LoadSample,
 }
 
-impl Loaded {
+impl LoadedCluster {
     fn new(policy: &Value) -> Self {
         let nodes = cluster(&[service("/web", 1, &json!({ "autoscale": policy }), json!({}))]);
         Self { nodes, counters: LoadSample::default() }
@@ -49,7 +49,7 @@ impl Loaded {
 
 #[test]
 fn instances_follow_the_requests_within_limits_and_cool_downs() {
-    let mut web = Loaded::new(&json!({ "min": 2, "max": 6, "requests": 10 }));
+    let mut web = LoadedCluster::new(&json!({ "min": 2, "max": 6, "requests": 10 }));
     assert_eq!(web.bear(20, 21, 0), 2, "a little more than the target changes nothing");
     assert_eq!((web.bear(5, 100, 0), web.bear(20, 20, 0)), (2, 2), "nor does a burst");
     assert_eq!(web.bear(15, 40, 0), 4);
@@ -64,7 +64,7 @@ fn instances_follow_the_requests_within_limits_and_cool_downs() {
 
 #[test]
 fn instances_follow_the_use_of_cpus_and_a_new_leader_keeps_their_number() {
-    let mut web = Loaded::new(&json!({ "min": 1, "max": 6, "milliCpus": 500 }));
+    let mut web = LoadedCluster::new(&json!({ "min": 1, "max": 6, "milliCpus": 500 }));
     assert_eq!(web.bear(20, 0, 1_400), 3);
     assert!(web.notes().contains("its instances use 1.4 CPUs"), "{}", web.notes());
     web.nodes.script.new_term();
@@ -73,7 +73,8 @@ fn instances_follow_the_use_of_cpus_and_a_new_leader_keeps_their_number() {
 
 #[test]
 fn no_instance_ends_while_a_part_of_the_load_is_unknown() {
-    let mut web = Loaded::new(&json!({ "min": 1, "max": 6, "requests": 10, "downCooldownMs": 10_000 }));
+    let mut web =
+        LoadedCluster::new(&json!({ "min": 1, "max": 6, "requests": 10, "downCooldownMs": 10_000 }));
     assert_eq!(web.bear(20, 30, 0), 3);
     web.counters.lacks_requests = true;
     assert_eq!(web.bear(60, 0, 0), 3);

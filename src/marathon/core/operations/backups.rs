@@ -24,10 +24,10 @@ const CLEANUP_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The attempts of clean-ups, by their names.
 #[derive(Debug, Default)]
-pub(super) struct CleanupProgress(BTreeMap<String, Attempt>);
+pub(super) struct CleanupProgress(BTreeMap<String, CleanupAttempt>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Attempt {
+enum CleanupAttempt {
     Ordered(u64),
     DueAt(Mono),
     Done,
@@ -35,11 +35,12 @@ enum Attempt {
 
 impl CleanupProgress {
     pub(super) fn on_answer(&mut self, round: u64, state: &OrderState, now: Mono) {
-        if let Some(attempt) = self.0.values_mut().find(|attempt| **attempt == Attempt::Ordered(round)) {
+        if let Some(attempt) = self.0.values_mut().find(|attempt| **attempt == CleanupAttempt::Ordered(round))
+        {
             *attempt = match state {
-                OrderState::Working(_) => Attempt::DueAt(now),
-                OrderState::Done(_) => Attempt::Done,
-                OrderState::Failed(_) => Attempt::DueAt(now.after(CLEANUP_RETRY_DELAY)),
+                OrderState::Working(_) => CleanupAttempt::DueAt(now),
+                OrderState::Done(_) => CleanupAttempt::Done,
+                OrderState::Failed(_) => CleanupAttempt::DueAt(now.after(CLEANUP_RETRY_DELAY)),
             };
         }
     }
@@ -208,14 +209,15 @@ impl Services {
         let mut draft = RecordsDraft::new(&self.state);
         for (name, cleanup) in cleanups {
             let agent_id = self.cleaning_agent(&cleanup.order);
-            let attempt = self.operations.cleanups.0.get(&name).copied().unwrap_or(Attempt::DueAt(now.mono));
+            let attempt =
+                self.operations.cleanups.0.get(&name).copied().unwrap_or(CleanupAttempt::DueAt(now.mono));
             match (attempt, agent_id) {
-                (Attempt::Done, _) | (_, None) => draft.remove_cleanup(&name),
+                (CleanupAttempt::Done, _) | (_, None) => draft.remove_cleanup(&name),
                 _ if now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME => draft.remove_cleanup(&name),
-                (Attempt::DueAt(at), _) if at > now.mono => self.operations.wake_at(at),
-                (Attempt::DueAt(_), Some(agent_id)) if self.is_reachable(&agent_id) => {
+                (CleanupAttempt::DueAt(at), _) if at > now.mono => self.operations.wake_at(at),
+                (CleanupAttempt::DueAt(_), Some(agent_id)) if self.is_reachable(&agent_id) => {
                     let round = self.operations.next_round();
-                    self.operations.cleanups.0.insert(name, Attempt::Ordered(round));
+                    self.operations.cleanups.0.insert(name, CleanupAttempt::Ordered(round));
                     effects.push(Effect::OrderVolumes {
                         round,
                         order: Box::new(VolumeOrder { agent_id, ..cleanup.order }),

@@ -129,8 +129,8 @@ impl Services {
         }
         let is_open = |agent: &&&KnownAgent| match agent.availability {
             AgentAvailability::Active | AgentAvailability::Paused => true,
-            AgentAvailability::MovesServices(_) => agent.is_reachable,
-            AgentAvailability::Drained => agent.is_reachable && self.nodes.still_drains(agent.id()),
+            AgentAvailability::MovesServices(_) | AgentAvailability::Draining => agent.is_reachable,
+            AgentAvailability::Drained => false,
         };
         let open: Vec<Machine> = from.iter().filter(is_open).map(|agent| agent.machine()).collect();
         if !open.is_empty() {

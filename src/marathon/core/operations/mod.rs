@@ -3,9 +3,10 @@
 //! Each has a record in the registry (`records`), from which any leader goes on. A move takes this way:
 //!
 //! 1. `transfer_plan` checks the request, finds the volumes that belong together (`volume_groups`), and records a transfer.
-//! 2. `transfers` repeats the order of each step ([`Effect::OrderVolumes`]) until the node is done with it.
+//! 2. `transfers` repeats the order of each step (`transfer_orders`, [`Effect::OrderVolumes`]) until the node is done with it.
 //! 3. In the phase `Finishing`, the rest of the core ends the instances that use the volumes, and launches none (`holds`).
-//! 4. One update records the new place and ends that hold. So the services have exactly one copy, whoever leads.
+//! 4. One update (`transfer_updates`) records the new place and ends that hold. So the services have exactly one copy, also
+//!    if the leader changes.
 //!
 //! The core waits for each of its updates before it decides on the next one.
 
@@ -22,7 +23,9 @@ mod records;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod transfer_orders;
 mod transfer_plan;
+mod transfer_updates;
 mod transfers;
 mod volume_groups;
 
@@ -70,6 +73,11 @@ impl OperationProgress {
         self.next_check
     }
 
+    /// What the autoscaler has chosen for an app.
+    pub(super) fn scale(&self, app_id: &str) -> Option<&Scale> {
+        self.records.scales.get(app_id)
+    }
+
     /// Notes a change of an app or its instances.
     pub(super) fn note_change(&mut self) {
         self.is_due |= !self.transfers.is_empty();
@@ -99,7 +107,9 @@ impl Services {
             return;
         }
         let held = self.held_services();
+        let mut has_new_scale = false;
         for (key, _, value) in old.operations().records().changes(new.operations().records()) {
+            has_new_scale |= Records::is_scale(key);
             self.operations.records.take_over(key, value.map(|text| text.as_str()));
         }
         let now_held = self.held_services();
@@ -107,7 +117,9 @@ impl Services {
         if !held.is_subset(&now_held) || !old.volumes().changes(new.volumes()).is_empty() {
             self.demand.on_relaxed_requirements();
         }
-        self.follow_scales();
+        if has_new_scale {
+            self.place_again();
+        }
         self.operations.migration.look_again();
         self.operations.is_due = true;
     }

@@ -62,6 +62,11 @@ impl Records {
         }
     }
 
+    /// Whether a key is that of a record of the autoscaler.
+    pub(super) fn is_scale(key: &str) -> bool {
+        key.split_once('/').is_some_and(|(kind, _)| kind == SCALE)
+    }
+
     pub(super) fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
         self.transfers.values().filter(|transfer| transfer.phase.is_open())
     }

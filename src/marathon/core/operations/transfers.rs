@@ -13,15 +13,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::docker::Parameter;
-use mesita_api::jobs::Time;
-use mesita_api::marathon::MarathonError;
-use mesita_api::transfers::{Machine, Phase, Progress, Purpose, Transfer, UPLOAD_PREFIX};
-use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
+use mesita_api::transfers::{Phase, Progress, Purpose, Transfer};
+use mesita_api::volume_orders::{OrderState, TransferError};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
-use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{AppSpec, Instance, Reservation, VolumeLocation, ids};
+use mesita_base::time::{Mono, Now};
+use mesita_definitions::{Instance, ids};
 
 use super::records::RecordsDraft;
 use super::volume_groups::uses_any;
@@ -79,6 +76,10 @@ impl TransferWork {
         }
     }
 
+    fn failure_reason(&self) -> Option<String> {
+        self.failure.as_ref().map(|failure| failure.reason.clone())
+    }
+
     fn on_answer(&mut self, state: OrderState, now: Mono) {
         self.round = None;
         match state {
@@ -100,7 +101,7 @@ impl TransferWork {
 }
 
 /// Whether a transfer replaces the data that the services use. Its last step cannot be taken back.
-fn is_in_place(transfer: &Transfer) -> bool {
+pub(super) fn is_in_place(transfer: &Transfer) -> bool {
     matches!(transfer.purpose, Purpose::Restore { .. }) && transfer.from.agent_id == transfer.to.agent_id
 }
 
@@ -172,68 +173,6 @@ impl Services {
         None
     }
 
-    /// The orders of the present phase.
-    fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
-        let Transfer { from, to, .. } = transfer;
-        let is_final = transfer.phase == Phase::Finishing;
-        let may_replace = |name: &str| {
-            self.operations
-                .records
-                .volumes
-                .get(name)
-                .is_some_and(|record| record.copies.iter().any(|one| one.host == to.host))
-        };
-        let is_home =
-            |name: &str| self.state.volumes().get(name).is_some_and(|location| location.host == to.host);
-        // The name of a persistent volume is unique, so whatever has it is a copy.
-        let replaced = transfer
-            .volumes
-            .iter()
-            .filter(|volume| volume.role.is_some() || is_home(&volume.name) || may_replace(&volume.name));
-        let replaces = replaced.map(|volume| volume.name.clone()).collect();
-        let images = Step::Pull(
-            transfer.services.iter().filter_map(|id| self.app(id)).flat_map(plain_images).collect(),
-        );
-        let steps: Vec<(&Machine, Step)> = match (&transfer.purpose, is_final) {
-            (Purpose::Move, false) => {
-                vec![(to, images), (from, Step::Send { to: to.agent_id.clone(), replaces, is_final })]
-            }
-            (Purpose::Move, true) => vec![(from, Step::Send { to: to.agent_id.clone(), replaces, is_final })],
-            (Purpose::Backup { file, .. }, _) if transfer.phase == Phase::Storing => {
-                vec![(from, Step::Store(file.clone()))]
-            }
-            (Purpose::Backup { hooks, .. }, _) => {
-                let task = self.hook_task(transfer).unwrap_or_default();
-                let hooks = hooks.clone().filter(|_| is_final && transfer.stopped.is_none());
-                let hooks = hooks
-                    .map(|hooks| (hooks, self.state.framework_id().unwrap_or_default().to_owned(), task));
-                vec![(from, Step::Snapshot { is_final, hooks })]
-            }
-            (Purpose::Restore { file }, false) if is_in_place(transfer) => {
-                vec![(to, Step::Fetch { file: file.clone(), replaces })]
-            }
-            (Purpose::Restore { file }, false) => {
-                vec![(to, images), (to, Step::Fetch { file: file.clone(), replaces })]
-            }
-            (Purpose::Restore { .. }, true) => vec![(to, Step::Install)],
-            // The agent of a persistent volume removes it with its reservation, and a node that has left keeps what it has.
-            (Purpose::RemoveCopy, _)
-                if transfer.volumes.iter().any(|volume| volume.role.is_some())
-                    || self.nodes.get(&to.agent_id).is_none() =>
-            {
-                Vec::new()
-            }
-            (Purpose::RemoveCopy, _) => vec![(to, Step::RemoveCopy)],
-        };
-        steps.into_iter().map(|(machine, step)| order(transfer, machine, step)).collect()
-    }
-
-    /// The task in which the hooks of a backup run.
-    fn hook_task(&self, transfer: &Transfer) -> Option<String> {
-        let mut running = self.users_of(transfer).filter(|status| status.is_probed() && !status.is_one_off());
-        running.next().map(|status| status.instance.task_id.clone())
-    }
-
     /// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.
     fn awaited_user(&self, transfer: &Transfer, is_copied: bool) -> Option<String> {
         #[cfg(planted)]
@@ -275,190 +214,65 @@ impl Services {
             .or_else(|| unknown.into_iter().find(is_of_service).cloned())
     }
 
-    /// The machine that the transfer needs and that is down.
-    fn lost_machine_of<'a>(&self, transfer: &'a Transfer) -> Option<&'a Machine> {
+    /// Names a machine that the transfer needs and that is down.
+    fn loss(&self, transfer: &Transfer) -> Option<String> {
         let reads = matches!(transfer.purpose, Purpose::Move).then_some(&transfer.from);
-        reads.into_iter().chain([&transfer.to]).find(|machine| !self.is_reachable(&machine.agent_id))
+        let lost =
+            reads.into_iter().chain([&transfer.to]).find(|machine| !self.is_reachable(&machine.agent_id))?;
+        Some(format!("{} is down", lost.name))
+    }
+
+    /// Why a transfer can never succeed.
+    fn lasting_problem(&self, transfer: &Transfer, work: &TransferWork) -> Option<String> {
+        let is_move = transfer.purpose == Purpose::Move;
+        let needs_volumes = (is_move || transfer.volumes.iter().any(|volume| volume.role.is_some()))
+            && transfer.phase != Phase::Storing;
+        let is_removed =
+            |name: &String| !self.state.volumes().contains_key(name) && self.reservation_of(name).is_none();
+        if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
+            return Some(format!("{name} was removed meanwhile"));
+        }
+        if is_move && transfer.volumes.iter().any(|volume| self.is_outdated(volume)) {
+            return Some(format!("the data on {} was given up meanwhile", transfer.from.name));
+        }
+        let is_final =
+            |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
+        if let Some(failure) = work.failure.as_ref().filter(is_final) {
+            return Some(failure.reason.clone());
+        }
+        // The cluster may notice the loss only after a user has asked for the restore.
+        let lost =
+            self.loss(transfer).filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))?;
+        Some(format!("{lost}; restore again, and another node gets the data"))
     }
 
     /// Ends the transfer or its attempt, if it cannot go on.
     fn give_up(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
-        let fail = |problem: String| {
-            Some(self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall))
-        };
-        let is_removed =
-            |name: &String| !self.state.volumes().contains_key(name) && self.reservation_of(name).is_none();
-        let needs_data =
-            transfer.purpose == Purpose::Move || transfer.volumes.iter().any(|volume| volume.role.is_some());
-        if let Some(name) = transfer
-            .names()
-            .into_iter()
-            .find(is_removed)
-            .filter(|_| needs_data && transfer.phase != Phase::Storing)
-        {
-            return fail(format!("{name} was removed meanwhile"));
+        let fail =
+            |problem: String| self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall);
+        if let Some(problem) = self.lasting_problem(transfer, work) {
+            return Some(fail(problem));
         }
-        if transfer.purpose == Purpose::Move && transfer.volumes.iter().any(|volume| self.is_outdated(volume))
-        {
-            return fail(format!("the data on {} was given up meanwhile", transfer.from.name));
-        }
-        let (stalled, failure) = (now.mono.since(work.advanced_at), work.failure.as_ref());
-        if let Some(failure) =
-            failure.filter(|failure| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS)
-        {
-            return fail(failure.reason.clone());
-        }
-        let lost = self.lost_machine_of(transfer).map(|machine| format!("{} is down", machine.name));
-        // The cluster may notice the loss only after a user has asked for the restore.
-        if let Some(lost) =
-            lost.as_ref().filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))
-        {
-            return fail(format!("{lost}; restore again, and another node gets the data"));
-        }
-        let is_interrupted = lost.is_some()
-            || stalled >= if failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
-        let problem = lost
-            .or_else(|| failure.map(|failure| failure.reason.clone()))
-            .unwrap_or_else(|| "the copy makes no progress".to_owned());
+        let (stalled, lost) = (now.mono.since(work.advanced_at), self.loss(transfer));
+        let patience = if work.failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
+        let is_interrupted = lost.is_some() || stalled >= patience;
+        let problem =
+            lost.or_else(|| work.failure_reason()).unwrap_or_else(|| "the copy makes no progress".to_owned());
         match transfer.phase {
             Phase::Finishing if is_in_place(transfer) && self.nodes.get(&transfer.to.agent_id).is_some() => {
                 None
             }
             Phase::Finishing if transfer.holds_services() && is_interrupted => {
-                if transfer.interruptions + 1 >= MAX_INTERRUPTIONS {
-                    return fail(format!(
+                Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
+                    true => self.restart_transfer(transfer, now.wall),
+                    false => fail(format!(
                         "the services have stopped {MAX_INTERRUPTIONS} times in vain, the last time because {problem}"
-                    ));
-                }
-                let (epoch, interruptions) =
-                    (self.operations.records.next_epoch(now.wall), transfer.interruptions + 1);
-                let mut draft = RecordsDraft::new(&self.state);
-                draft.put_transfer(&Transfer {
-                    phase: Phase::Copying,
-                    epoch,
-                    interruptions,
-                    stopped: None,
-                    ..transfer.clone()
-                });
-                Some(draft)
+                    )),
+                })
             }
-            _ if stalled >= STALL_TIMEOUT => {
+            _ => (stalled >= STALL_TIMEOUT).then(|| {
                 fail(format!("nothing has happened for {} minutes: {problem}", STALL_TIMEOUT.as_secs() / 60))
-            }
-            _ => None,
-        }
-    }
-
-    /// The update after the last step of a phase.
-    fn next_phase(&mut self, mut transfer: Transfer, now: Timestamp) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(&self.state);
-        let (from, to) = (transfer.from.clone(), transfer.to.clone());
-        match (&transfer.purpose, transfer.phase) {
-            (Purpose::Backup { hooks, .. }, Phase::Copying) => {
-                let stops = hooks.is_none() || self.hook_task(&transfer).is_none();
-                (transfer.phase, transfer.stopped) = (Phase::Finishing, stops.then_some(Time(now)));
-            }
-            (Purpose::Backup { .. }, Phase::Finishing) => {
-                (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
-            }
-            (Purpose::Backup { .. }, _) => return self.end_transfer(transfer, Phase::Done, None, now),
-            (Purpose::RemoveCopy, _) => {
-                draft = self.end_transfer(transfer.clone(), Phase::Done, None, now);
-                self.note_copies(&transfer, None, Some(&to), &mut draft);
-                let left = transfer
-                    .volumes
-                    .iter()
-                    .flat_map(|volume| self.left_reservations(&volume.name))
-                    .filter(|one| one.agent_id == to.agent_id);
-                draft
-                    .update
-                    .reservations
-                    .extend(left.map(|one| Reservation { is_released: true, ..Reservation::clone(one) }));
-                return draft;
-            }
-            (_, Phase::Copying) => {
-                // From now on, the target may have a copy even if the transfer fails.
-                self.note_copies(&transfer, Some(&to).filter(|_| from.host != to.host), None, &mut draft);
-                (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
-            }
-            _ => {
-                self.note_copies(
-                    &transfer,
-                    Some(&from).filter(|_| from.host != to.host),
-                    Some(&to),
-                    &mut draft,
-                );
-                self.relocate(&transfer, &mut draft);
-                (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
-            }
-        }
-        draft.put_transfer(&transfer);
-        draft
-    }
-
-    /// Changes the old copies of the transfer's volumes of the engine.
-    fn note_copies(
-        &self,
-        transfer: &Transfer,
-        added: Option<&Machine>,
-        removed: Option<&Machine>,
-        draft: &mut RecordsDraft,
-    ) {
-        for volume in transfer.volumes.iter().filter(|volume| volume.role.is_none()) {
-            let mut record = self.operations.records.volume(&volume.name);
-            record
-                .copies
-                .retain(|one| added.into_iter().chain(removed).all(|changed| changed.host != one.host));
-            record.copies.extend(added.cloned());
-            draft.put_volume(&volume.name, &record);
-        }
-    }
-
-    /// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.
-    fn relocate(&mut self, transfer: &Transfer, draft: &mut RecordsDraft) {
-        let Machine { agent_id, host, .. } = transfer.to.clone();
-        for name in transfer.names() {
-            let Some(old) = self.reservation_of(&name).cloned() else {
-                draft.update.volumes.push(VolumeLocation {
-                    name,
-                    host: host.clone(),
-                    agent_id: agent_id.clone(),
-                });
-                continue;
-            };
-            if draft.update.reservations.iter().any(|one| one.instance_id == old.instance_id) {
-                continue;
-            }
-            let earlier = self
-                .reservations_with(&name)
-                .find(|one| one.agent_id == agent_id && !one.is_released)
-                .cloned();
-            let new = earlier.map_or_else(
-                || Reservation {
-                    instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), self.rng.uuid()),
-                    host: host.clone(),
-                    agent_id: agent_id.clone(),
-                    launches: 0,
-                    needs_resources: Some(true),
-                    ..Reservation::clone(&old)
-                },
-                |earlier| Reservation::clone(&earlier),
-            );
-            draft.update.reservations.push(Reservation { is_abandoned: true, ..Reservation::clone(&old) });
-            // The instance that has just ended returns to the reservation that was left last.
-            let last =
-                self.state.reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
-            let is_wanted = self
-                .vacant_reservations(&old.app_id, self.missing_ignoring_delay(&old.app_id))
-                .contains(&old)
-                || self.is_in_use(&old);
-            let left_order = if is_wanted { last + 1 } else { old.left_order };
-            draft.update.reservations.push(Reservation {
-                is_abandoned: false,
-                has_run: true,
-                left_order,
-                ..new
-            });
+            }),
         }
     }
 
@@ -504,47 +318,6 @@ impl Services {
             .or_else(|| transfer.services.iter().find(lacks_user))
     }
 
-    /// The update that ends a transfer, and has the nodes remove what it leaves.
-    pub(super) fn end_transfer(
-        &self,
-        mut transfer: Transfer,
-        phase: Phase,
-        problem: Option<String>,
-        now: Timestamp,
-    ) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(&self.state);
-        transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
-        let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
-        (transfer.problem, transfer.ended) = (problem, Some(Time(now)));
-        let unneeded = match &transfer.purpose {
-            Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
-            Purpose::Restore { file } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
-            Purpose::Move | Purpose::RemoveCopy => None,
-        };
-        if transfer.purpose != Purpose::RemoveCopy {
-            draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), now);
-        }
-        unneeded.into_iter().for_each(|file| self.delete_file(file, &mut draft, now));
-        self.note_backup(&transfer, &mut draft, now);
-        draft.put_transfer(&transfer);
-        draft
-    }
-
-    /// The update that cancels a transfer.
-    pub(super) fn cancel_transfer(
-        &self,
-        transfer: &Transfer,
-        now: Timestamp,
-    ) -> Result<RecordsDraft, MarathonError> {
-        let is_installing = transfer.phase == Phase::Finishing
-            && is_in_place(transfer)
-            && self.is_reachable(&transfer.to.agent_id);
-        if !transfer.phase.is_open() || transfer.phase == Phase::Starting || is_installing {
-            return Err(MarathonError::Exists(format!("it is too late to cancel {transfer}")));
-        }
-        Ok(self.end_transfer(transfer.clone(), Phase::Cancelled, None, now))
-    }
-
     /// A transfer with what happens now.
     pub(super) fn shown_transfer(&self, transfer: &Transfer, now: Mono) -> Transfer {
         let work =
@@ -562,32 +335,7 @@ impl Services {
             transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
         let late =
             self.unstarted_service(transfer).filter(|_| is_late).and_then(|id| self.reasons(id, now).pop());
-        let lost = self.lost_machine_of(transfer).map(|machine| format!("{} is down", machine.name));
-        let problem = lost.or_else(|| work.failure.as_ref().map(|failure| failure.reason.clone())).or(late);
+        let problem = self.loss(transfer).or_else(|| work.failure_reason()).or(late);
         Transfer { progress, problem, ..transfer.clone() }
     }
-}
-
-fn order(transfer: &Transfer, machine: &Machine, step: Step) -> VolumeOrder {
-    VolumeOrder {
-        epoch: transfer.epoch,
-        agent_id: machine.agent_id.clone(),
-        volumes: transfer.volumes.clone(),
-        step,
-    }
-}
-
-/// The images of an app that a node can get without a task: they need no login of the task, and no other platform.
-fn plain_images(app: &AppSpec) -> Vec<String> {
-    let needs_task = app.pod.is_some()
-        || app.instances() == 0
-        || !app.definition.fetch.is_empty()
-        || app
-            .definition
-            .container
-            .iter()
-            .flat_map(|container| &container.docker)
-            .any(|docker| docker.pull_config.is_some())
-        || app.parameters().any(|parameter| matches!(parameter, Parameter::Platform(_)));
-    app.images().filter(|_| !needs_task).map(str::to_owned).collect()
 }
