@@ -1,12 +1,12 @@
 //! Measures `mesita volume move` between two nodes on this machine, beside `tar` through a TCP pipe.
 //!
-//! Both end when the copy is on the disk, and take turns. The move also encrypts and verifies the data, and stops and starts
+//! Both begin with the same page cache, end when the copy is on the disk, and take turns. The move also encrypts and verifies the data, and stops and starts
 //! a service. `scripts/bench.sh` runs it. Compare the ratios, not the times. This is not a test.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -14,18 +14,31 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use mesita::base::rng::Rng;
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
-use support::process::KillOnDrop;
+use support::process::{KillOnDrop, signal};
 use support::{header, median, now, row};
 
 /// Copies of each kind.
 const ROUNDS: usize = 3;
-/// The number of files in a volume, and their size in KiB.
-const VOLUMES: [(usize, usize); 3] = [(4, 256 << 10), (16, 256 << 10), (50_000, 8)];
+/// The number of files in a volume, their size in KiB, and where they are when a copy begins.
+const VOLUMES: [(usize, usize, Cache); 4] = [
+    (4, 256 << 10, Cache::Warm),
+    (16, 256 << 10, Cache::Cold),
+    (50_000, 8, Cache::Warm),
+    (50_000, 8, Cache::Cold),
+];
+
+/// Whether the page cache has the files. Each copy sets that up, because some machines evict them within seconds.
+#[derive(Clone, Copy)]
+enum Cache {
+    Warm,
+    Cold,
+}
 
 struct Node {
     process: KillOnDrop,
@@ -65,6 +78,14 @@ impl Node {
     }
 }
 
+impl Drop for Node {
+    /// Lets the node end its tasks.
+    fn drop(&mut self) {
+        signal(&self.process.0, Signal::SIGTERM);
+        self.process.0.wait().unwrap();
+    }
+}
+
 fn mesita(home: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_mesita"));
     command.env("HOME", home).env("MESITA_LOG_LEVEL", "error").stdin(Stdio::null());
@@ -86,11 +107,23 @@ fn fill(volume: &Path, files: usize, kibibytes: usize) {
     }
 }
 
+/// Lets the disk come to rest, and brings the files of a volume into the page cache or out of it.
+fn prepare(volume: &Path, cache: Cache) {
+    sync(volume);
+    let paths = |folder: &Path| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    for path in paths(volume).flat_map(|folder| paths(&folder)) {
+        let mut file = fs::File::open(path).unwrap();
+        match cache {
+            Cache::Warm => drop(io::copy(&mut file, &mut io::sink()).unwrap()),
+            Cache::Cold => mesita_os::disk::drop_cache(&file).unwrap(),
+        }
+    }
+}
+
 /// Each `tar` has one end of the connection as its pipe, with no program in between.
 fn copy_with_tar(from: &Path, to: &Path) -> Duration {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     fs::create_dir(to).unwrap();
-    sync(from);
     let (start, near) = (now(), OwnedFd::from(TcpStream::connect(listener.local_addr().unwrap()).unwrap()));
     let far = OwnedFd::from(listener.accept().unwrap().0);
     let mut unpacking = Command::new("tar").args(["-x", "-B", "-C"]).arg(to).stdin(far).spawn().unwrap();
@@ -103,7 +136,7 @@ fn copy_with_tar(from: &Path, to: &Path) -> Duration {
 }
 
 /// The times of `tar` and of a move in a new cluster, and the peak memory of the larger node.
-fn measure(files: usize, kibibytes: usize) -> (Duration, Duration, f64) {
+fn measure(files: usize, kibibytes: usize, cache: Cache) -> (Duration, Duration, f64) {
     let folder = tempfile::tempdir().unwrap();
     let source = Node::start(folder.path(), "source", &["--bootstrap"]);
     let volume = json!({ "containerPath": "data", "persistent": { "size": 5_000 }, "mode": "RW" });
@@ -120,7 +153,9 @@ fn measure(files: usize, kibibytes: usize) -> (Duration, Duration, f64) {
     let data = source.data.join("agent-0/work/volumes/roles/marathon").join(&name);
     fill(&data, files, kibibytes);
 
+    prepare(&data, cache);
     let floor = copy_with_tar(&data, &folder.path().join("tar"));
+    prepare(&data, cache);
     let start = now();
     source.run(&["volume", "move", &name, "--to", "target"]);
     let ours = start.elapsed();
@@ -130,15 +165,20 @@ fn measure(files: usize, kibibytes: usize) -> (Duration, Duration, f64) {
 
 fn main() {
     header();
-    for (files, kibibytes) in VOLUMES {
-        let rounds: Vec<_> = (0..ROUNDS).map(|_| measure(files, kibibytes)).collect();
+    for (files, kibibytes, cache) in VOLUMES {
+        let rounds: Vec<_> = (0..ROUNDS).map(|_| measure(files, kibibytes, cache)).collect();
         let (floor, ours) = (
             median(rounds.iter().map(|one| one.0).collect()),
             median(rounds.iter().map(|one| one.1).collect()),
         );
+        rounds.iter().for_each(|(floor, ours, _)| eprintln!("tar {floor:.1?}, move {ours:.1?}"));
         let memory = rounds.iter().map(|one| one.2).fold(0.0, f64::max);
+        let place = match cache {
+            Cache::Warm => "the page cache",
+            Cache::Cold => "the disk",
+        };
         row(
-            &format!("move {} MiB in {files} files", files * kibibytes / 1024),
+            &format!("move {} MiB in {files} files from {place}", files * kibibytes / 1024),
             &format!("tar: {:.1} s", floor / 1e3),
             &format!("{:.1} s, at most {memory:.0} MiB of memory", ours / 1e3),
             &format!("{:.2}×", floor / ours),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use nix::sys::statvfs::statvfs;
 
-pub use super::system::files::{allocate, drop_cache};
+pub use super::system::files::{allocate, drop_cache, read_ahead};
 
 /// The size of a file system in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

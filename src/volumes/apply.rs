@@ -1,7 +1,7 @@
 //! Changes a directory as a sender or an archive says.
 //!
 //! Entries come in the order of a walk, and each must be in a directory that an earlier one has named. So no path leads through
-//! a link, whatever the sender says. Nobody else may write to the directory.
+//! a link, whatever the sender says. The caller must keep other writers out of the directory.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -18,6 +18,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 
 use crate::blocks::{PAGE_BYTES, block_length, is_zero};
 use crate::entry::{Entry, FileKind, attributes_of, below};
+use crate::write_back::WriteBack;
 use crate::{Result, failed};
 
 /// Space that a copy leaves free, or a twentieth of a smaller disk. The node and its tasks may need the same disk.
@@ -54,14 +55,28 @@ pub(crate) struct Applier {
     root: PathBuf,
     /// The directories from the root down. They get their metadata last, because their content changes it.
     directories: Vec<Entry>,
-    /// The file whose blocks come now, and whether it had no content before.
-    file: Option<(Entry, File, bool)>,
+    file: Option<OpenFile>,
     space: SpaceGuard,
+    write_back: WriteBack,
+}
+
+/// The regular file whose blocks come now.
+struct OpenFile {
+    entry: Entry,
+    file: File,
+    /// Whether it had no content before.
+    was_empty: bool,
 }
 
 impl Applier {
     pub(crate) fn new(root: &Path) -> Self {
-        Self { root: root.to_owned(), directories: Vec::new(), file: None, space: SpaceGuard::default() }
+        Self {
+            root: root.to_owned(),
+            directories: Vec::new(),
+            file: None,
+            space: SpaceGuard::default(),
+            write_back: WriteBack::new(root),
+        }
     }
 
     /// Creates a file, or prepares its change. One of another kind must have been removed.
@@ -88,18 +103,17 @@ impl Applier {
                 self.directories.push(entry);
             }
             FileKind::Regular => {
-                let (file, is_empty) =
-                    match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
+                // Most files keep this mode, which saves a call. No other user reaches the directory.
+                let mode = entry.mode & 0o777 | 0o600;
+                let (file, was_empty) =
+                    match OpenOptions::new().write(true).create_new(true).mode(mode).open(path) {
                         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-                            let is_empty = make_writable(path, false)?.len() == 0;
-                            (OpenOptions::new().write(true).open(path)?, is_empty)
+                            let was_empty = make_writable(path, false)?.len() == 0;
+                            (OpenOptions::new().write(true).open(path)?, was_empty)
                         }
                         created => (created?, true),
                     };
-                if entry.size > 0 || !is_empty {
-                    file.set_len(entry.size)?;
-                }
-                self.file = Some((entry, file, is_empty));
+                self.file = Some(OpenFile { entry, file, was_empty });
             }
             FileKind::HardLink => self.link(path, &entry.target)?,
             _ => create_special(path, &entry)?,
@@ -126,7 +140,8 @@ impl Applier {
     /// Writes a block of the last file.
     pub(crate) fn write(&mut self, offset: u64, data: &[u8]) -> Result<()> {
         self.space.take(&self.root, data.len())?;
-        let (entry, file, was_empty) = self.file.as_ref().ok_or_else(crate::error::unexpected)?;
+        self.write_back.count(data.len())?;
+        let OpenFile { entry, file, was_empty } = self.file.as_ref().ok_or_else(crate::error::unexpected)?;
         let written = if entry.is_sparse && *was_empty {
             let mut pages = (offset..)
                 .step_by(PAGE_BYTES)
@@ -141,7 +156,7 @@ impl Applier {
 
     /// Turns a block of the last file into zeros.
     pub(crate) fn clear(&mut self, offset: u64) -> Result<()> {
-        let (entry, file, _) = self.file.as_ref().ok_or_else(crate::error::unexpected)?;
+        let OpenFile { entry, file, .. } = self.file.as_ref().ok_or_else(crate::error::unexpected)?;
         let length = block_length(entry.size, offset);
         if entry.is_sparse && files::punch_hole(file, offset, length as u64).is_ok() {
             return Ok(());
@@ -154,11 +169,10 @@ impl Applier {
         remove_tree(&path).map_err(|error| failed("remove", &path, error))
     }
 
-    /// Completes the open entries, and waits for the disk.
-    pub(crate) fn finish(&mut self) -> Result<()> {
+    /// Completes the open entries, and begins the last sync.
+    pub(crate) fn finish(mut self) -> Result<WriteBack> {
         self.leave(None)?;
-        let synced = File::open(&self.root).and_then(|root| files::sync_file_system(&root));
-        synced.map_err(|error| failed("write", &self.root, error))
+        self.write_back.begin().map(|()| self.write_back)
     }
 
     /// Completes the entries that a path is not in, and checks that its parent is open.
@@ -175,7 +189,7 @@ impl Applier {
     }
 
     fn leave(&mut self, until: Option<&[u8]>) -> Result<()> {
-        if let Some((entry, file, _)) = self.file.take() {
+        if let Some(OpenFile { entry, file, .. }) = self.file.take() {
             set_metadata(&file, &entry)
                 .map_err(|error| failed("set up", &below(&self.root, &entry.path), error))?;
         }
@@ -204,9 +218,12 @@ fn make_writable(path: &Path, is_directory: bool) -> io::Result<fs::Metadata> {
     Ok(status)
 }
 
-/// The owner comes first, because a new one clears setuid and capabilities.
+/// The size and the owner come first, because their changes clear setuid and capabilities.
 fn set_metadata(file: &File, entry: &Entry) -> io::Result<()> {
-    let status = file.metadata()?;
+    let mut status = file.metadata()?;
+    if status.is_file() && status.len() != entry.size {
+        status = file.set_len(entry.size).and_then(|()| file.metadata())?;
+    }
     let has_new_owner = (status.uid(), status.gid()) != (entry.uid, entry.gid);
     if has_new_owner {
         fchown(file, Some(entry.uid), Some(entry.gid))?;
@@ -222,7 +239,8 @@ fn set_metadata(file: &File, entry: &Entry) -> io::Result<()> {
             io::Error::new(error.kind(), format!("the extended attribute {name}: {error}"))
         })?;
     }
-    if has_new_owner || status.mode() & 0o7777 != entry.mode || present != entry.attributes {
+    let has_lost_bits = has_new_owner && entry.mode & 0o6000 != 0;
+    if has_lost_bits || status.mode() & 0o7777 != entry.mode || present != entry.attributes {
         file.set_permissions(Permissions::from_mode(entry.mode))?;
     }
     if (status.mtime(), status.mtime_nsec()) != (entry.modified_seconds, entry.modified_nanos) {

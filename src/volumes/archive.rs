@@ -19,8 +19,9 @@ use tar::{EntryType, Header};
 use crate::apply::Applier;
 use crate::blocks::{BLOCK_BYTES, block_length};
 use crate::entry::{Attribute, Entry, FileKind, below};
-use crate::walk::{Found, Walk};
-use crate::{Meter, Result, failed, measure};
+use crate::read_ahead::ReadAhead;
+use crate::walk::WalkedFile;
+use crate::{ProgressMeter, Result, failed, measure};
 
 const MANIFEST: &str = "mesita-backup.json";
 /// The version of this format.
@@ -54,17 +55,17 @@ pub struct Manifest {
 }
 
 /// Counts and digests the bytes that pass.
-struct Digesting<'a, T> {
+struct DigestedStream<'a, T> {
     inner: T,
     digest: Context,
     bytes: u64,
-    meter: &'a Meter,
+    meter: &'a ProgressMeter,
     /// Why `inner` has failed. That says nothing about the archive.
     failure: Option<TransferError>,
 }
 
-impl<'a, T> Digesting<'a, T> {
-    fn new(inner: T, meter: &'a Meter) -> Self {
+impl<'a, T> DigestedStream<'a, T> {
+    fn new(inner: T, meter: &'a ProgressMeter) -> Self {
         Self { inner, digest: Context::new(&SHA256), bytes: 0, meter, failure: None }
     }
 
@@ -83,7 +84,7 @@ impl<'a, T> Digesting<'a, T> {
     }
 }
 
-impl<W: Write> Write for Digesting<'_, W> {
+impl<W: Write> Write for DigestedStream<'_, W> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         let count = self.inner.write(data)?;
         self.count(&data[..count])
@@ -94,7 +95,7 @@ impl<W: Write> Write for Digesting<'_, W> {
     }
 }
 
-impl<R: Read> Read for Digesting<'_, R> {
+impl<R: Read> Read for DigestedStream<'_, R> {
     fn read(&mut self, data: &mut [u8]) -> io::Result<usize> {
         self.inner.read(data).and_then(|count| self.count(&data[..count])).map_err(|error| {
             io::Error::other(self.failure.insert(failed("read", Path::new("the backup"), error)).clone())
@@ -106,11 +107,12 @@ impl<R: Read> Read for Digesting<'_, R> {
 ///
 /// # Errors
 /// A file cannot be read, or `to` fails.
-pub fn write(volumes: &[(String, PathBuf)], to: &mut dyn Write, meter: &Meter) -> Result<DataSize> {
+pub fn write(volumes: &[(String, PathBuf)], to: &mut dyn Write, meter: &ProgressMeter) -> Result<DataSize> {
     let bytes = volumes.iter().map(|(_, root)| Ok(measure(root, meter)?.bytes)).sum::<Result<u64>>()?;
     meter.begin("writing the archive", bytes);
     let unwritten = |error| failed("write", Path::new("the backup"), error);
-    let mut builder = tar::Builder::new(Digesting::new(io::BufWriter::with_capacity(BLOCK_BYTES, to), meter));
+    let mut builder =
+        tar::Builder::new(DigestedStream::new(io::BufWriter::with_capacity(BLOCK_BYTES, to), meter));
     let manifest =
         Manifest { format: FORMAT, volumes: volumes.iter().map(|(name, _)| name.clone()).collect(), bytes };
     let text = serde_json::json!(manifest).to_string();
@@ -119,8 +121,8 @@ pub fn write(volumes: &[(String, PathBuf)], to: &mut dyn Write, meter: &Meter) -
     header.set_size(text.len() as u64);
     builder.append_data(&mut header, MANIFEST, text.as_bytes()).map_err(unwritten)?;
     for (name, root) in volumes {
-        let mut walk = Walk::new(root);
-        while let Some(found) = walk.next()? {
+        let mut walk = ReadAhead::new(root);
+        while let Some(found) = walk.next(|_| true)? {
             let path = below(root, &found.entry.path);
             append(&mut builder, Path::new(name), found).map_err(|error| failed("archive", &path, error))?;
         }
@@ -147,8 +149,8 @@ fn header_of(entry: &Entry) -> io::Result<Header> {
     Ok(header)
 }
 
-fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: Found) -> io::Result<()> {
-    let Found { entry, file, .. } = found;
+fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: WalkedFile) -> io::Result<()> {
+    let WalkedFile { entry, file, .. } = found;
     let mut extensions = vec![(
         "mtime".to_owned(),
         format!("{}.{:09}", entry.modified_seconds, entry.modified_nanos).into_bytes(),
@@ -186,8 +188,8 @@ fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: Found) -
 ///
 /// # Errors
 /// The archive is damaged or lacks a volume, `from` fails, or a file cannot be written.
-pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Meter) -> Result<Manifest> {
-    let mut source = Digesting::new(io::BufReader::with_capacity(BLOCK_BYTES, from), meter);
+pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMeter) -> Result<Manifest> {
+    let mut source = DigestedStream::new(io::BufReader::with_capacity(BLOCK_BYTES, from), meter);
     let checked = unpack(&mut source, volumes, meter).and_then(|manifest| {
         // The reader of tar stops after the first of the two empty blocks.
         source.read_exact(&mut [0; TAR_BLOCK_BYTES]).map_err(damaged)?;
@@ -204,7 +206,7 @@ fn damaged(problem: impl std::fmt::Display) -> TransferError {
     ))
 }
 
-fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Meter) -> Result<Manifest> {
+fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMeter) -> Result<Manifest> {
     let mut archive = tar::Archive::new(from);
     let mut members = archive.entries().map_err(damaged)?;
     let first =
@@ -236,7 +238,7 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Meter) -> 
             applier.write(offset, block)?;
         }
     }
-    appliers.iter_mut().try_for_each(|(_, applier)| applier.finish())?;
+    appliers.into_iter().try_for_each(|(_, applier)| applier.finish()?.wait())?;
     Ok(manifest)
 }
 

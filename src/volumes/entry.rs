@@ -60,7 +60,8 @@ pub(crate) struct Entry {
     /// Whether the file has holes. File systems differ in that, so no comparison looks at it.
     #[prost(bool, tag = "12")]
     pub(crate) is_sparse: bool,
-    /// The inode and the time of its last change, if the content cannot change without them. Only the sender uses this.
+    /// The inode and the time of its last change, if the content cannot change without them. In a listing of the
+    /// receiver, it only says that the file was read.
     #[prost(bytes = "vec", tag = "13")]
     pub(crate) stamp: Vec<u8>,
 }

@@ -1,4 +1,4 @@
-//! Turns errors of the system into sentences for the user.
+//! Turns errors of the system, and panics, into sentences for the user.
 
 use std::io;
 use std::path::Path;
@@ -21,6 +21,19 @@ pub fn failed(verb: &str, path: &Path, error: impl Into<io::Error>) -> TransferE
         _ => "",
     };
     TransferError::lasting(format!("cannot {verb} {}: {error}{remedy}", path.display()))
+}
+
+/// Runs blocking work on a thread. Only its meter can cancel it.
+///
+/// # Errors
+/// The work has failed or panicked.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(crashed)
+}
+
+/// The outcome of work that has panicked.
+pub(crate) fn crashed<T>(error: tokio::task::JoinError) -> Result<T> {
+    Err(TransferError::lasting(format!("the work on the files has crashed: {error}")))
 }
 
 /// The error for a record that does not belong where it is.

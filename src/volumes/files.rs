@@ -47,8 +47,12 @@ pub fn create<T>(path: &Path, produce: impl FnOnce(&mut dyn Write) -> Result<T>)
     let name = partial(path).file_name().unwrap_or_default().to_owned();
     let draft =
         tempfile::Builder::new().prefix(&name).rand_bytes(0).tempfile_in(directory).map_err(unwritten)?;
-    let outcome =
-        produce(&mut Guarded { file: draft.as_file(), path, directory, space: SpaceGuard::default() })?;
+    let outcome = produce(&mut SpaceCheckedFile {
+        file: draft.as_file(),
+        path,
+        directory,
+        space: SpaceGuard::default(),
+    })?;
     draft.as_file().sync_all().map_err(unwritten)?;
     draft.persist(path).map_err(|error| unwritten(error.error))?;
     sync_directory(directory).map_err(unwritten).map(|()| outcome)
@@ -89,14 +93,14 @@ fn partial(path: &Path) -> std::path::PathBuf {
     name.into()
 }
 
-struct Guarded<'a> {
+struct SpaceCheckedFile<'a> {
     file: &'a File,
     path: &'a Path,
     directory: &'a Path,
     space: SpaceGuard,
 }
 
-impl Write for Guarded<'_> {
+impl Write for SpaceCheckedFile<'_> {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         self.space.take(self.directory, data.len()).map_err(io::Error::other)?;
         self.file.write(data).map_err(|error| io::Error::other(failed("write", self.path, error)))

@@ -5,10 +5,11 @@
 //!
 //! 1. [`link::run`] turns a connection into a blocking [`link::Link`] on each side.
 //! 2. [`copy_live`] copies while the service runs. In each pass, the sender compares its sorted walk with a sorted listing of
-//!    the other side, and sends the differences. No file costs a round trip.
+//!    the other side, and sends the differences. No file costs a round trip. Then the other side reads what it has written, and the
+//!    sender compares that with what it has sent.
 //! 3. [`receive`] applies them to a directory beside the volume ([`Place`]).
-//! 4. After the service has stopped, [`copy_final`] reads only the files that have changed since, verifies the copy, and has
-//!    it put in the place of the volume.
+//! 4. After the service has stopped, [`copy_final`] makes one more pass, which opens only the files that have changed
+//!    since, and has the copy put in the place of the volume.
 //!
 //! A backup does the same on one machine, and [`archive::write`] turns that snapshot into a tar archive for [`files`] or [`s3`].
 //!
@@ -23,6 +24,7 @@ pub mod files;
 pub mod link;
 mod meter;
 mod place;
+mod read_ahead;
 mod receive;
 mod records;
 pub mod s3;
@@ -30,10 +32,11 @@ mod send;
 #[cfg(test)]
 mod tests;
 mod walk;
+mod write_back;
 
 pub use apply::remove_tree;
-pub use error::{Result, failed};
-pub use meter::Meter;
+pub use error::{Result, blocking, failed};
+pub use meter::ProgressMeter;
 pub use place::{Place, Staging};
 pub use receive::receive;
 pub use send::{SentFiles, copy_final, copy_live};

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use crate::Result;
+use crate::error::crashed;
 use crate::records::{RecordReader, RecordWriter, error_chunks, length_bytes};
 
 /// Chunks that wait in each direction. With their size, this bounds the memory of a link.
@@ -68,14 +69,12 @@ pub async fn run<T: Send + 'static>(
         }
         io::Result::Ok(())
     };
-    let stopped =
-        |error: tokio::task::JoinError| Err(TransferError::lasting(format!("the copy has crashed: {error}")));
     let written = tokio::select! {
         () = &mut reading => None,
         written = writing => Some(written),
     };
     if let Some(Ok(())) = written {
-        let outcome = (&mut working).await.unwrap_or_else(stopped);
+        let outcome = (&mut working).await.unwrap_or_else(crashed);
         let closing =
             async { tokio::join!(close(&mut to_peer, outcome.as_ref().err().cloned()), &mut reading) };
         // The outcome stands. If the other side misses the last chunk, it finds its connection broken.
@@ -90,7 +89,7 @@ pub async fn run<T: Send + 'static>(
     }
     drop(reading);
     drop((arrived, queued, from_peer, to_peer));
-    working.await.unwrap_or_else(stopped)
+    working.await.unwrap_or_else(crashed)
 }
 
 /// Passes chunks on until the connection ends. Returns why it has.

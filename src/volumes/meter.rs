@@ -10,7 +10,7 @@ use crate::Result;
 
 /// The progress of some work. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Meter(Arc<Counters>);
+pub struct ProgressMeter(Arc<Counters>);
 
 #[derive(Debug, Default)]
 struct Counters {
@@ -20,7 +20,7 @@ struct Counters {
     is_cancelled: AtomicBool,
 }
 
-impl Meter {
+impl ProgressMeter {
     /// Begins another activity. `total` is zero if it is not known.
     pub fn begin(&self, activity: &'static str, total: u64) {
         *self.0.activity.lock().unwrap_or_else(PoisonError::into_inner) = (activity, total);

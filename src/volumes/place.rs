@@ -5,12 +5,14 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use mesita_api::volume_orders::TransferError;
 use mesita_os::files::{private_directory, private_options, sync_directory, write_private};
 use serde::{Deserialize, Serialize};
 
+use crate::walk::InodeTime;
 use crate::{Result, failed, remove_tree};
 
 const STATE: &str = "state.json";
@@ -47,7 +49,8 @@ struct State {
 pub struct Staging {
     place: Place,
     state: State,
-    _lock: File,
+    /// Its time of change says when the copy was last read for a comparison.
+    lock: File,
 }
 
 impl Place {
@@ -128,7 +131,7 @@ impl Place {
             if replaced.exists() && !self.data.exists() {
                 fs::rename(replaced, &self.data)?;
             }
-            io::Result::Ok(Staging { place: self.clone(), state, _lock: lock })
+            io::Result::Ok(Staging { place: self.clone(), state, lock })
         };
         locking().map_err(|error| failed("use", &self.workspace, error))
     }
@@ -173,6 +176,18 @@ impl Staging {
         let incoming = self.incoming();
         fs::create_dir_all(&incoming).map_err(|error| failed("create", &incoming, error))?;
         Ok(incoming)
+    }
+
+    /// The files of the copy that have not changed since this time need no further comparison.
+    pub(crate) fn compared_at(&self) -> Result<InodeTime> {
+        let status = self.lock.metadata().map_err(|error| failed("use", &self.place.workspace, error))?;
+        Ok((status.ctime(), status.ctime_nsec()))
+    }
+
+    /// Sets [`Self::compared_at`] to now. The clock of the file system may differ from that of the machine, and be coarser.
+    pub(crate) fn note_comparison(&self) -> Result<()> {
+        let touched = self.lock.set_modified(std::time::UNIX_EPOCH);
+        touched.map_err(|error| failed("write to", &self.place.workspace, error))
     }
 
     /// Records that the copy is complete and on the disk.

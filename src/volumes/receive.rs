@@ -1,7 +1,6 @@
 //! The receiving side of a copy.
 
 use std::path::Path;
-use std::time::Duration;
 
 use mesita_api::volume_orders::TransferError;
 
@@ -10,12 +9,11 @@ use crate::blocks::{BLOCK_BYTES, Blocks, digest};
 use crate::entry::below;
 use crate::error::unexpected;
 use crate::link::Link;
+use crate::read_ahead::ReadAhead;
 use crate::records::{Record, RecordReader, RecordWriter};
-use crate::walk::{Walk, seconds_before_now};
-use crate::{Meter, Place, Result, failed};
-
-/// The times of files may lag behind the clock by this much.
-pub(crate) const TIME_MARGIN: Duration = Duration::from_secs(2);
+use crate::walk::InodeTime;
+use crate::write_back::WriteBack;
+use crate::{Place, ProgressMeter, Result, failed};
 
 /// Receives a copy for the order with this epoch, until the sender ends. Blocks.
 ///
@@ -29,38 +27,28 @@ pub fn receive(link: Link, place: &Place, epoch: u64, may_replace: bool) -> Resu
         return writer.send(&Record::Installed);
     }
     let root = staging.open(may_replace, false)?;
-    let began = seconds_before_now(TIME_MARGIN);
+    let mut write_back = WriteBack::new(&root);
     writer.send(&Record::Done)?;
     loop {
-        match reader.next()? {
-            Record::List(seed, true) => list(&root, seed, began, &mut writer, &Meter::default())?,
+        let request = reader.next()?;
+        // The disk still writes the last pass while this listing reads it.
+        if let Record::List(seed, true) = request {
+            list(&root, seed, staging.compared_at()?, &mut writer, &ProgressMeter::default())?;
+        }
+        write_back.wait()?;
+        match request {
+            Record::List(_, true) => {
+                staging.note_comparison()?;
+                writer.send(&Record::Done)?;
+            }
             Record::List(seed, false) => {
-                // The sender answers the beginning of the listing before it has its end.
-                let meter = Meter::default();
-                std::thread::scope(|scope| {
-                    let listing = scope.spawn(|| {
-                        let listed = list(&root, seed, i64::MIN, &mut writer, &meter);
-                        // The sender waits for the rest of the listing, and the pass for the sender.
-                        listed.inspect_err(|error| {
-                            if error.is_lasting {
-                                drop(writer.fail(error))
-                            }
-                        })
-                    });
-                    let applied = apply_pass(&mut reader, &root).inspect_err(|_| {
-                        meter.cancel();
-                        reader.close();
-                    });
-                    let listed = listing
-                        .join()
-                        .unwrap_or_else(|_| Err(TransferError::lasting("the listing has crashed")));
-                    listed.or_else(|error| if error.is_lasting { Err(error) } else { Ok(()) }).and(applied)
-                })?;
+                staging.note_comparison()?;
+                write_back = list_and_apply(&root, seed, &mut reader, &mut writer)?;
                 writer.send(&Record::Done)?;
             }
             first @ Record::Entry(_) => {
                 reader.put_back(first);
-                apply_pass(&mut reader, &root)?;
+                write_back = apply_pass(&mut reader, &root)?;
                 writer.send(&Record::Done)?;
             }
             Record::Install => {
@@ -68,13 +56,41 @@ pub fn receive(link: Link, place: &Place, epoch: u64, may_replace: bool) -> Resu
                 staging.install()?;
                 return writer.send(&Record::Done);
             }
-            Record::End => return Ok(()),
+            Record::End => return writer.send(&Record::Done),
             _ => return Err(unexpected()),
         }
     }
 }
 
-fn apply_pass(reader: &mut RecordReader, root: &Path) -> Result<()> {
+/// Lists all that an earlier attempt has left. The sender answers the beginning of the listing before it has its end.
+fn list_and_apply(
+    root: &Path,
+    seed: u64,
+    reader: &mut RecordReader,
+    writer: &mut RecordWriter,
+) -> Result<WriteBack> {
+    let meter = ProgressMeter::default();
+    std::thread::scope(|scope| {
+        let listing = scope.spawn(|| {
+            let listed = list(root, seed, (i64::MIN, 0), writer, &meter);
+            // The sender waits for the rest of the listing, and the pass for the sender.
+            listed.inspect_err(|error| {
+                if error.is_lasting {
+                    drop(writer.fail(error))
+                }
+            })
+        });
+        let applied = apply_pass(reader, root).inspect_err(|_| {
+            meter.cancel();
+            reader.close();
+        });
+        let listed =
+            listing.join().unwrap_or_else(|_| Err(TransferError::lasting("the listing has crashed")));
+        listed.or_else(|error| if error.is_lasting { Err(error) } else { Ok(()) }).and(applied)
+    })
+}
+
+fn apply_pass(reader: &mut RecordReader, root: &Path) -> Result<WriteBack> {
     let mut applier = Applier::new(root);
     loop {
         match reader.next()? {
@@ -88,15 +104,21 @@ fn apply_pass(reader: &mut RecordReader, root: &Path) -> Result<()> {
     }
 }
 
-/// Lists all entries, with the digests of the files that have changed since a time. Only these keep a stamp.
-fn list(root: &Path, seed: u64, changed_since: i64, writer: &mut RecordWriter, meter: &Meter) -> Result<()> {
-    let (mut walk, mut buffer) = (Walk::new(root), vec![0; BLOCK_BYTES]);
-    while let Some(mut found) = walk.next()? {
+/// Lists all entries. Of the regular files, only those that have changed since a time have a stamp, extended attributes and
+/// digests.
+fn list(
+    root: &Path,
+    seed: u64,
+    changed_since: InodeTime,
+    writer: &mut RecordWriter,
+    meter: &ProgressMeter,
+) -> Result<()> {
+    let (mut walk, mut buffer) = (ReadAhead::new(root), vec![0; BLOCK_BYTES]);
+    while let Some(mut found) = walk.next(|found| found.changed >= changed_since)? {
         meter.advance(0)?;
-        let file = found.file.filter(|_| found.changed_seconds >= changed_since);
-        found.entry.stamp = Vec::from_iter(file.is_some().then_some(1));
+        found.entry.stamp = Vec::from_iter(found.file.is_some().then_some(1));
         writer.entry(&found.entry)?;
-        let Some(file) = file else { continue };
+        let Some(file) = found.file else { continue };
         let (mut blocks, unreadable) = (Blocks::new(&file, &found.entry), |error| {
             failed("read", &below(root, &found.entry.path), error)
         });

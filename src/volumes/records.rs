@@ -20,7 +20,8 @@ const RECORD_HEADER_BYTES: usize = 5;
 
 #[derive(Debug)]
 pub(crate) enum Record {
-    /// Asks for a listing, whose digests have this seed. The flag limits digests to the files that this link has changed.
+    /// Asks for a listing, whose digests have this seed. The flag limits digests to the files that have changed since the
+    /// last listing, and asks for a [`Self::Done`] when the disk has them.
     List(u64, bool),
     /// A file in a listing, or one to create or to change. Its digests or blocks follow.
     Entry(Box<Entry>),
@@ -36,7 +37,7 @@ pub(crate) enum Record {
     End,
     /// Puts the copy in the place of the volume.
     Install,
-    /// The other side has done what was asked, and has it on its disk.
+    /// The other side has done what was asked.
     Done,
     /// The other side has already installed the copy of this attempt.
     Installed,
@@ -180,9 +181,10 @@ impl RecordReader {
     }
 
     /// Reads from its beginning what [`RecordWriter::to_file`] has written.
-    pub(crate) fn of_file(mut file: File, directory: &Path) -> Result<Self> {
+    pub(crate) fn of_file(file: &File, directory: &Path) -> Result<Self> {
         let directory = directory.to_owned();
-        file.rewind().map_err(|error| failed("read from", &directory, error))?;
+        let rewound = file.try_clone().and_then(|mut file| file.rewind().map(|()| file));
+        let mut file = rewound.map_err(|error| failed("read from", &directory, error))?;
         let mut read = move || {
             let mut header = [0; CHUNK_HEADER_BYTES];
             file.read_exact(&mut header)?;

@@ -34,7 +34,7 @@ const SIGNATURE_LIFETIME: Duration = Duration::from_secs(3_600);
 const MAX_ANSWER_BYTES: usize = 64 * 1024;
 
 /// An object in a bucket.
-pub struct Object {
+pub struct BucketObject {
     bucket: rusty_s3::Bucket,
     credentials: Credentials,
     key: String,
@@ -43,7 +43,7 @@ pub struct Object {
     runtime: Handle,
 }
 
-impl Object {
+impl BucketObject {
     /// The object with a name in a bucket. `login` is `ACCESS_KEY:SECRET_KEY`. Nothing is sent yet.
     ///
     /// # Errors
@@ -151,7 +151,7 @@ impl Object {
 }
 
 struct Upload<'a> {
-    object: &'a Object,
+    object: &'a BucketObject,
     id: &'a str,
     part: Vec<u8>,
     /// The ETags of the parts that the store has.
@@ -160,7 +160,7 @@ struct Upload<'a> {
 
 impl Upload<'_> {
     fn send_part(&mut self) -> Result<()> {
-        let Object { bucket, credentials, key, .. } = self.object;
+        let BucketObject { bucket, credentials, key, .. } = self.object;
         let number = u16::try_from(self.tags.len() + 1).unwrap_or(u16::MAX);
         let url = bucket.upload_part(Some(credentials), key, number, self.id).sign(SIGNATURE_LIFETIME);
         let response =
@@ -173,7 +173,7 @@ impl Upload<'_> {
 
     fn complete(&mut self) -> Result<()> {
         self.send_part()?;
-        let Object { bucket, credentials, key, .. } = self.object;
+        let BucketObject { bucket, credentials, key, .. } = self.object;
         let action = bucket.complete_multipart_upload(
             Some(credentials),
             key,
@@ -203,7 +203,7 @@ impl Write for Upload<'_> {
 }
 
 struct Download<'a> {
-    object: &'a Object,
+    object: &'a BucketObject,
     body: Incoming,
     rest: Bytes,
 }

@@ -6,22 +6,25 @@
 use std::cmp::Ordering;
 use std::fs::File;
 use std::path::Path;
+use std::time::Duration;
 
 use mesita_api::volume_orders::{DataSize, TransferError};
 use mesita_os::files::{sync_file_system, times_follow_mapped_writes};
 
-use crate::blocks::{Blocks, digest};
+use crate::blocks::{Blocks, block_length, digest};
 use crate::entry::{Entry, FileKind, below, is_below, walk_order};
 use crate::error::unexpected;
 use crate::link::Link;
-use crate::receive::TIME_MARGIN;
+use crate::read_ahead::ReadAhead;
 use crate::records::{Record, RecordReader, RecordWriter};
-use crate::walk::{Found, Walk, seconds_before_now};
-use crate::{Meter, Result, failed, measure};
+use crate::walk::{Walk, WalkedFile, seconds_before_now};
+use crate::{ProgressMeter, Result, failed, measure};
 
 /// A pass that has sent less than this leaves little for the time in which the service is down.
 const SMALL_PASS_BYTES: u64 = 16 << 20;
-/// Most further passes after the verification. A service may write faster than the link carries.
+/// The times of files may lag behind the clock by this much.
+pub(crate) const TIME_MARGIN: Duration = Duration::from_secs(2);
+/// Most passes after the first one. A service may write faster than the link carries.
 const MAX_CATCH_UP_PASSES: usize = 3;
 
 /// What the other side has after a pass.
@@ -42,45 +45,52 @@ impl SentFiles {
     }
 }
 
-/// Copies a directory that may change meanwhile. Then both sides read all data again and compare it, which also brings over
-/// what has changed. `spool` is a directory for temporary files. Blocks.
+/// Copies a directory that may change meanwhile, and then what has changed, until that is little. `spool` is a directory for
+/// temporary files. Blocks.
 ///
 /// Returns `None` if the other side has already installed the copy of this attempt.
 ///
 /// # Errors
-/// A file cannot be read, the other side has failed, or the link broke.
-pub fn copy_live(mut link: Link, root: &Path, spool: &Path, meter: &Meter) -> Result<Option<SentFiles>> {
+/// A file cannot be read, the copy differs from what was sent, the other side has failed, or the link broke.
+pub fn copy_live(
+    mut link: Link,
+    root: &Path,
+    spool: &Path,
+    meter: &ProgressMeter,
+) -> Result<Option<SentFiles>> {
     if !is_wanted(&mut link)? {
         return Ok(None);
     }
     let sender = Sender { root, spool, meter, seed: rand::random() };
-    let total = measure(root, meter)?.bytes;
-    meter.begin("copying", total);
-    sender.pass(&mut link, None, i64::MIN)?;
-    meter.begin("verifying", total);
+    meter.begin("copying", measure(root, meter)?.bytes);
     let mut sent = sender.pass(&mut link, None, sender.settled_before()?)?;
+    sender.verify(&mut link, &sent, "verifying")?;
     for _ in 0..MAX_CATCH_UP_PASSES {
+        meter.begin("copying changes", sent.size.bytes);
+        sent = sender.pass(&mut link, Some(sent), sender.settled_before()?)?;
+        // A pass without content leaves little to read, so the last verification covers it.
+        if sent.sent_bytes > 0 {
+            sender.verify(&mut link, &sent, "verifying changes")?;
+        }
         if sent.sent_bytes < SMALL_PASS_BYTES {
             break;
         }
-        meter.begin("copying changes", sent.size.bytes);
-        sent = sender.pass(&mut link, Some(sent), sender.settled_before()?)?;
     }
     link.writer.send(&Record::End)?;
-    Ok(Some(sent))
+    link.reader.expect_done().map(|()| Some(sent))
 }
 
 /// Copies the rest of a directory that no longer changes, verifies the copy, and has it installed. Without `earlier`, both
 /// sides read all data. Blocks.
 ///
 /// # Errors
-/// As for [`copy_live`], or the copy differs.
+/// As for [`copy_live`].
 pub fn copy_final(
     mut link: Link,
     root: &Path,
     spool: &Path,
     earlier: Option<SentFiles>,
-    meter: &Meter,
+    meter: &ProgressMeter,
 ) -> Result<DataSize> {
     if !is_wanted(&mut link)? {
         return measure(root, meter);
@@ -89,11 +99,9 @@ pub fn copy_final(
         Sender { root, spool, meter, seed: earlier.as_ref().map_or_else(rand::random, |sent| sent.seed) };
     meter.begin("copying the rest", earlier.as_ref().map_or(0, |sent| sent.size.bytes));
     let sent = sender.pass(&mut link, earlier, i64::MIN)?;
-    let size = sent.size;
-    meter.begin("verifying the rest", size.bytes);
-    sender.verify(&mut link, sent)?;
+    sender.verify(&mut link, &sent, "verifying the rest")?;
     link.writer.send(&Record::Install)?;
-    link.reader.expect_done().map(|()| size)
+    link.reader.expect_done().map(|()| sent.size)
 }
 
 fn is_wanted(link: &mut Link) -> Result<bool> {
@@ -107,20 +115,19 @@ fn is_wanted(link: &mut Link) -> Result<bool> {
 struct Sender<'a> {
     root: &'a Path,
     spool: &'a Path,
-    meter: &'a Meter,
+    meter: &'a ProgressMeter,
     seed: u64,
 }
 
 /// One comparison of the directory with what the other side has.
-struct Pass<'a> {
+struct CopyPass<'a> {
     sender: &'a Sender<'a>,
     /// The listing of the other side, and its first entry that is not handled yet.
     theirs: &'a mut RecordReader,
     next: Option<Box<Entry>>,
-    /// Whether the listing is that of an earlier pass, whose stamps are from this machine.
-    has_stamps: bool,
     changes: &'a mut RecordWriter,
     listing: RecordWriter,
+    size: DataSize,
     sent_bytes: u64,
 }
 
@@ -136,9 +143,10 @@ impl Sender<'_> {
 
     /// Makes the other side equal to this one. Files that have changed last before `settled_before` get stamps.
     fn pass(&self, link: &mut Link, earlier: Option<SentFiles>, settled_before: i64) -> Result<SentFiles> {
-        let mut recorded = earlier.map(|sent| RecordReader::of_file(sent.listing, self.spool)).transpose()?;
-        let has_stamps = recorded.is_some();
-        if !has_stamps {
+        let mut recorded =
+            earlier.map(|sent| RecordReader::of_file(&sent.listing, self.spool)).transpose()?;
+        let is_first = recorded.is_none();
+        if is_first {
             link.writer.send(&Record::List(self.seed, false))?;
         }
         let file =
@@ -146,32 +154,44 @@ impl Sender<'_> {
         let (theirs, listing) =
             (recorded.as_mut().unwrap_or(&mut link.reader), RecordWriter::to_file(&file, self.spool)?);
         let next = theirs.next_entry()?;
-        let mut pass = Pass {
+        let mut pass = CopyPass {
             sender: self,
             theirs,
             next,
-            has_stamps,
             changes: &mut link.writer,
             listing,
+            size: DataSize::default(),
             sent_bytes: 0,
         };
-        let (mut walk, mut size) = (Walk::new(self.root), DataSize::default());
-        while let Some(found) = walk.next()? {
-            (size.files, size.bytes) = (size.files + 1, size.bytes + found.bytes);
-            pass.handle(found, settled_before)?;
+        if is_first {
+            let mut walk = ReadAhead::new(self.root);
+            while let Some(found) = walk.next(|_| true)? {
+                pass.remove_before(Some(&found.entry.path))?;
+                pass.handle(found, settled_before)?;
+            }
+        } else {
+            let mut walk = Walk::new(self.root);
+            while let Some(path) = walk.next_path() {
+                pass.remove_before(Some(&path))?;
+                if let Some(found) = walk.describe(path, &|found| !pass.is_untouched(&found.entry))? {
+                    pass.handle(found, settled_before)?;
+                }
+            }
         }
         pass.remove_before(None)?;
         pass.listing.send(&Record::End)?;
         pass.changes.send(&Record::End)?;
-        let sent_bytes = pass.sent_bytes;
+        let CopyPass { size, sent_bytes, .. } = pass;
         link.reader.expect_done()?;
         Ok(SentFiles { listing: file, seed: self.seed, size, sent_bytes })
     }
 
-    /// Compares all entries of the other side with what was sent, and the content of the files that this link has changed.
-    fn verify(&self, link: &mut Link, sent: SentFiles) -> Result<()> {
+    /// Compares the other side with what a pass has sent: all entries, and the content of the files that it has changed.
+    /// Returns when the disk there has them.
+    fn verify(&self, link: &mut Link, sent: &SentFiles, activity: &'static str) -> Result<()> {
+        self.meter.begin(activity, sent.size.bytes);
         link.writer.send(&Record::List(self.seed, true))?;
-        let (mut own, theirs) = (RecordReader::of_file(sent.listing, self.spool)?, &mut link.reader);
+        let (mut own, theirs) = (RecordReader::of_file(&sent.listing, self.spool)?, &mut link.reader);
         let differs = |entry: &Entry| {
             TransferError::passing(format!(
                 "the copy of {} differs from it",
@@ -179,30 +199,47 @@ impl Sender<'_> {
             ))
         };
         loop {
-            let (entry, copy) = match (own.next_entry()?, theirs.next_entry()?) {
-                (None, None) => return Ok(()),
-                (Some(entry), Some(copy)) if entry.matches(&copy) => (entry, copy),
-                (Some(entry), _) | (None, Some(entry)) => return Err(differs(&entry)),
+            let (mut entry, copy) = match (own.next_entry()?, theirs.next_entry()?) {
+                (None, None) => return theirs.expect_done(),
+                (Some(entry), Some(copy)) => (entry, copy),
+                (Some(entry), None) | (None, Some(entry)) => return Err(differs(&entry)),
             };
-            if copy.stamp.is_empty() {
+            let was_compared = copy.kind() == FileKind::Regular && copy.stamp.is_empty();
+            if was_compared {
+                entry.attributes.clear();
+            }
+            if !entry.matches(&copy) {
+                return Err(differs(&entry));
+            }
+            if was_compared {
                 self.meter.advance(entry.size)?;
                 continue;
             }
-            while let digests @ ((Some(_), _) | (_, Some(_))) = (own.next_digest()?, theirs.next_digest()?) {
-                self.meter.advance(crate::blocks::BLOCK_BYTES as u64)?;
-                if digests.0 != digests.1 {
-                    return Err(differs(&entry));
+            loop {
+                match (own.next_digest()?, theirs.next_digest()?) {
+                    (None, None) => break,
+                    (Some(block), Some(copied)) if block == copied => {
+                        self.meter.advance(block_length(entry.size, block.0) as u64)?
+                    }
+                    _ => return Err(differs(&entry)),
                 }
             }
         }
     }
 }
 
-impl Pass<'_> {
-    fn handle(&mut self, found: Found, settled_before: i64) -> Result<()> {
-        let Found { mut entry, file, changed_seconds, bytes } = found;
+impl CopyPass<'_> {
+    /// Whether the status of a regular file shows that an earlier pass has sent it as it is.
+    fn is_untouched(&self, entry: &Entry) -> bool {
+        self.next
+            .as_ref()
+            .is_some_and(|copy| **copy == Entry { attributes: copy.attributes.clone(), ..entry.clone() })
+    }
+
+    fn handle(&mut self, found: WalkedFile, settled_before: i64) -> Result<()> {
+        let WalkedFile { mut entry, file, changed, bytes } = found;
+        (self.size.files, self.size.bytes) = (self.size.files + 1, self.size.bytes + bytes);
         self.sender.meter.advance(0)?;
-        self.remove_before(Some(&entry.path))?;
         if self.next.as_ref().is_some_and(|copy| copy.path == entry.path && !copy.can_become(&entry)) {
             self.remove_next()?;
         }
@@ -210,14 +247,13 @@ impl Pass<'_> {
         let is_equal = copy
             .as_ref()
             .is_some_and(|copy| copy.matches(&entry) && copy.modified_nanos == entry.modified_nanos);
-        let is_untouched =
-            is_equal && self.has_stamps && copy.as_ref().is_some_and(|copy| copy.stamp == entry.stamp);
-        if changed_seconds >= settled_before {
+        if changed.0 >= settled_before {
             entry.stamp.clear();
         }
-        self.listing.entry(&entry)?;
+        let untouched = copy.as_ref().filter(|_| file.is_none() && entry.kind() == FileKind::Regular);
+        self.listing.entry(untouched.map_or(&entry, |copy| copy))?;
         match file {
-            Some(_) if is_untouched => {
+            None if untouched.is_some() => {
                 while let Some((offset, digest)) = self.theirs.next_digest()? {
                     self.listing.write(&Record::Digest(offset, digest))?;
                 }

@@ -7,13 +7,16 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, lch
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use mesita_api::interfaces::volumes::Connection;
 use mesita_api::volume_orders::{DataSize, TransferError};
 use mesita_base::rng::Rng;
 use rustix::fs::XattrFlags;
 
 use crate::apply::Applier;
 use crate::entry::{Entry, FileKind};
-use crate::{Meter, Place, Result, SentFiles, archive, copy_final, copy_live, link, receive, remove_tree};
+use crate::{
+    Place, ProgressMeter, Result, SentFiles, archive, copy_final, copy_live, link, receive, remove_tree,
+};
 
 struct Machines {
     folder: tempfile::TempDir,
@@ -31,28 +34,36 @@ impl Machines {
         Self { folder, source, target }
     }
 
-    async fn send<T: Send + 'static>(
+    async fn send_over<T: Send + 'static>(
         &self,
+        (near, far): (Connection, Connection),
         epoch: u64,
         work: impl FnOnce(link::Link, &Path, &Path) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let ((near, far), target) = (link::pipe(), self.target.clone());
+        let target = self.target.clone();
         let (source, spool) = (self.source.clone(), self.folder.path().to_owned());
         let sending = link::run(near, move |link| work(link, &source, &spool));
         tokio::join!(sending, link::run(far, move |link| receive(link, &target, epoch, epoch > 1))).0
     }
 
     async fn live(&self, epoch: u64) -> Result<Option<SentFiles>> {
-        self.send(epoch, |link, root, spool| copy_live(link, root, spool, &Meter::default())).await
+        self.send_over(link::pipe(), epoch, live_copy).await
     }
 
     async fn last(&self, epoch: u64, sent: Option<SentFiles>) -> Result<DataSize> {
-        self.send(epoch, |link, root, spool| copy_final(link, root, spool, sent, &Meter::default())).await
+        self.send_over(link::pipe(), epoch, |link, root, spool| {
+            copy_final(link, root, spool, sent, &ProgressMeter::default())
+        })
+        .await
     }
 
     fn archive(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let size = archive::write(&[("data".to_owned(), self.source.clone())], &mut bytes, &Meter::default());
+        let size = archive::write(
+            &[("data".to_owned(), self.source.clone())],
+            &mut bytes,
+            &ProgressMeter::default(),
+        );
         assert_eq!(size.expect("written").bytes, bytes.len() as u64);
         bytes
     }
@@ -60,8 +71,12 @@ impl Machines {
     fn unpack(&self, mut bytes: &[u8], name: &str) -> Result<PathBuf> {
         let root = self.folder.path().join("unpacked");
         remove_tree(&root).and_then(|()| fs::create_dir(&root)).expect("made");
-        archive::read(&mut bytes, &[(name.to_owned(), root.clone())], &Meter::default()).map(|_| root)
+        archive::read(&mut bytes, &[(name.to_owned(), root.clone())], &ProgressMeter::default()).map(|_| root)
     }
+}
+
+fn live_copy(link: link::Link, root: &Path, spool: &Path) -> Result<Option<SentFiles>> {
+    copy_live(link, root, spool, &ProgressMeter::default())
 }
 
 /// Everything about the files below a directory that a copy must keep.
@@ -170,7 +185,8 @@ fn any_damage_of_an_archive_is_found() {
     });
     let cut = (0..bytes.len()).step_by(128).map(|length| bytes[..length].to_vec());
     for damaged in changed.chain(cut).chain([[&bytes[..], b"\0"].concat()]) {
-        let error = archive::read(&mut damaged.as_slice(), &[], &Meter::default()).expect_err("refused");
+        let error =
+            archive::read(&mut damaged.as_slice(), &[], &ProgressMeter::default()).expect_err("refused");
         assert!(error.is_lasting && error.reason.contains("the backup"), "{error}");
     }
 }
@@ -224,21 +240,86 @@ async fn changes_between_the_passes_arrive() {
 }
 
 #[tokio::test]
-async fn a_change_that_keeps_size_and_time_arrives() {
+async fn a_service_that_keeps_changing_its_files_does_not_break_the_copy() {
+    for seed in 0..8 {
+        let machines = Machines::new();
+        let (root, (running, has_ended)) = (machines.source.clone(), std::sync::mpsc::channel::<()>());
+        let service = std::thread::spawn(move || {
+            let mut rng = Rng::new(seed);
+            while has_ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+                change_randomly(&root, &mut rng);
+            }
+        });
+        let mut sent = None;
+        for _ in 0..3 {
+            sent = machines.live(1).await.expect("copied");
+        }
+        drop(running);
+        service.join().expect("it ends");
+        machines.last(1, sent).await.expect("copied");
+        assert_eq!(describe(&machines.target.data), describe(&machines.source), "seed {seed}");
+    }
+}
+
+#[tokio::test]
+async fn the_last_pass_finds_each_change_of_a_settled_file_and_reads_no_other() {
     let machines = Machines::new();
-    let path = machines.source.join("file");
-    fs::write(&path, "before")
-        .and_then(|()| fs::write(machines.source.join("same"), "same"))
-        .expect("written");
-    let status = fs::metadata(&path).expect("there");
+    let path = |name: &str| machines.source.join(name);
+    fill_with_everything(&machines.source);
+    for name in ["content", "attribute", "link", "same"] {
+        fs::write(path(name), "before").expect("written");
+    }
+    let status = fs::metadata(path("content")).expect("there");
     // Only files that have not changed for a while can be skipped.
-    while crate::walk::seconds_before_now(crate::receive::TIME_MARGIN) <= status.ctime() + 1 {
+    while crate::walk::seconds_before_now(crate::send::TIME_MARGIN) <= status.ctime() + 1 {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let sent = machines.live(1).await.expect("copied");
-    let file = File::options().write(true).open(&path).expect("opened");
+    let file = File::options().write(true).open(path("content")).expect("opened");
     file.write_all_at(b"after!", 0).and_then(|()| file.set_modified(status.modified()?)).expect("written");
+    rustix::fs::setxattr(path("attribute"), "user.plain", b"new", XattrFlags::empty()).expect("set");
+    fs::hard_link(path("link"), path("earlier link")).expect("linked");
+    #[cfg(target_os = "linux")]
+    let opened = {
+        use rustix::fs::inotify::{CreateFlags, WatchFlags, add_watch, init};
+        let events = init(CreateFlags::NONBLOCK).expect("inotify");
+        for file in [path("same"), path("a.b")] {
+            add_watch(&events, file, WatchFlags::OPEN).expect("watched");
+        }
+        File::from(events)
+    };
     machines.last(1, sent).await.expect("copied");
+    #[cfg(target_os = "linux")]
+    std::io::Read::read(&mut &opened, &mut [0; 256]).expect_err("an unchanged file was opened");
+    assert_has_everything(&machines.source, &machines.target.data);
+}
+
+#[tokio::test]
+async fn a_block_that_is_damaged_on_its_way_is_found_while_the_service_runs() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let machines = Machines::new();
+    fs::write(machines.source.join("file"), [b'#'; 1_000]).expect("written");
+    let ((near, before), (after, far)) = (link::pipe(), link::pipe());
+    let ((mut sent, mut answers), (mut answered, mut passed_on)) =
+        (tokio::io::split(before), tokio::io::split(after));
+    let damage = async move {
+        let mut buffer = vec![0; 64 * 1024];
+        while let Ok(length @ 1..) = sent.read(&mut buffer).await {
+            if let Some(at) = buffer[..length].windows(100).position(|bytes| bytes == [b'#'; 100]) {
+                buffer[at + 50] = b'?';
+            }
+            passed_on.write_all(&buffer[..length]).await?;
+        }
+        passed_on.shutdown().await
+    };
+    tokio::spawn(damage);
+    tokio::spawn(
+        async move { tokio::io::copy(&mut answered, &mut answers).await.and(answers.shutdown().await) },
+    );
+    let error = machines.send_over((near, far), 1, live_copy).await.expect_err("found");
+    assert!(error.reason.contains("differs") && !error.is_lasting, "{error}");
+    machines.last(1, machines.live(1).await.expect("mended")).await.expect("copied");
     assert_eq!(describe(&machines.target.data), describe(&machines.source));
 }
 

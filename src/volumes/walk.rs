@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{io, vec};
@@ -13,22 +12,25 @@ use std::{io, vec};
 use mesita_api::volume_orders::DataSize;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, openat, readlinkat, statat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat, fstat, openat, readlinkat, statat};
 use rustix::io::Errno;
 
 use crate::entry::{Entry, FileKind, attributes_of, below};
-use crate::{Meter, Result, failed};
+use crate::{ProgressMeter, Result, failed};
 
 /// A file that has changed within this time is likely to change again before a service stops.
 const ACTIVE_PERIOD: Duration = Duration::from_secs(60);
 
+/// A time of the file system's clock, in seconds since 1970 and nanoseconds.
+pub(crate) type InodeTime = (i64, i64);
+
 /// An entry, with what only this machine knows of it.
-pub(crate) struct Found {
+pub(crate) struct WalkedFile {
     pub(crate) entry: Entry,
-    /// Of a regular file.
+    /// Of a regular file that the caller wanted to have opened. Without it, the entry lacks the extended attributes.
     pub(crate) file: Option<File>,
-    /// When the inode last changed, in seconds since 1970.
-    pub(crate) changed_seconds: i64,
+    /// When the inode last changed.
+    pub(crate) changed: InodeTime,
     /// Bytes that the content takes, without holes.
     pub(crate) bytes: u64,
 }
@@ -47,108 +49,163 @@ impl Walk {
         Self { root: root.to_owned(), has_begun: false, open: Vec::new(), linked: BTreeMap::new() }
     }
 
-    /// The next entry. The root is the first one.
-    pub(crate) fn next(&mut self) -> Result<Option<Found>> {
-        if !std::mem::replace(&mut self.has_begun, true) {
-            let root = File::open(&self.root).and_then(|root| self.of_open(root, Vec::new()));
-            return root.map_err(|error| failed("read", &self.root, error));
-        }
-        while let Some((_, parent, names)) = self.open.last_mut() {
-            let Some(name) = names.next() else {
-                self.open.pop();
-                continue;
-            };
-            let path =
-                if parent.is_empty() { name.clone() } else { [parent.as_slice(), b"/", &name].concat() };
-            match self.look_at(&name, path.clone()) {
-                Ok(None) => {}
-                // The service has just removed or replaced it.
-                Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::LOOP)) => {}
-                found => return found.map_err(|error| failed("read", &below(&self.root, &path), error)),
+    /// The next entry. The root is the first one. `opens` says whether the caller needs more of a regular file than its status.
+    pub(crate) fn next(&mut self, opens: impl Fn(&WalkedFile) -> bool) -> Result<Option<WalkedFile>> {
+        while let Some(path) = self.next_path() {
+            if let Some(found) = self.describe(path, &opens)? {
+                return Ok(Some(found));
             }
         }
         Ok(None)
     }
 
-    fn look_at(&mut self, name: &[u8], path: Vec<u8>) -> io::Result<Option<Found>> {
+    /// The first half of [`Self::next`].
+    pub(crate) fn next_path(&mut self) -> Option<Vec<u8>> {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            return Some(Vec::new());
+        }
+        loop {
+            let (_, parent, names) = self.open.last_mut()?;
+            match names.next() {
+                Some(name) if parent.is_empty() => return Some(name),
+                Some(name) => return Some([parent.as_slice(), b"/", &name].concat()),
+                None => self.open.pop(),
+            };
+        }
+    }
+
+    /// The second half of [`Self::next`]. Returns `None` for a socket, and for a file that has vanished.
+    pub(crate) fn describe(
+        &mut self,
+        path: Vec<u8>,
+        opens: &dyn Fn(&WalkedFile) -> bool,
+    ) -> Result<Option<WalkedFile>> {
+        if path.is_empty() {
+            let root = File::open(&self.root).and_then(|root| self.describe_open(root, path));
+            return root.map_err(|error| failed("read", &self.root, error));
+        }
+        match self.describe_child(&path, opens) {
+            // The service has just removed it, or replaced it by a link or a socket.
+            Err(error)
+                if matches!(Errno::from_io_error(&error), Some(Errno::NOENT | Errno::LOOP | Errno::NXIO)) =>
+            {
+                Ok(None)
+            }
+            found => found.map_err(|error| failed("read", &below(&self.root, &path), error)),
+        }
+    }
+
+    fn describe_child(
+        &mut self,
+        path: &[u8],
+        opens: &dyn Fn(&WalkedFile) -> bool,
+    ) -> io::Result<Option<WalkedFile>> {
         let Some((parent, ..)) = self.open.last() else { return Ok(None) };
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or(path);
         let status = statat(parent, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let mut entry = Entry { path, ..of_status(&status) };
-        match FileType::from_raw_mode(status.st_mode) {
-            FileType::Directory | FileType::RegularFile => {
+        let Some(mut found) = WalkedFile::of_status(path.to_vec(), &status) else { return Ok(None) };
+        match found.entry.kind() {
+            FileKind::Regular
+                if self.linked.contains_key(&inode(&status)) && status.st_nlink > 1 || !opens(&found) =>
+            {
+                return Ok(Some(self.file_or_link(found, &status)));
+            }
+            FileKind::Directory | FileKind::Regular => {
                 let flags =
                     OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
                 let file = File::from(openat(parent, name, flags, Mode::empty())?);
-                return self.of_open(file, entry.path);
+                return self.describe_open(file, found.entry.path);
             }
-            FileType::Symlink => {
-                (entry.mode, entry.target) = (0o777, readlinkat(parent, name, Vec::new())?.into_bytes());
-                entry.set_kind(FileKind::Symlink);
-            }
-            FileType::Fifo => entry.set_kind(FileKind::Fifo),
-            FileType::CharacterDevice => entry.set_kind(FileKind::CharacterDevice),
-            FileType::BlockDevice => entry.set_kind(FileKind::BlockDevice),
-            FileType::Socket | FileType::Unknown => return Ok(None),
+            FileKind::Symlink => match readlinkat(parent, name, Vec::new()) {
+                // The service has just replaced it by another kind of file.
+                Err(Errno::INVAL) => return Ok(None),
+                target => (found.entry.mode, found.entry.target) = (0o777, target?.into_bytes()),
+            },
+            _ => {}
         }
-        Ok(Some(Found { entry, file: None, changed_seconds: 0, bytes: 0 }))
+        Ok(Some(found))
     }
 
-    /// Describes a directory or a regular file.
-    fn of_open(&mut self, file: File, path: Vec<u8>) -> io::Result<Option<Found>> {
-        let status = file.metadata()?;
-        let entry = Entry {
-            path,
-            mode: status.mode() & 0o7777,
-            uid: status.uid(),
-            gid: status.gid(),
-            modified_seconds: status.mtime(),
-            modified_nanos: status.mtime_nsec(),
-            attributes: attributes_of(&file)?,
-            ..Entry::default()
-        };
-        let mut found = Found { entry, file: None, changed_seconds: status.ctime(), bytes: 0 };
-        if status.is_dir() {
-            let names = names_in(&file)?.into_iter();
-            self.open.push((file, found.entry.path.clone(), names));
-            return Ok(Some(found));
-        }
-        if !status.is_file() {
-            return Ok(None);
-        }
-        if status.nlink() > 1 {
-            let first =
-                self.linked.entry((status.dev(), status.ino())).or_insert_with(|| found.entry.path.clone());
-            if *first != found.entry.path {
-                let kind = FileKind::HardLink.into();
-                found.entry =
-                    Entry { path: found.entry.path, kind, target: first.clone(), ..Entry::default() };
-                return Ok(Some(found));
+    /// Describes a directory or a regular file anew, because the name may have led to another inode before.
+    fn describe_open(&mut self, file: File, path: Vec<u8>) -> io::Result<Option<WalkedFile>> {
+        let status = fstat(&file)?;
+        let Some(mut found) = WalkedFile::of_status(path, &status) else { return Ok(None) };
+        found.entry.attributes = attributes_of(&file)?;
+        match found.entry.kind() {
+            FileKind::Directory => {
+                let names = names_in(&file)?.into_iter();
+                self.open.push((file, found.entry.path.clone(), names));
+                Ok(Some(found))
             }
+            FileKind::Regular => {
+                Ok(Some(self.file_or_link(WalkedFile { file: Some(file), ..found }, &status)))
+            }
+            _ => Ok(None),
         }
-        found.bytes = status.len().min(status.blocks().saturating_mul(512));
-        found.entry.set_kind(FileKind::Regular);
-        (found.entry.size, found.entry.is_sparse) = (status.len(), found.bytes < status.len());
-        found.entry.stamp =
-            [status.ino().to_le_bytes(), status.ctime().to_le_bytes(), status.ctime_nsec().to_le_bytes()]
-                .concat();
-        Ok(Some(Found { file: Some(file), ..found }))
+    }
+
+    /// Turns each name of a regular file but the first into a hard link.
+    fn file_or_link(&mut self, found: WalkedFile, status: &Stat) -> WalkedFile {
+        if status.st_nlink <= 1 {
+            return found;
+        }
+        let first = self.linked.entry(inode(status)).or_insert_with(|| found.entry.path.clone());
+        if *first == found.entry.path {
+            return found;
+        }
+        let (path, kind) = (found.entry.path, FileKind::HardLink.into());
+        let entry = Entry { path, kind, target: first.clone(), ..Entry::default() };
+        WalkedFile { entry, file: None, bytes: 0, ..found }
     }
 }
 
-/// The types of these fields differ between systems.
-fn of_status(status: &Stat) -> Entry {
-    fn number<T: TryFrom<i128> + Default>(field: impl Into<i128>) -> T {
-        T::try_from(field.into()).unwrap_or_default()
+impl WalkedFile {
+    /// `None` for the kinds of files that no copy has.
+    fn of_status(path: Vec<u8>, status: &Stat) -> Option<Self> {
+        let kind = match FileType::from_raw_mode(status.st_mode) {
+            FileType::Directory => FileKind::Directory,
+            FileType::RegularFile => FileKind::Regular,
+            FileType::Symlink => FileKind::Symlink,
+            FileType::Fifo => FileKind::Fifo,
+            FileType::CharacterDevice => FileKind::CharacterDevice,
+            FileType::BlockDevice => FileKind::BlockDevice,
+            FileType::Socket | FileType::Unknown => return None,
+        };
+        let mut entry = Entry {
+            path,
+            kind: kind.into(),
+            mode: number(status.st_mode & 0o7777),
+            uid: status.st_uid,
+            gid: status.st_gid,
+            modified_seconds: number(status.st_mtime),
+            modified_nanos: number(status.st_mtime_nsec),
+            ..Entry::default()
+        };
+        let (changed, mut bytes): (InodeTime, u64) =
+            ((number(status.st_ctime), number(status.st_ctime_nsec)), 0);
+        match kind {
+            FileKind::Regular => {
+                entry.size = number(status.st_size);
+                bytes = entry.size.min(number::<u64>(status.st_blocks).saturating_mul(512));
+                entry.is_sparse = bytes < entry.size;
+                let inode = number::<u64>(status.st_ino);
+                entry.stamp =
+                    [inode.to_le_bytes(), changed.0.to_le_bytes(), changed.1.to_le_bytes()].concat();
+            }
+            FileKind::CharacterDevice | FileKind::BlockDevice => entry.device = number(status.st_rdev),
+            _ => {}
+        }
+        Some(Self { entry, file: None, changed, bytes })
     }
-    Entry {
-        device: number(status.st_rdev),
-        mode: number(status.st_mode & 0o7777),
-        uid: status.st_uid,
-        gid: status.st_gid,
-        modified_seconds: number(status.st_mtime),
-        modified_nanos: number(status.st_mtime_nsec),
-        ..Entry::default()
-    }
+}
+
+fn inode(status: &Stat) -> (u64, u64) {
+    (number(status.st_dev), number(status.st_ino))
+}
+
+/// Converts a field of a status, whose type differs between systems.
+fn number<T: TryFrom<i128> + Default>(field: impl Into<i128>) -> T {
+    T::try_from(field.into()).unwrap_or_default()
 }
 
 fn names_in(directory: &File) -> io::Result<Vec<Vec<u8>>> {
@@ -170,15 +227,15 @@ pub(crate) fn seconds_before_now(ago: Duration) -> i64 {
 ///
 /// # Errors
 /// A file cannot be read.
-pub fn measure(root: &Path, meter: &Meter) -> Result<DataSize> {
+pub fn measure(root: &Path, meter: &ProgressMeter) -> Result<DataSize> {
     let (mut walk, mut size, active_since) =
         (Walk::new(root), DataSize::default(), seconds_before_now(ACTIVE_PERIOD));
     meter.begin("counting", 0);
-    while let Some(found) = walk.next()? {
+    while let Some(found) = walk.next(|_| false)? {
         meter.advance(found.bytes)?;
         size.files += 1;
         size.bytes += found.bytes;
-        size.active_bytes += if found.changed_seconds >= active_since { found.bytes } else { 0 };
+        size.active_bytes += if found.changed.0 >= active_since { found.bytes } else { 0 };
     }
     Ok(size)
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use mesita_api::interfaces::volumes::Connection;
 use mesita_api::transfers::{BACKUP_FILES_PATH, BackupFile, BackupStore, Machine, UPLOAD_PREFIX};
 use mesita_api::volume_orders::TransferError;
-use mesita_volumes::{Meter, archive, files, link};
+use mesita_volumes::{ProgressMeter, archive, blocking, files, link};
 
 use crate::ClientError;
 use crate::cluster::target::Target;
@@ -30,8 +30,7 @@ pub fn upload_place(node: &Machine) -> BackupFile {
 pub async fn check(path: &Path) -> Result<(), ClientError> {
     let own = path.to_owned();
     let checked =
-        tokio::task::spawn_blocking(move || archive::read(&mut files::open(&own)?, &[], &Meter::default()));
-    let checked = checked.await.map_err(|error| ClientError::new(error.to_string()))?;
+        blocking(move || archive::read(&mut files::open(&own)?, &[], &ProgressMeter::default())).await;
     checked.map(drop).map_err(|error| ClientError::new(format!("{}: {error}", path.display())))
 }
 
@@ -55,7 +54,9 @@ pub async fn download(target: &Target, path: PathBuf, node: &Machine, name: &str
     let connection = connect(target, node, name, false).await?;
     let received = link::run(connection, move |link| {
         files::receive(link, |from| {
-            files::create(&path, |to| archive::read(&mut Copying { from, to }, &[], &Meter::default()))
+            files::create(&path, |to| {
+                archive::read(&mut TeeReader { from, to }, &[], &ProgressMeter::default())
+            })
         })
     });
     received.await.map(drop).map_err(failed)
@@ -80,12 +81,12 @@ async fn connect(
 }
 
 /// Writes all that is read.
-struct Copying<'a> {
+struct TeeReader<'a> {
     from: &'a mut dyn io::Read,
     to: &'a mut dyn io::Write,
 }
 
-impl io::Read for Copying<'_> {
+impl io::Read for TeeReader<'_> {
     fn read(&mut self, data: &mut [u8]) -> io::Result<usize> {
         let count = self.from.read(data)?;
         self.to.write_all(&data[..count]).map(|()| count)

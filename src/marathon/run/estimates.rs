@@ -13,7 +13,7 @@ const MEASURE_TIMEOUT: Duration = Duration::from_secs(20);
 const PARALLEL_MEASUREMENTS: usize = 8;
 /// Assumed speeds of the last pass and its verification together: bytes of changed files, and files, in a millisecond.
 const BYTES_PER_MILLISECOND: u64 = 500_000;
-const FILES_PER_MILLISECOND: u64 = 25;
+const FILES_PER_MILLISECOND: u64 = 50;
 
 /// Adds sizes and their share of the pauses. A step that was not counted in time has no size.
 pub(super) async fn add_sizes(plan: &mut MigrationStatus, workers: &dyn NodeWorkers) {

@@ -7,7 +7,7 @@ use mesita_agent::containerizer::remote::{Grant, TaskFinder as _};
 use mesita_agent::containerizer::{ExecCommand, Output, Session};
 use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::volume_orders::TransferError;
-use mesita_volumes::{Meter, Result};
+use mesita_volumes::{ProgressMeter, Result};
 
 use super::Worker;
 
@@ -18,7 +18,12 @@ const SHOWN_OUTPUT_BYTES: usize = 500;
 
 impl Worker {
     /// Runs a shell command in a task of this node, and waits for its success.
-    pub(super) async fn run_hook(&self, task: SessionTask, command: &str, meter: &Meter) -> Result<()> {
+    pub(super) async fn run_hook(
+        &self,
+        task: SessionTask,
+        command: &str,
+        meter: &ProgressMeter,
+    ) -> Result<()> {
         meter.begin("running the hook", 0);
         let failed = |problem: &dyn std::fmt::Display| {
             TransferError::lasting(format!("the hook `{command}` has failed: {problem}"))

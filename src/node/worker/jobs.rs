@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesita_api::transfers::Volume;
 use mesita_api::volume_orders::{DataSize, OrderState, TransferError, VolumeOrder};
-use mesita_volumes::{Meter, Result, SentFiles};
+use mesita_volumes::{ProgressMeter, Result, SentFiles};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -22,7 +22,7 @@ const ANSWER_DELAY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Jobs {
-    running: Vec<Job>,
+    running: Vec<RunningOrder>,
     /// Orders of other nodes that a master has announced, with their ages in ticks.
     expected: Vec<(VolumeOrder, u32)>,
     /// What live copies have sent, by epoch and name of the volume, with the ages in ticks.
@@ -32,15 +32,15 @@ pub(super) struct Jobs {
 }
 
 /// Dropping it ends the work.
-struct Job {
+struct RunningOrder {
     order: VolumeOrder,
-    meter: Meter,
+    meter: ProgressMeter,
     outcome: watch::Receiver<Option<Result<DataSize>>>,
     idle_ticks: u32,
     _task: JoinSet<()>,
 }
 
-impl Drop for Job {
+impl Drop for RunningOrder {
     fn drop(&mut self) {
         self.meter.cancel();
     }
@@ -133,18 +133,19 @@ impl Worker {
         &self,
         order: &VolumeOrder,
         login: Option<String>,
-    ) -> (watch::Receiver<Option<Result<DataSize>>>, Meter) {
+    ) -> (watch::Receiver<Option<Result<DataSize>>>, ProgressMeter) {
         let mut jobs = self.jobs();
         if let Some(job) = jobs.running.iter_mut().find(|job| is_same(&job.order, order)) {
             job.idle_ticks = 0;
             return (job.outcome.clone(), job.meter.clone());
         }
-        let ((report, outcome), meter, mut task) = (watch::channel(None), Meter::default(), JoinSet::new());
+        let ((report, outcome), meter, mut task) =
+            (watch::channel(None), ProgressMeter::default(), JoinSet::new());
         let (worker, own_order, own_meter) = (self.clone(), order.clone(), meter.clone());
         task.spawn(async move {
             report.send_replace(Some(Box::pin(worker.carry_out(&own_order, login, &own_meter)).await));
         });
-        jobs.running.push(Job {
+        jobs.running.push(RunningOrder {
             order: order.clone(),
             meter: meter.clone(),
             outcome: outcome.clone(),

@@ -7,18 +7,13 @@ use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::interfaces::volumes::Connection;
 use mesita_api::transfers::{BackupFile, BackupStore, Hooks, Volume};
 use mesita_api::volume_orders::{DataSize, Step, TransferError, VolumeOrder};
-use mesita_volumes::{Meter, Place, Result, archive, copy_final, copy_live, files, link, measure, s3};
+use mesita_volumes::{
+    Place, ProgressMeter, Result, archive, blocking, copy_final, copy_live, files, link, measure, s3,
+};
 
 use super::Worker;
 use super::connections::Request;
 use super::places::identity;
-
-/// Runs blocking work on a thread. Only its meter can cancel it.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T> + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .unwrap_or_else(|error| Err(TransferError::lasting(format!("the work has crashed: {error}"))))
-}
 
 fn sum(one: DataSize, other: DataSize) -> DataSize {
     DataSize {
@@ -32,7 +27,7 @@ fn sum(one: DataSize, other: DataSize) -> DataSize {
 enum ArchivePlace {
     Here(PathBuf),
     OtherNode(Connection),
-    Bucket(Box<s3::Object>),
+    Bucket(Box<s3::BucketObject>),
 }
 
 impl Worker {
@@ -40,7 +35,7 @@ impl Worker {
         &self,
         order: &VolumeOrder,
         login: Option<String>,
-        meter: &Meter,
+        meter: &ProgressMeter,
     ) -> Result<DataSize> {
         let (epoch, mut size) = (order.epoch, DataSize::default());
         match order.step {
@@ -77,7 +72,7 @@ impl Worker {
         Ok(size)
     }
 
-    async fn for_each_volume(&self, order: &VolumeOrder, meter: &Meter) -> Result<DataSize> {
+    async fn for_each_volume(&self, order: &VolumeOrder, meter: &ProgressMeter) -> Result<DataSize> {
         let mut size = DataSize::default();
         for (index, volume) in order.volumes.iter().enumerate() {
             size = sum(size, Box::pin(self.for_volume(order, index, volume, meter.clone())).await?);
@@ -90,7 +85,7 @@ impl Worker {
         order: &VolumeOrder,
         index: usize,
         volume: &Volume,
-        meter: Meter,
+        meter: ProgressMeter,
     ) -> Result<DataSize> {
         let (epoch, agent_id) = (order.epoch, order.agent_id.as_str());
         if matches!(order.step, Step::Discard | Step::RemoveCopy) {
@@ -137,7 +132,7 @@ impl Worker {
         place: Place,
         connection: Connection,
         is_final: bool,
-        meter: Meter,
+        meter: ProgressMeter,
     ) -> Result<DataSize> {
         let (spool, earlier) =
             (self.spool(&order.agent_id)?, self.jobs().take_sent(order.epoch, &volume.name));
@@ -161,7 +156,7 @@ impl Worker {
         order: &VolumeOrder,
         hooks: &Hooks,
         task: SessionTask,
-        meter: &Meter,
+        meter: &ProgressMeter,
     ) -> Result<DataSize> {
         let (worker, order, hooks, meter) = (self.clone(), order.clone(), hooks.clone(), meter.clone());
         let work = tokio::spawn(async move {
@@ -199,7 +194,7 @@ impl Worker {
         Ok(())
     }
 
-    async fn get_images(&self, images: &[String], meter: &Meter) -> Result<()> {
+    async fn get_images(&self, images: &[String], meter: &ProgressMeter) -> Result<()> {
         meter.begin("getting the images", 0);
         #[cfg(feature = "docker")]
         for image in images {
@@ -219,7 +214,7 @@ impl Worker {
         login: Option<String>,
     ) -> Result<ArchivePlace> {
         Ok(match (&file.store, order.peer()) {
-            (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::Object::new(
+            (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::BucketObject::new(
                 bucket,
                 &file.name,
                 &login.unwrap_or_default(),
@@ -231,7 +226,7 @@ impl Worker {
         })
     }
 
-    async fn store(&self, order: &VolumeOrder, to: ArchivePlace, meter: &Meter) -> Result<DataSize> {
+    async fn store(&self, order: &VolumeOrder, to: ArchivePlace, meter: &ProgressMeter) -> Result<DataSize> {
         let snapshot = |volume: &Volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?));
         let (snapshots, epoch, meter) =
             (order.volumes.iter().map(snapshot).collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
@@ -261,7 +256,7 @@ impl Worker {
         order: &VolumeOrder,
         from: ArchivePlace,
         replaces: &[String],
-        meter: &Meter,
+        meter: &ProgressMeter,
     ) -> Result<DataSize> {
         let (mut places, epoch, meter) = (Vec::new(), order.epoch, meter.clone());
         for volume in &order.volumes {

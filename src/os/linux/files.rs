@@ -39,6 +39,13 @@ pub fn drop_cache(file: &File) -> io::Result<()> {
     Ok(posix_fadvise(file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
 }
 
+/// Lets the disk begin to read the first bytes of a file into the system's cache.
+pub fn read_ahead(file: &File, bytes: usize) {
+    // This is only a hint. The later read reports the errors of the disk.
+    let _ =
+        posix_fadvise(file, 0, i64::try_from(bytes).unwrap_or(0), PosixFadviseAdvice::POSIX_FADV_WILLNEED);
+}
+
 /// Frees a part of a file, which then reads as zeros. The size stays.
 ///
 /// # Errors

@@ -36,6 +36,9 @@ pub fn drop_cache(_file: &File) -> io::Result<()> {
     Ok(())
 }
 
+/// Does nothing, because macOS has no `posix_fadvise`.
+pub fn read_ahead(_file: &File, _bytes: usize) {}
+
 /// Refuses, so that the caller writes zeros.
 ///
 /// # Errors

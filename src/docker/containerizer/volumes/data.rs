@@ -65,7 +65,7 @@ impl EngineVolumes {
         directory_of(self.client().await?.create_volume(request).await.map_err(|error| no_answer(&error))?)
     }
 
-    /// Checks that no container runs with a volume, also none that somebody has started by hand.
+    /// Checks that no running container uses a volume. Containers that mesita has not started count, too.
     ///
     /// # Errors
     /// One does, or the engine does not answer.

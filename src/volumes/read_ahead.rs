@@ -1,0 +1,37 @@
+//! A walk that asks the disk for the next files while its caller reads the present one.
+//!
+//! The kernel reads ahead only within a file, so each small file would wait for the disk on its own.
+
+use std::collections::VecDeque;
+use std::path::Path;
+
+use mesita_os::disk::read_ahead;
+
+use crate::Result;
+use crate::blocks::BLOCK_BYTES;
+use crate::walk::{Walk, WalkedFile};
+
+/// Entries that are described before their turn. Each may hold a file open.
+const QUEUED_ENTRIES: usize = 16;
+
+pub(crate) struct ReadAhead {
+    walk: Walk,
+    queue: VecDeque<WalkedFile>,
+}
+
+impl ReadAhead {
+    pub(crate) fn new(root: &Path) -> Self {
+        Self { walk: Walk::new(root), queue: VecDeque::new() }
+    }
+
+    /// As [`Walk::next`], but `opens` is asked earlier.
+    pub(crate) fn next(&mut self, opens: impl Fn(&WalkedFile) -> bool) -> Result<Option<WalkedFile>> {
+        while self.queue.len() < QUEUED_ENTRIES
+            && let Some(found) = self.walk.next(&opens)?
+        {
+            found.file.iter().for_each(|file| read_ahead(file, BLOCK_BYTES));
+            self.queue.push_back(found);
+        }
+        Ok(self.queue.pop_front())
+    }
+}
