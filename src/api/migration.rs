@@ -24,6 +24,8 @@ pub enum MigrationRequest {
     Continue,
     /// Exchanges the old and the new machines, also after the end.
     Reverse,
+    /// Reverses the last migration if it has this route. Unlike `Reverse`, a client may repeat it after a lost answer.
+    ReverseOf(Route),
     /// Ends the migration where it is.
     Cancel,
 }

@@ -1,5 +1,7 @@
 //! A client for the operations that the cluster carries through: transfers of volumes, migrations and rebalancing.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesita_api::migration::{
@@ -21,17 +23,20 @@ use crate::{ClientError, Exit};
 
 /// Interval between two looks at an operation.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Attempts of a change, which another step of the cluster or an election may overtake.
+/// Attempts of a request, which another step of the cluster or an election may overtake.
 const MAX_ATTEMPTS: u32 = 25;
 
 /// Begins and follows operations. They go on whatever becomes of this client.
+///
+/// An operation can change the leader. So once the cluster has answered this client, each read outlasts an outage.
 #[derive(Clone, Debug)]
 pub struct OperationClient {
     services: MarathonClient,
     client: HttpClient,
+    has_answered: Arc<AtomicBool>,
 }
 
-enum Change {
+enum WriteRequest {
     Post(Value),
     Put(Value),
     Delete,
@@ -43,13 +48,17 @@ impl OperationClient {
     /// # Errors
     /// The address is not valid. All other functions fail if the cluster refuses, or does not answer.
     pub fn new(target: &Target) -> Result<Self, ClientError> {
-        Ok(Self { services: MarathonClient::new(target)?, client: target.client()? })
+        Ok(Self {
+            services: MarathonClient::new(target)?,
+            client: target.client()?,
+            has_answered: Arc::default(),
+        })
     }
 
     /// The name of a volume in the cluster. In a project, users may type the one of the compose file.
     pub async fn volume_name(&self, typed: &str) -> Result<String, ClientError> {
         let Some(project) = self.services.project() else { return Ok(typed.to_owned()) };
-        let (volumes, backups) = (self.services.get(VOLUMES_PATH).await?, self.backups().await?);
+        let (volumes, backups) = (self.get(VOLUMES_PATH).await?, self.backups().await?);
         let list = |document: &Value, key: &str| document[key].as_array().cloned().unwrap_or_default();
         let mut names: Vec<Value> =
             list(&volumes, "volumes").iter().map(|volume| volume["name"].clone()).collect();
@@ -60,12 +69,18 @@ impl OperationClient {
 
     /// Begins a transfer, or with `is_dry_run` only returns it.
     pub async fn begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Transfer, ClientError> {
-        self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), Change::Post(json!(request))).await
+        self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), WriteRequest::Post(json!(request)))
+            .await
     }
 
     /// The open transfers, and the last ones that have ended.
     pub async fn transfers(&self) -> Result<Vec<Transfer>, ClientError> {
         read(self.get(TRANSFERS_PATH).await?["transfers"].take())
+    }
+
+    /// One of these transfers.
+    pub async fn transfer(&self, number: u64) -> Result<Transfer, ClientError> {
+        read(self.get(&format!("{TRANSFERS_PATH}/{number}")).await?)
     }
 
     /// Waits for the end of a transfer, also through a change of the leader. `show` gets each state that it finds.
@@ -75,7 +90,7 @@ impl OperationClient {
         mut show: impl FnMut(&Transfer),
     ) -> Result<Transfer, ClientError> {
         loop {
-            let transfer: Transfer = self.poll(&format!("{TRANSFERS_PATH}/{number}")).await?;
+            let transfer = self.transfer(number).await?;
             show(&transfer);
             if !transfer.phase.is_open() {
                 return Ok(transfer);
@@ -86,7 +101,7 @@ impl OperationClient {
 
     /// Cancels a transfer.
     pub async fn cancel(&self, number: u64) -> Result<(), ClientError> {
-        self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), Change::Delete).await.map(drop)
+        self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
     }
 
     /// The document with the `backups` and their `schedules`.
@@ -96,7 +111,7 @@ impl OperationClient {
 
     /// Removes a backup with its archive.
     pub async fn remove_backup(&self, number: u64) -> Result<(), ClientError> {
-        self.change::<Value>(&format!("{BACKUPS_PATH}/{number}"), Change::Delete).await.map(drop)
+        self.change::<Value>(&format!("{BACKUPS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
     }
 
     /// Sets the schedule of a volume's backups, or removes it.
@@ -106,49 +121,68 @@ impl OperationClient {
         schedule: Option<&ScheduleRequest>,
     ) -> Result<(), ClientError> {
         let name: String = form_urlencoded::byte_serialize(volume.as_bytes()).collect();
-        let change = schedule.map_or(Change::Delete, |schedule| Change::Put(json!(schedule)));
+        let change = schedule.map_or(WriteRequest::Delete, |schedule| WriteRequest::Put(json!(schedule)));
         self.change::<Value>(&format!("{SCHEDULES_PATH}/{name}"), change).await.map(drop)
     }
 
     /// Plans, begins or changes the migration.
     pub async fn migrate(&self, request: &MigrationRequest) -> Result<MigrationStatus, ClientError> {
-        self.change(MIGRATION_PATH, Change::Post(json!(request))).await
+        let request = match request {
+            // A second attempt must not reverse the reversal.
+            MigrationRequest::Reverse => {
+                &MigrationRequest::ReverseOf(self.migration().await?.migration.route)
+            }
+            other => other,
+        };
+        self.change(MIGRATION_PATH, WriteRequest::Post(json!(request))).await
     }
 
-    /// The last migration. Waits for a leader.
+    /// The last migration.
     pub async fn migration(&self) -> Result<MigrationStatus, ClientError> {
-        self.poll(MIGRATION_PATH).await
+        read(self.get(MIGRATION_PATH).await?)
     }
 
     /// Begins the rebalancing, or changes it.
     pub async fn rebalance(&self, request: &RebalanceRequest) -> Result<RebalancingStatus, ClientError> {
-        self.change(REBALANCING_PATH, Change::Post(json!(request))).await
+        self.change(REBALANCING_PATH, WriteRequest::Post(json!(request))).await
     }
 
-    /// What the rebalancing does, or would do. Waits for a leader.
+    /// What the rebalancing does, or would do.
     pub async fn rebalancing(&self) -> Result<RebalancingStatus, ClientError> {
-        self.poll(REBALANCING_PATH).await
+        read(self.get(REBALANCING_PATH).await?)
     }
 
     async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.services.get(path).await
+        let ask = || self.services.get(path);
+        if self.has_answered.load(Ordering::Relaxed) {
+            through_outage(ask).await
+        } else {
+            self.through_election(ask).await
+        }
     }
 
-    async fn poll<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
-        read(through_outage(|| self.get(path)).await?)
+    async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T, ClientError> {
+        let ask = || async {
+            let reply = match &change {
+                WriteRequest::Post(body) => self.client.post(path, body).await,
+                WriteRequest::Put(body) => self.client.put(path, body).await,
+                WriteRequest::Delete => self.client.delete(path).await,
+            };
+            self.services.check(reply?)
+        };
+        read(self.through_election(ask).await?)
     }
 
-    async fn change<T: DeserializeOwned>(&self, path: &str, change: Change) -> Result<T, ClientError> {
+    /// Repeats a request while the cluster has no leader. A cluster that does not answer is an error at once.
+    async fn through_election<F>(&self, ask: impl Fn() -> F) -> Result<Value, ClientError>
+    where
+        F: Future<Output = Result<Value, ClientError>>,
+    {
         let mut attempts = 1;
         loop {
-            let reply = match &change {
-                Change::Post(body) => self.client.post(path, body).await,
-                Change::Put(body) => self.client.put(path, body).await,
-                Change::Delete => self.client.delete(path).await,
-            };
-            match self.services.check(reply?) {
+            match ask().await {
                 Err(error) if error.exit == Exit::NoLeader && attempts < MAX_ATTEMPTS => attempts += 1,
-                answer => return read(answer?),
+                answer => return answer.inspect(|_| self.has_answered.store(true, Ordering::Relaxed)),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

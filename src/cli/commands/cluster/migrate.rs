@@ -98,9 +98,7 @@ pub(super) async fn run(
             (shown, transfer) = (Some(name), status.migration.transfer.or(transfer));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        status = operations.migration().await.map_err(|error| {
-            error.hint("the cluster goes on; `mesita cluster migrate --continue` waits for it again")
-        })?;
+        status = operations.migration().await.map_err(goes_on)?;
     }
     if let Some(last) = shown.filter(|_| status.migration.state == MigrationState::Done) {
         display.set(&last, &outcome(&operations, transfer).await?);
@@ -119,14 +117,19 @@ pub(super) async fn run(
 /// How a step has ended.
 async fn outcome(operations: &OperationClient, transfer: Option<u64>) -> Result<String, ClientError> {
     let Some(number) = transfer else { return Ok("done".to_owned()) };
-    let found = operations
-        .transfers()
-        .await?
-        .into_iter()
-        .find(|transfer| transfer.number == number && transfer.phase == Phase::Done);
-    Ok(found
-        .and_then(|transfer| transfers::report(&transfer).lines.into_iter().next())
-        .unwrap_or_else(|| "ended".to_owned()))
+    let line = match operations.transfer(number).await {
+        Ok(transfer) if transfer.phase == Phase::Done => {
+            transfers::report(&transfer).lines.into_iter().next()
+        }
+        // The cluster keeps only the last transfers.
+        Err(error) if error.exit != Exit::NotFound => return Err(goes_on(error)),
+        _ => None,
+    };
+    Ok(line.unwrap_or_else(|| "ended".to_owned()))
+}
+
+fn goes_on(error: ClientError) -> ClientError {
+    error.hint("the cluster goes on; `mesita cluster migrate --continue` waits for it again")
 }
 
 /// The subject of the step that goes on, and what it does.

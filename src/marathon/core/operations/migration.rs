@@ -5,7 +5,8 @@ use std::time::Duration;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::migration::{
-    Migration, MigrationRequest, MigrationState, MigrationStatus, MigrationStep, Route, StepAction,
+    MachineSet, Migration, MigrationRequest, MigrationState, MigrationStatus, MigrationStep, Route,
+    StepAction,
 };
 use mesita_api::transfers::{Phase, TransferRequest};
 use mesita_base::time::{Mono, Now};
@@ -257,6 +258,7 @@ impl Services {
             )
         };
         let open = records.open_migration().cloned().ok_or_else(missing);
+        let last = records.migration.as_ref().ok_or_else(missing);
         let mut migration = match request {
             MigrationRequest::Plan(route) => {
                 return Ok((self.new_migration(route, MigrationState::Planned, now)?, None));
@@ -267,31 +269,39 @@ impl Services {
                 Migration { state: MigrationState::Running, problem: None, ..open? }
             }
             MigrationRequest::Cancel => Migration { state: MigrationState::Cancelled, ..open? },
-            MigrationRequest::Reverse => {
-                let last = records.migration.clone().ok_or_else(missing)?;
-                let Route { from, to, leaves_host_paths } = last.route;
-                if to == mesita_api::migration::MachineSet::Others {
-                    let remedy = "use `mesita cluster reactivate`, and `mesita volume move` for each volume";
-                    return Err(MarathonError::BadRequest(format!(
-                        "a reversal would move all of the cluster to {from}; {remedy}"
+            MigrationRequest::Reverse => self.reversal(last?, now)?,
+            MigrationRequest::ReverseOf(route) => match last? {
+                last if last.route == *route => self.reversal(last, now)?,
+                last if last.route == reversed(route) => return Ok((last.clone(), None)),
+                Migration { route: Route { from, to, .. }, .. } => {
+                    return Err(MarathonError::Exists(format!(
+                        "nothing was reversed: the last migration is another one, from {from} to {to}"
                     )));
                 }
-                let route = Route { from: to, to: from, leaves_host_paths };
-                Migration {
-                    reactivates: true,
-                    transfer: last.transfer,
-                    ..self.new_migration(&route, MigrationState::Running, now)?
-                }
-            }
+            },
         };
         let transfer = migration.transfer.and_then(|number| records.transfers.get(&number));
-        if matches!(request, MigrationRequest::Cancel | MigrationRequest::Reverse)
-            && let Some(Ok(cancelled)) = transfer.map(|transfer| self.cancel_transfer(transfer, now.wall))
+        if matches!(
+            request,
+            MigrationRequest::Cancel | MigrationRequest::Reverse | MigrationRequest::ReverseOf(_)
+        ) && let Some(Ok(cancelled)) = transfer.map(|transfer| self.cancel_transfer(transfer, now.wall))
         {
             (draft, migration.transfer) = (cancelled, None);
         }
         draft.put_migration(&migration);
         Ok((migration, Some(draft)))
+    }
+
+    fn reversal(&self, last: &Migration, now: Now) -> Result<Migration, MarathonError> {
+        if last.route.to == MachineSet::Others {
+            let remedy = "use `mesita cluster reactivate`, and `mesita volume move` for each volume";
+            return Err(MarathonError::BadRequest(format!(
+                "a reversal would move all of the cluster to {}; {remedy}",
+                last.route.from
+            )));
+        }
+        let new = self.new_migration(&reversed(&last.route), MigrationState::Running, now)?;
+        Ok(Migration { reactivates: true, transfer: last.transfer, ..new })
     }
 
     fn new_migration(
@@ -333,4 +343,8 @@ impl Services {
             Err(MarathonError::BadRequest(format!("nothing was moved: {}", problems.join("; "))))
         }
     }
+}
+
+fn reversed(route: &Route) -> Route {
+    Route { from: route.to.clone(), to: route.from.clone(), ..*route }
 }

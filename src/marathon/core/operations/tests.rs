@@ -253,6 +253,25 @@ fn a_migration_can_be_paused_continued_and_reversed() {
 }
 
 #[test]
+fn a_reversal_that_a_client_repeats_happens_once() {
+    let mut nodes = cluster(&[app("/web", 3, json!({}))]);
+    let reverse = |route| OperationRequest::Migrate(MigrationRequest::ReverseOf(route));
+    nodes.ask(&OperationRequest::Migrate(MigrationRequest::Begin(east_to_west()))).expect("begun");
+    nodes.obey(20);
+    assert_eq!(nodes.hosts("/web"), "ccc");
+
+    for _ in 0..2 {
+        nodes.ask(&reverse(east_to_west())).expect("accepted");
+    }
+    nodes.obey(30);
+    assert!(!nodes.hosts("/web").contains('c'), "{}", nodes.hosts("/web"));
+
+    let other = Route { to: MachineSet::Zone("north".to_owned()), ..east_to_west() };
+    let refusal = nodes.ask(&reverse(other)).expect_err("no such migration");
+    assert!(refusal.to_string().contains("nothing was reversed"), "{refusal}");
+}
+
+#[test]
 fn a_migration_without_room_moves_nothing() {
     let mut nodes = cluster(&[app("/big", 3, json!({ "cpus": 5 })), app("/a", 3, json!({}))]);
     let refusal =
