@@ -89,6 +89,7 @@ mod registry;
 mod releases;
 mod remote;
 mod removal;
+mod seaweed;
 mod secrets;
 mod services;
 mod several_machines;

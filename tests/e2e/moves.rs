@@ -9,6 +9,7 @@ use tempfile::TempDir;
 
 use crate::masters::get;
 use crate::nodes::{Node, cli, command, masters_of, token, wait_leader, wait_voters};
+use crate::seaweed::{LOGIN, Seaweed};
 use crate::support::{Dev, is_root, program, wait_for};
 
 const NAMES: [&str; 3] = ["one", "two", "three"];
@@ -16,7 +17,7 @@ const ZONES: [&str; 3] = ["zone:east", "zone:east", "zone:west"];
 
 /// Three nodes, and a service that counts in its volume. It also writes each number to a file outside, where a number would
 /// repeat if the service ran twice or on old data.
-struct Counting {
+struct CountingCluster {
     nodes: Vec<Node>,
     folder: TempDir,
     volume: String,
@@ -28,15 +29,16 @@ fn start_node(folder: &Path, number: usize, arguments: &[&str]) -> Node {
     Node::of(&data, command.args(["--name", NAMES[number], "--agent-attributes", ZONES[number]]))
 }
 
-impl Counting {
+impl CountingCluster {
     /// The service begins on the first node. It ends only while there is a file `may-end`, and is healthy only with `healthy`.
     fn start() -> Self {
         let folder = tempfile::tempdir().expect("a directory");
         let first = start_node(folder.path(), 0, &["--bootstrap"]);
         let mut counting = Self { nodes: vec![first], folder, volume: String::new() };
         ["may-end", "healthy"].into_iter().for_each(|gate| counting.set(gate, true));
+        // SIGTERM goes to the process group, so it can end `wc` before that has printed.
         let script = "trap 'ends=1' TERM; touch data/log; until [ -n \"$ends\" ] && [ -e $OUT/may-end ]; do \
-            n=$(wc -l < data/log); echo $n >> data/log; echo $n $MESOS_TASK_ID >> $OUT/numbers; sleep 0.05; done";
+            n=$(wc -l < data/log) || continue; echo $n >> data/log; echo $n $MESOS_TASK_ID >> $OUT/numbers; sleep 0.05; done";
         let volume = json!({ "containerPath": "data", "persistent": { "size": 64 }, "mode": "RW" });
         let test = format!("test -e {}", counting.path("healthy").display());
         let check = json!({ "protocol": "COMMAND", "command": { "value": test }, "delaySeconds": 0, "intervalSeconds": 1, "timeoutSeconds": 20 });
@@ -156,7 +158,7 @@ impl Counting {
 
 #[test]
 fn a_move_goes_on_whoever_is_killed_in_whichever_phase() {
-    let mut cluster = Counting::start();
+    let mut cluster = CountingCluster::start();
     fs::write(cluster.copy_on(0).join("large"), vec![7; 30_000_000]).expect("written");
     let victims = ["source", "target", "leader", "command"].into_iter();
     for (round, (victim, phase)) in victims
@@ -222,7 +224,7 @@ fn a_full_disk_at_the_target_ends_the_move_and_leaves_the_service_alone() {
     if !is_root("mounting a small disk") {
         return;
     }
-    let cluster = Counting::start();
+    let cluster = CountingCluster::start();
     fs::create_dir_all(cluster.volumes_of(1)).expect("made");
     let mounted = Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=4m", "small"])
@@ -246,7 +248,7 @@ fn a_full_disk_at_the_target_ends_the_move_and_leaves_the_service_alone() {
 
 #[test]
 fn a_backup_is_restored_unless_it_is_damaged() {
-    let mut cluster = Counting::start();
+    let mut cluster = CountingCluster::start();
     let (volume, note, file) =
         (cluster.volume.clone(), cluster.copy_on(0).join("note"), cluster.path("backup.tar"));
     let (file_name, store) =
@@ -290,8 +292,57 @@ fn a_backup_is_restored_unless_it_is_damaged() {
 }
 
 #[test]
+fn a_backup_goes_to_an_s3_store_and_comes_back() {
+    let Some(store) = Seaweed::start() else { return };
+    let cluster = CountingCluster::start();
+    let (volume, large) = (cluster.volume.as_str(), cluster.copy_on(0).join("large"));
+    // More than one part of an upload.
+    let content: Vec<u8> = (0..5_000_000_u32).flat_map(u32::to_le_bytes).collect();
+    fs::write(&large, &content).expect("written");
+    let set_login = |login: &str| {
+        fs::write(cluster.path("login"), login).expect("written");
+        let mut command = program();
+        command.args(["secret", "set", "backup/s3", "--addr", &cluster.desk().master()]);
+        assert!(
+            command
+                .stdin(fs::File::open(cluster.path("login")).expect("a file"))
+                .status()
+                .expect("it runs")
+                .success()
+        );
+    };
+    let backup = ["volume", "backup", volume, "--to", "s3://backups/db", "--s3-endpoint", &store.endpoint];
+
+    set_login("key:wrong");
+    let said = cluster.refusal(&backup);
+    assert!(said.contains("SignatureDoesNotMatch") && !said.contains("wrong"), "{said}");
+    set_login(LOGIN);
+    cluster.run(&backup);
+    let backups = cluster.json(&["volume", "backups"])["backups"].take();
+    assert_eq!(json!(store.sizes_in("db")), json!([backups[0]["bytes"]]));
+
+    fs::write(&large, "changed").expect("written");
+    cluster.run(&["volume", "restore", volume, "--yes"]);
+    assert!(fs::read(&large).expect("read") == content);
+    cluster.run(&["volume", "backups", "--rm", &backups[0]["number"].to_string(), "--yes"]);
+    wait_for("the removal of the object", || store.sizes_in("db").is_empty().then_some(()));
+}
+
+#[test]
+fn a_drain_takes_the_volumes_along() {
+    let cluster = CountingCluster::start();
+    cluster.run(&["cluster", "drain", "one", "--with-volumes", "--wait"]);
+    let spread = cluster.spread("db");
+    assert!(spread == [0, 1, 0] || spread == [0, 0, 1], "{spread:?}");
+    cluster.wait_for_counting_on(if spread[1] == 1 { 1 } else { 2 });
+    cluster.assert_no_number_repeats();
+    let said = cluster.refusal(&["volume", "move", &cluster.volume, "--to", "one"]);
+    assert!(said.contains("one takes no tasks"), "{said}");
+}
+
+#[test]
 fn a_zone_migrates_with_its_data_and_its_masters_and_comes_back() {
-    let mut cluster = Counting::start();
+    let mut cluster = CountingCluster::start();
     cluster
         .deploy(&json!({ "id": "/web", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32, "instances": 3 }));
     let there = ["cluster", "migrate", "--from", "east", "--to", "west"];
@@ -301,7 +352,7 @@ fn a_zone_migrates_with_its_data_and_its_masters_and_comes_back() {
         step.is_some_and(|step| step["bytes"].as_u64() > Some(0) && step["pauseMs"].as_u64() > Some(0)),
         "{plan}"
     );
-    let voters = |cluster: &Counting| {
+    let voters = |cluster: &CountingCluster| {
         let mut masters = masters_of(cluster.desk());
         masters.retain(|master| master["role"] != "learner");
         masters.iter().map(|master| master["name"].clone()).collect::<Vec<_>>()
