@@ -1,7 +1,7 @@
 //! Apps whose dependencies are on lost machines.
 
 use mesita_api::v1;
-use mesita_api::v1::TaskState::{TaskFailed, TaskRunning, TaskUnreachable};
+use mesita_api::v1::TaskState::{TaskFailed, TaskKilling, TaskRunning, TaskUnreachable};
 use mesita_api::v1::scheduler::call;
 use serde_json::{Value, json};
 
@@ -124,4 +124,16 @@ fn old_instances_stay_while_those_of_an_upgrade_cannot_start() {
     script.commit();
     assert_eq!(run_on(&mut script, "one"), ["x_web"]);
     assert_eq!(script.take_kills(), [web]);
+}
+
+#[test]
+fn an_instance_that_this_leader_did_not_kill_is_explained_while_it_ends() {
+    let mut script = Script::new();
+    script.put(&[database()]);
+    script.subscribe();
+    assert_eq!(run_on(&mut script, "one"), ["x_db"]);
+    script.update(&script.tasks_of("/x/db")[0], TaskKilling);
+    script.commit();
+    assert!(script.core.lacks_instances("/x/db"));
+    assert_eq!(reasons(&script, "/x/db"), "1 of its instances is ending");
 }

@@ -311,7 +311,9 @@ impl Services {
 
     /// Instances keep their places until they have ended.
     fn ending_reason(&self, id: &str) -> Option<String> {
-        let ending = self.of_app(id).filter(|(_, status)| status.killing).count();
+        // An earlier leader, an operator or a drain may have asked for the end.
+        let is_ending = |status: &InstanceStatus| status.killing || status.state == TaskState::TaskKilling;
+        let ending = self.of_app(id).filter(|(_, status)| is_ending(status)).count();
         let verb = if ending == 1 { "is" } else { "are" };
         (ending > 0).then(|| format!("{ending} of its instances {verb} ending"))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesita_api::resources::Resources;
 use mesita_api::v1;
-use mesita_base::id::{FrameworkId, OfferId, Role, TaskId};
+use mesita_base::id::{AgentId, FrameworkId, OfferId, Role, TaskId};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_registry::core::{MAX_REMOVED_FRAMEWORKS, State as Registry};
@@ -249,6 +249,15 @@ impl Framework {
         if let Some(oldest) = oldest.filter(|_| self.completed.len() > MAX_COMPLETED_TASKS) {
             self.completed.remove(&oldest);
         }
+    }
+
+    /// Removes a task from the completed ones if it was lost with an agent that is back.
+    pub(super) fn remove_lost(&mut self, id: &TaskId, agent_id: &AgentId) {
+        let is_it = |task: &Task| {
+            task.id == *id && task.agent_id == *agent_id && task.state() == v1::TaskState::TaskLost
+        };
+        let number = self.completed.iter().find(|(_, task)| is_it(task)).map(|(number, _)| *number);
+        number.and_then(|number| self.completed.remove(&number));
     }
 
     /// Remembers a task as unreachable. If there are too many, the framework forgets the one that has been

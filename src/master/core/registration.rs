@@ -222,8 +222,9 @@ impl Master {
             self.allocator.deactivate_agent(&id);
         }
         self.send_registered(&id, link, effects);
-        let was_unreachable = absence == Some(Absence::Unreachable);
-        self.add_reported(&id, link, registration, was_unreachable, now, effects);
+        // The master has removed an agent that it does not know, for example while its machine was down for maintenance.
+        let was_lost = !is_known && absence != Some(Absence::Awaited);
+        self.add_reported(&id, link, registration, was_lost, now, effects);
         self.note_maintenance(&id, now);
         if !is_known {
             self.agent_added(&id, effects);

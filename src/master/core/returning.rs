@@ -21,13 +21,14 @@ use super::wire::{self, Registration};
 
 impl Master {
     /// Records the frameworks, executors, operations and tasks that an agent reports, and asks it about tasks that are
-    /// missing.
+    /// missing. `was_lost` says that schedulers may know these tasks as unreachable, lost or unknown, and must learn that
+    /// they are back.
     pub(super) fn add_reported(
         &mut self,
         id: &AgentId,
         link: LinkId,
         registration: Registration,
-        was_unreachable: bool,
+        was_lost: bool,
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
@@ -57,11 +58,11 @@ impl Master {
                 .map(|id| (id, TaskId::new(&task.task_id.value)));
             if let Some(key) = key {
                 reported.insert(key.clone());
-                self.add_reported_task(id, key.0, key.1, task, was_unreachable, now, effects);
+                self.add_reported_task(id, key.0, key.1, task, was_lost, now, effects);
             }
         }
         #[cfg(planted)]
-        if planted::has(Bug::KillReturned) && was_unreachable {
+        if planted::has(Bug::KillReturned) && was_lost {
             for (framework_id, task_id) in &reported {
                 effects.push(self.tell_kill(link, framework_id, task_id, None));
             }
@@ -79,7 +80,7 @@ impl Master {
         id: FrameworkId,
         task_id: TaskId,
         wire_task: v1::Task,
-        was_unreachable: bool,
+        was_lost: bool,
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
@@ -103,12 +104,14 @@ impl Master {
         }
         if framework.unreachable.get(&task_id).is_some_and(|task| &task.agent_id == agent_id) {
             framework.unreachable.remove(&task_id);
+        } else if was_lost {
+            framework.remove_lost(&task_id, agent_id);
         }
         let resources = Resources::from_wire(&wire_task.resources).unwrap_or_default();
         if !wire::is_terminal(state) {
             self.allocator.charge(&id, agent_id, &resources);
         }
-        if let (true, Some(conn)) = (was_unreachable, framework.conn) {
+        if let (true, Some(conn)) = (was_lost, framework.conn) {
             let mut status = wire::master_status(
                 wire_task.task_id.clone(),
                 Some(wire::agent_id(agent_id)),

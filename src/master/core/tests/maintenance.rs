@@ -92,3 +92,29 @@ fn the_agents_of_a_machine_that_is_down_stay_out() {
     env.come_back(&mut agent, &[], &[]);
     assert_eq!(env.registered(agent.link), agent.id);
 }
+
+#[test]
+fn schedulers_learn_that_the_tasks_of_an_agent_have_outlived_the_maintenance() {
+    let mut env = env(VERSION);
+    let info = framework_info(&[]);
+    let (scheduler, mut agent) = env.running(&info, "t");
+    let machines = json!([{ "hostname": "one", "ip": "10.0.0.1" }]);
+    schedule(&mut env, &machines, 0).expect("set");
+    env.effects.clear();
+    // The order to shut down does not reach the agent.
+    for kind in ["START_MAINTENANCE", "STOP_MAINTENANCE"] {
+        operate(&mut env, kind, &json!({ "machines": machines })).expect("done");
+        env.effects.clear();
+    }
+    let tasks = |env: &mut TestEnv, list: &str| read(env, "GET_TASKS")[list].as_array().map_or(0, Vec::len);
+    assert_eq!((tasks(&mut env, "tasks"), tasks(&mut env, "completed_tasks")), (0, 1));
+
+    let task = task_info("t", &agent.id, "cpus:1;mem:64");
+    let reported = [task_message(&scheduler.id, &task, v1::TaskState::TaskRunning)];
+    env.come_back(&mut agent, &[with_id(&info, &scheduler.id)], &reported);
+    assert_eq!(env.registered(agent.link), agent.id);
+    let reason = v1::task_status::Reason::AgentReregistered;
+    env.master_update(scheduler.conn, "t", v1::TaskState::TaskRunning, reason);
+    env.silence();
+    assert_eq!((tasks(&mut env, "tasks"), tasks(&mut env, "completed_tasks")), (1, 0));
+}
