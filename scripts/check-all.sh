@@ -7,7 +7,23 @@ cd "$(dirname "$0")/.."
 step() { printf '\n== %s (after %s s)\n' "$*" "$SECONDS"; }
 
 export RUSTFLAGS="-D warnings"
-export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0
+export RUSTDOCFLAGS="-D warnings"
+
+step "the two commands of the README on a new machine"
+scripts/check-readme.sh
+
+step "lints of the benchmarks, and the documentation"
+cargo clippy --locked --benches
+cargo doc --no-deps --locked
+
+step "no feature, with a project outside of this one"
+cargo test --locked --manifest-path examples/batch/Cargo.toml --target-dir target
+
+step "long repetitions"
+MESITA_CLUSTERS=500 cargo test --locked --test leaks
+# scripts/chaos.sh kills ten times as many leaders.
+MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 \
+    cargo test --locked --test e2e -- --nocapture kills::
 
 step "each feature alone"
 for feature in dns docker tls; do

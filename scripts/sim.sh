@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 run() {
     local flags=${RUSTFLAGS:-}
     [ "${MESITA_PLANTED:-}" != 1 ] || flags+=" --cfg planted"
-    RUSTFLAGS=$flags cargo test --locked --profile sim -p mesita --no-default-features --test sim "$@"
+    RUSTFLAGS=$flags cargo test --locked --profile sim -p mesita-sim --no-default-features --test sim "$@"
 }
 worlds() { MESITA_SIM_SEEDS="$1" MESITA_SIM_SECONDS="$2" run -- --nocapture --test-threads 1 --skip planted_bugs; }
 case "${1:-}" in

@@ -379,6 +379,19 @@ fn functions(source: &Source) -> Vec<(String, usize)> {
 }
 
 #[test]
+fn the_harness_of_the_end_to_end_tests_sees_all_of_them() {
+    // The compiler drops a function with Rust's own attribute in silence there, and these macros use that one.
+    let mut files = Vec::new();
+    collect(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e"), &mut files);
+    assert!(files.len() > 50, "{files:?}");
+    files.retain(|path| {
+        let text = fs::read_to_string(path).expect("a readable source file");
+        text.contains("::test]") || text.contains("::test(")
+    });
+    assert!(files.is_empty(), "use a plain #[test] in {files:?}, with a runtime inside of it");
+}
+
+#[test]
 fn the_rules_bite() {
     let lines = |text: &str| Source {
         module: "master/core/x".into(),

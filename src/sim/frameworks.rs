@@ -46,6 +46,8 @@ pub(super) struct Task {
     uuids: BTreeSet<Vec<u8>>,
     /// Whether the master answered that it does not know the task.
     is_absent: bool,
+    /// Whether the task counts as lost, but may have returned while the framework had no stream.
+    needs_answer: bool,
     pub(super) agent: v1::AgentId,
     pub(super) is_short: bool,
     /// The executor that runs the task. None for a command task.
@@ -64,7 +66,23 @@ impl Task {
     ) -> Self {
         let state = TaskState::TaskStaging;
         let uuids = BTreeSet::new();
-        Self { state, heard: state, uuids, is_absent: false, agent, is_short, executor, group }
+        Self {
+            state,
+            heard: state,
+            uuids,
+            is_absent: false,
+            needs_answer: false,
+            agent,
+            is_short,
+            executor,
+            group,
+        }
+    }
+
+    /// Whether the master has given the task up, without a word from its agent. In Mesos, neither TASK_LOST nor
+    /// TASK_UNKNOWN is final then: an agent that was removed may return with the task.
+    fn is_given_up(&self) -> bool {
+        rank(self.heard) < 5 && matches!(self.state, TaskState::TaskLost | TaskState::TaskUnknown)
     }
 
     /// Whether the task has ended, and not because it had finished its work.
@@ -92,6 +110,8 @@ pub(super) struct Framework {
     pub(super) is_settling: bool,
     /// Whether it breaks the rules, see [`super::rogue`].
     pub(super) is_rogue: bool,
+    /// Whether operators take machines down. Only then can the master remove an agent that returns later.
+    has_maintenance: bool,
     /// Whether the master has removed it for good.
     pub(super) is_over: bool,
     /// Offers that a rogue framework has not answered.
@@ -100,7 +120,7 @@ pub(super) struct Framework {
 }
 
 impl Framework {
-    pub(super) fn new(number: usize, is_rogue: bool) -> Self {
+    pub(super) fn new(number: usize, is_rogue: bool, has_maintenance: bool) -> Self {
         Self {
             number,
             id: None,
@@ -111,6 +131,7 @@ impl Framework {
             answers: 0,
             is_settling: false,
             is_rogue,
+            has_maintenance,
             is_over: false,
             unanswered_offers: Vec::new(),
             next: 0,
@@ -157,6 +178,9 @@ impl Framework {
                     return Err(format!("framework {} became {id}", self.number));
                 }
                 self.id = Some(id);
+                for task in self.tasks.values_mut() {
+                    task.needs_answer = self.has_maintenance && task.is_given_up();
+                }
                 calls.extend(self.reconcile());
             }
             Some(event::Type::Offers) => {
@@ -206,7 +230,7 @@ impl Framework {
         if self.is_rogue && self.is_settling {
             return Some(self.call(call::Type::Teardown));
         }
-        let open = self.tasks.iter().filter(|(_, task)| rank(task.state) < 5);
+        let open = self.tasks.iter().filter(|(_, task)| rank(task.state) < 5 || task.needs_answer);
         let tasks: Vec<_> = open
             .map(|(id, task)| call::reconcile::Task {
                 task_id: v1::TaskId { value: id.to_string() },
@@ -323,9 +347,12 @@ impl Framework {
                 return Err(format!("{id} is {state:?} after the master knew nothing of it"));
             }
             let is_answer = status.reason() == v1::task_status::Reason::Reconciliation;
-            task.is_absent |= is_answer && matches!(state, TaskState::TaskGone | TaskState::TaskUnknown);
+            let is_final =
+                state == TaskState::TaskGone || state == TaskState::TaskUnknown && !self.has_maintenance;
+            task.is_absent |= is_answer && is_final;
+            task.needs_answer = false;
             // The states that the master reports by itself may be ahead of the agent's updates, or behind them.
-            if goes_on(task.state) {
+            if goes_on(task.state) || self.has_maintenance && task.is_given_up() {
                 task.state = state;
             }
         }

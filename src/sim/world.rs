@@ -437,7 +437,7 @@ impl World {
             agents: (0..options.agents).map(host).collect(),
             links: BTreeMap::new(),
             frameworks: (0..frameworks)
-                .map(|number| Framework::new(number, number >= options.frameworks))
+                .map(|number| Framework::new(number, number >= options.frameworks, options.has_sharing))
                 .collect(),
             streams: BTreeMap::new(),
             calls: vec![Mono::default(); frameworks],

@@ -11,6 +11,7 @@ use std::process::{Command, Output, Stdio};
 use mesita::base::id::NodeId;
 use serde_json::{Value, json};
 
+use crate::harness::needs::{has_python, is_root};
 use crate::masters::get;
 use crate::nodes::{Node, cli, found, give_identity, token};
 use crate::support::{DEADLINE, Dev, file, now, program, request, wait_for};
@@ -35,14 +36,6 @@ for method, url, body in json.loads(sys.argv[1]):
 print(json.dumps([statuses, said]))
 "#;
 
-fn is_root() -> bool {
-    let is_root = nix::unistd::Uid::effective().is_root();
-    if !is_root {
-        eprintln!("SKIPPED: only root can run programs as another user");
-    }
-    is_root
-}
-
 fn as_nobody(program: &str, arguments: &[&str]) -> Output {
     let mut command = Command::new(program);
     command.args(arguments).current_dir("/").env_remove("MESITA_TOKEN").stdin(Stdio::null());
@@ -65,7 +58,7 @@ fn app(id: &str) -> Value {
 
 #[test]
 fn nobody_can_neither_read_the_secrets_of_a_node_nor_run_a_task_on_it() {
-    if !is_root() {
+    if !(is_root() && has_python()) {
         return;
     }
     let (folder, data, node) = found();
@@ -114,7 +107,7 @@ fn nobody_can_neither_read_the_secrets_of_a_node_nor_run_a_task_on_it() {
 
 #[test]
 fn a_cluster_of_one_user_serves_no_other_one() {
-    if !is_root() {
+    if !(is_root() && has_python()) {
         return;
     }
     let dev = Dev::start(&[]);
@@ -303,4 +296,23 @@ fn a_service_finds_another_one_with_the_token_in_its_environment() {
         (status == 502).then(|| String::from_utf8_lossy(&body).into_owned())
     });
     assert!(said.contains("status 401") && said.contains("the token is not known here"), "{said}");
+}
+
+#[test]
+fn the_token_of_a_node_does_not_go_to_a_program_of_another_user() {
+    if !(is_root() && has_python()) {
+        return;
+    }
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = folder.path().join("api-token");
+    std::fs::write(&file, "secret\n").expect("written");
+    let script = "import socket,sys; s=socket.create_server(('127.0.0.1',0)); print(s.getsockname()[1],flush=True); sys.stdin.read()";
+    let mut theirs = Command::new("python3");
+    theirs.args(["-c", script]).uid(NOBODY).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut theirs = theirs.spawn().expect("python3 runs");
+    let port = crate::support::lines_of(&mut theirs).recv().expect("a port");
+    let refused = mesita_deploy::cluster::target::own_token(&format!("http://127.0.0.1:{port}"), &file);
+    drop(theirs.stdin.take());
+    theirs.wait().expect("it ended");
+    assert!(refused.expect_err("another user listens").contains("may belong to another user"));
 }

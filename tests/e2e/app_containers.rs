@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::engine::{ContainerCleanup, Image, containers_of, engine, inspect};
+use crate::harness::needs::has_python;
 use crate::support::{Dev, request, wait_for};
 
 /// An executor that reports its task as running, with its own arguments as the message. It ends with the task.
@@ -76,6 +77,9 @@ fn an_app_uses_the_resources_that_are_reserved_for_its_role() {
 
 #[test]
 fn an_app_can_have_an_executor_of_its_own() {
+    if !has_python() {
+        return;
+    }
     let folder = tempfile::tempdir().expect("a directory");
     let program = folder.path().join("executor.py");
     std::fs::write(&program, EXECUTOR).expect("written");

@@ -1,7 +1,4 @@
 //! A headless Chromium, which tests drive with the DevTools protocol over a pipe.
-//!
-//! Without Chromium, the tests that need it say that they are skipped; with `MESITA_REQUIRE_BROWSER=1` they fail
-//! instead.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -10,6 +7,7 @@ use std::sync::mpsc;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::harness::needs::Need;
 use crate::support::{DEADLINE, end, own_run_id, wait_for};
 
 /// Starts Chromium so that it reads messages from stdin and writes them to stdout. It expects its pipes at the
@@ -37,11 +35,7 @@ impl Drop for Browser {
 impl Browser {
     /// Opens an address. `None` if this machine has no Chromium.
     pub(crate) fn open(url: &str) -> Option<Self> {
-        let found = Command::new("chromium").arg("--version").output();
-        if !found.is_ok_and(|output| output.status.success()) {
-            let is_required = std::env::var_os("MESITA_REQUIRE_BROWSER").is_some();
-            assert!(!is_required, "tests with a browser are required, and chromium is missing");
-            eprintln!("SKIPPED: chromium is missing");
+        if !Need::Browser.check_programs(&["chromium"]) {
             return None;
         }
         let profile = tempfile::tempdir().expect("a directory");

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
 use crate::engine::{ContainerCleanup, Image};
-use crate::support::{Dev, is_root, output_of, request, wait_for};
+use crate::harness::needs::is_root;
+use crate::support::{Dev, output_of, request, wait_for};
 
 const SLEEP: &str = "exec sleep 1000";
 
@@ -205,7 +206,7 @@ fn an_app_that_is_not_root_uses_its_persistent_volume_and_its_secret() {
 
 #[test]
 fn a_user_of_the_group_docker_runs_a_service_that_is_not_root() {
-    let Some(folder) = ComposeFolder::new().filter(|_| is_root("running a project as another user")) else {
+    let Some(folder) = ComposeFolder::new().filter(|_| is_root()) else {
         return;
     };
     let secrets = json!(["private", { "source": "token", "uid": "2345", "mode": 0o400 }]);

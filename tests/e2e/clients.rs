@@ -7,17 +7,12 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use crate::harness::needs::Need;
 use crate::support::{Dev, file};
 
 /// The Python interpreter that has the programs. Without them, the test must be skipped.
 pub(crate) fn python() -> Option<PathBuf> {
-    let python = file("target/clients/bin/python3");
-    if python.exists() {
-        return Some(python);
-    }
-    assert!(std::env::var("MESITA_REQUIRE_CLIENTS").is_err(), "scripts/clients.sh has not run");
-    eprintln!("SKIPPED: scripts/clients.sh has not run (MESITA_REQUIRE_CLIENTS=1 makes this fail)");
-    None
+    Some(file("target/clients/bin/python3")).filter(|python| Need::Clients.check(python.exists()))
 }
 
 /// Runs a driver of `tests/clients` with a cluster of its own.

@@ -1,10 +1,11 @@
 //! Tests how the command line handles closed pipes, signals, clusters of its own and failing services.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
 use serde_json::Value;
 
+use crate::harness::needs::Need;
 use crate::support::{
     Dev, directories_of, end, file, own_run_id, processes_of, program, signal_process, wait_for,
 };
@@ -26,8 +27,7 @@ impl Drop for Running {
 
 #[test]
 fn run_without_a_cluster_starts_its_own() {
-    if std::net::TcpStream::connect("127.0.0.1:5050").is_ok() {
-        let _ = writeln!(std::io::stderr(), "skipped: something answers on 127.0.0.1:5050");
+    if !Need::DefaultPort.check(std::net::TcpStream::connect("127.0.0.1:5050").is_err()) {
         return;
     }
     let run_id = own_run_id();
@@ -468,8 +468,7 @@ fn a_state_directory_that_cannot_be_written_is_a_warning() {
 
 #[test]
 fn agents_on_ipv6_run_apps_and_show_their_logs() {
-    if std::net::TcpListener::bind("[::1]:0").is_err() {
-        let _ = writeln!(std::io::stderr(), "skipped: there is no IPv6 here");
+    if !Need::Ipv6.check(std::net::TcpListener::bind("[::1]:0").is_ok()) {
         return;
     }
     let folder = tempfile::tempdir().expect("a directory");

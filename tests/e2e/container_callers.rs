@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use crate::engine::{ContainerCleanup, Image};
-use crate::support::{Dev, is_root, output_of, program, request, wait_for};
+use crate::harness::busybox::busybox;
+use crate::harness::needs::is_root;
+use crate::support::{Dev, output_of, program, request, wait_for};
 
 /// Passes connections on to an API from a PID namespace of their own, as a container on the host network makes them.
 struct Relay {
@@ -21,6 +23,7 @@ struct Relay {
 impl Relay {
     fn to(url: &Value) -> Self {
         let port = url.as_str().and_then(|url| url.rsplit(':').next()).expect("a URL").to_owned();
+        let busybox = busybox().expect("the test has checked it");
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let has_ended = Arc::new(AtomicBool::new(false));
@@ -28,7 +31,7 @@ impl Relay {
         std::thread::spawn(move || {
             for client in listener.incoming().flatten().take_while(|_| !must_end.load(Ordering::Relaxed)) {
                 let mut relay = Command::new("unshare");
-                relay.args(["--pid", "--fork", "/bin/busybox", "nc", "127.0.0.1", &port]);
+                relay.args(["--pid", "--fork"]).arg(&busybox).args(["nc", "127.0.0.1", &port]);
                 relay
                     .stdin(OwnedFd::from(client.try_clone().expect("a socket")))
                     .stdout(OwnedFd::from(client));
@@ -81,7 +84,7 @@ fn container(id: &str, docker: &Value) -> Value {
 
 #[test]
 fn services_with_power_over_the_host_need_the_token() {
-    if !is_root("a PID namespace") {
+    if !is_root() || busybox().is_none() {
         return;
     }
     let dev = Dev::start(&[]);
@@ -125,7 +128,7 @@ fn services_with_power_over_the_host_need_the_token() {
 
 #[test]
 fn the_other_apis_only_let_a_container_read() {
-    if !is_root("a PID namespace") {
+    if !is_root() || busybox().is_none() {
         return;
     }
     let dev = Dev::start(&[]);
@@ -185,7 +188,7 @@ fn the_other_apis_only_let_a_container_read() {
 
 #[test]
 fn a_container_runs_containers_but_no_processes() {
-    let Some(image) = Image::make().filter(|_| is_root("a PID namespace")) else { return };
+    let Some(image) = Image::make().filter(|_| is_root()) else { return };
     let _cleanup = ContainerCleanup;
     let dev = Dev::start_with(&[], &[("MESITA_DOCKER_PRIVILEGED", "true")]);
     let relay = Relay::to(&dev.ready["masters"][0]);
@@ -243,7 +246,7 @@ fn a_container_runs_containers_but_no_processes() {
 
 #[test]
 fn a_cluster_in_a_container_serves_that_container() {
-    if !is_root("a PID namespace") {
+    if !is_root() || busybox().is_none() {
         return;
     }
     let (mesita, mut command) = (program(), Command::new("unshare"));

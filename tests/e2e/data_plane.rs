@@ -12,7 +12,7 @@ use crate::bad_inputs::JSON;
 use crate::machines::{Machine, Machines};
 use crate::masters::get;
 use crate::nodes::{Node, token};
-use crate::support::{DEADLINE, end, give_token, is_root, program, request, signal_process, wait_for};
+use crate::support::{DEADLINE, end, give_token, program, request, signal_process, wait_for};
 
 /// The virtual address of the service. Like all ports of this test, it exists only on the machines of the test.
 const SERVICE: &str = "10.96.0.5:7";
@@ -83,11 +83,8 @@ fn connect() -> Option<TcpStream> {
 
 #[test]
 fn connections_outlive_the_nodes_at_both_ends() {
-    if !is_root("a network of machines") {
-        return;
-    }
-    let (machines, folder) =
-        (Machines::create(2).expect("machines"), tempfile::tempdir().expect("a directory"));
+    let Some(machines) = Machines::create(2) else { return };
+    let folder = tempfile::tempdir().expect("a directory");
     let [near, far] = [&machines.all[0], &machines.all[1]];
     let small = ["--agent-resources", "cpus:0.1;mem:1;disk:1;ports:[31001-31001]"];
     let mut first = Host::start(near, folder.path().join("first"), &small, &["--bootstrap"]);

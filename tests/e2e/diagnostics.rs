@@ -2,9 +2,10 @@
 
 use serde_json::{Value, json};
 
+use crate::harness::needs::Need;
 use crate::machines::Machines;
 use crate::nodes::{Node, command};
-use crate::support::{Dev, exchange, is_root, output_of, program, request, wait_for};
+use crate::support::{Dev, exchange, output_of, program, request, wait_for};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
@@ -64,12 +65,10 @@ fn long_answers_are_compressed_for_clients_that_accept_it() {
 
 #[test]
 fn the_doctor_prints_the_rule_that_opens_a_blocked_port() {
-    let has_iptables = std::process::Command::new("iptables").arg("--version").output().is_ok();
-    if !is_root("a network namespace") || !has_iptables {
-        eprintln!("SKIPPED: a firewall needs root and iptables");
+    let Some(machines) = Machines::create(1).filter(|_| Need::NetworkTools.check_programs(&["iptables"]))
+    else {
         return;
-    }
-    let machines = Machines::create(1).expect("a machine");
+    };
     let (machine, folder) = (&machines.all[0], tempfile::tempdir().expect("a directory"));
     let node = Node::of(folder.path(), &mut machine.node(&command(folder.path(), &["--bootstrap"])));
     let shell = |line: &str| {

@@ -6,9 +6,10 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::harness::needs::is_root;
 use crate::masters::get;
 use crate::nodes::{Node, cli, command, token, wait_voters};
-use crate::support::{DEADLINE, is_root, now, request, wait_for};
+use crate::support::{DEADLINE, now, request, wait_for};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
@@ -162,7 +163,7 @@ fn leads_with_a_slow_disk() -> bool {
     status()["term"] == before["term"]
 }
 
-#[test]
+#[test(alone)]
 fn a_slow_disk_of_the_leader_deposes_nobody() {
     // A busy machine may silence a healthy leader for longer than an election timeout, but hardly each time.
     assert!(
@@ -273,7 +274,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_loses_nothing_that_was_acknowledged() {
-    if !is_root("a small file system") {
+    if !is_root() {
         return;
     }
     let folder = tempfile::tempdir().expect("a directory");

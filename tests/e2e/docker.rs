@@ -6,6 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::engine::{ContainerCleanup, Image, containers_of, engine, inspect};
+use crate::harness::needs::has_python;
 use crate::support::{Dev, file, own_run_id, processes_of, request, wait_for};
 
 fn text(bytes: &[u8]) -> String {
@@ -55,6 +56,9 @@ fn docker_apps_are_reached_through_mapped_ports_and_leave_nothing() {
 
 #[test]
 fn the_example_framework_runs_a_docker_task() {
+    if !has_python() {
+        return;
+    }
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
     let dev = Dev::start(&[]);

@@ -1,69 +1,23 @@
-//! Requests to the machine's Docker engine, and an image made from busybox. The benchmarks use this file, too, so it
-//! needs nothing else of the tests.
+//! Requests to the machine's Docker engine.
 
 use std::io::{Read, Write};
-use std::os::unix::fs::symlink;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The engine that the tested program uses, too.
 static SOCKET: LazyLock<String> = LazyLock::new(|| match std::env::var("DOCKER_HOST") {
-    Ok(host) => host.strip_prefix("unix://").expect("the tests need a DOCKER_HOST with unix://").to_owned(),
+    // An address of another kind is no path of a socket, so the tests find no engine.
+    Ok(host) => host.trim_start_matches("unix://").to_owned(),
     Err(_) => "/var/run/docker.sock".to_owned(),
 });
-const BUSYBOX: &str = "/bin/busybox";
-/// Programs in the image.
-const PROGRAMS: [&str; 14] = [
-    "sh", "cat", "echo", "httpd", "id", "ls", "mkdir", "seq", "sleep", "tail", "timeout", "touch", "true",
-    "wget",
-];
 /// Maximum time without a byte of the engine's answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An image that is removed when this value is dropped.
-pub(crate) struct Image {
-    pub(crate) name: String,
-}
-
-impl Image {
-    /// Imports the image, with a unique name that begins with `prefix`. The error says what is missing on this machine.
-    pub(crate) fn import(prefix: &str) -> Result<Self, String> {
-        if !Path::new(BUSYBOX).exists() {
-            return Err(format!("{BUSYBOX} is missing (Debian package busybox-static)"));
-        }
-        UnixStream::connect(&*SOCKET).map_err(|error| format!("no Docker engine at {}: {error}", *SOCKET))?;
-        let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let bin = folder.path().join("bin");
-        for directory in ["bin", "tmp", "www"] {
-            std::fs::create_dir(folder.path().join(directory)).map_err(|error| error.to_string())?;
-        }
-        std::fs::copy(BUSYBOX, bin.join("busybox")).map_err(|error| error.to_string())?;
-        for program in PROGRAMS {
-            symlink("busybox", bin.join(program)).map_err(|error| error.to_string())?;
-        }
-        let tar = Command::new("tar").arg("-C").arg(folder.path()).args(["-c", "."]).output();
-        let tar = tar.map_err(|error| format!("tar: {error}"))?.stdout;
-        let unique = folder.path().file_name().map(|name| name.to_string_lossy().to_lowercase());
-        let name = format!("{prefix}{}", unique.unwrap_or_default().replace('.', "-"));
-        let path = format!("/images/create?fromSrc=-&repo={name}&tag=latest");
-        match request("POST", &path, &tar) {
-            (200, _) => Ok(Self { name }),
-            (_, answer) => Err(format!("the import failed: {}", String::from_utf8_lossy(&answer))),
-        }
-    }
-}
-
-impl Drop for Image {
-    fn drop(&mut self) {
-        // The ID stands for all names. Clusters of several machines give the image another one.
-        let (_, found) = request("GET", &format!("/images/{}/json", self.name), b"");
-        let found: serde_json::Value = serde_json::from_slice(&found).unwrap_or_default();
-        let id = found["Id"].as_str().unwrap_or(&self.name);
-        request("DELETE", &format!("/images/{id}?force=true"), b"");
-    }
+/// Whether this user can reach the engine.
+pub(crate) fn has_engine() -> bool {
+    UnixStream::connect(&*SOCKET).is_ok()
 }
 
 /// Sends one request to the engine. Returns the status and the body of its answer.

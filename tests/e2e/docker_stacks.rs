@@ -1,12 +1,14 @@
 //! Docker tasks that belong together, as compose files describe them: common networks, names and fixed ports.
 
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixListener};
 
 use serde_json::{Value, json};
 
 use crate::engine::{ContainerCleanup, Image, containers_of, inspect, networks_of};
-use crate::support::{Dev, is_root, own_run_id, processes_of, program, request, wait_for};
+use crate::harness::needs::is_root;
+use crate::support::{Dev, own_run_id, processes_of, program, request, wait_for};
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -48,13 +50,15 @@ fn failure(dev: &Dev, app: &str) -> String {
 /// A port that no program uses. No agent offers it, and the kernel gives it to no connection, so it stays free until
 /// the test uses it.
 pub(crate) fn free_port() -> u16 {
-    static CHOSEN: AtomicU32 = AtomicU32::new(0);
-    let next = || {
-        let number = std::process::id() + CHOSEN.fetch_add(1, Ordering::Relaxed);
-        u16::try_from(30_000 + number % 1_000).expect("a port")
+    // A socket with the port in its name claims the port against other tests, until this process ends.
+    let claim =
+        |port: u16| UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("mesita-test-{port}"))?);
+    let is_free = |port: &u16| {
+        claim(*port).map(std::mem::forget).is_ok() && TcpListener::bind(("127.0.0.1", *port)).is_ok()
     };
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::iter::repeat_with(next).take(1_000).find(is_free).expect("a free port")
+    // The containers of an earlier test may still come and go, so each process begins elsewhere.
+    let first = usize::try_from(std::process::id() % 1_000).expect("small");
+    (30_000..31_000).cycle().skip(first).take(1_000).find(is_free).expect("a free port")
 }
 
 /// A label with the networks of a test. Their names contain that of the image, so that tests do not disturb each other.
@@ -103,7 +107,7 @@ fn containers_find_each_other_by_name_in_networks_that_end_with_the_cluster() {
 #[test]
 fn containers_know_the_names_of_apps_of_their_own_cluster() {
     let Some(image) = Image::make() else { return };
-    if !is_root("a DNS server in the networks of containers") {
+    if !is_root() {
         return;
     }
     let (_sweep, data) = (ContainerCleanup, tempfile::tempdir().expect("a directory"));

@@ -1,27 +1,58 @@
-//! What the tests need of the machine's Docker engine.
-//!
-//! Without an engine the docker tests say that they are skipped, and why; with
-//! `MESITA_REQUIRE_DOCKER=1` they fail instead.
+//! What the tests need of the machine's Docker engine: an image made from BusyBox, and what a test has created there.
+
+use std::os::unix::fs::symlink;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
-pub(crate) use crate::docker_engine::Image;
-use crate::docker_engine::request;
+use crate::docker_engine::{has_engine, request};
+use crate::harness::busybox::busybox;
+use crate::harness::needs::Need;
 use crate::support::{own_run_id, remember};
 
+/// Programs in the image.
+const PROGRAMS: [&str; 14] = [
+    "sh", "cat", "echo", "httpd", "id", "ls", "mkdir", "seq", "sleep", "tail", "timeout", "touch", "true",
+    "wget",
+];
+
+/// An image that is removed when this value is dropped.
+pub(crate) struct Image {
+    pub(crate) name: String,
+}
+
 impl Image {
-    /// Imports the image, or says that the test is skipped.
+    /// Imports the image under a unique name. `None` if the test is skipped.
     pub(crate) fn make() -> Option<Self> {
-        match Self::import("mesita-test") {
-            Ok(image) => Some(image),
-            Err(problem) if std::env::var_os("MESITA_REQUIRE_DOCKER").is_some() => {
-                panic!("docker tests are required and cannot run: {problem}");
-            }
-            Err(problem) => {
-                eprintln!("SKIPPED: {problem}");
-                None
-            }
+        let busybox = Need::Docker.check(has_engine()).then(busybox)??;
+        let folder = tempfile::tempdir().expect("a directory");
+        let bin = folder.path().join("bin");
+        for directory in ["bin", "tmp", "www"] {
+            std::fs::create_dir(folder.path().join(directory)).expect("created");
         }
+        std::fs::copy(busybox, bin.join("busybox")).expect("copied");
+        for program in PROGRAMS {
+            symlink("busybox", bin.join(program)).expect("linked");
+        }
+        let mut tar = Command::new("tar");
+        tar.args(["--owner=0", "--group=0", "--mode=go=rX", "-c", "-C"]).arg(folder.path()).arg(".");
+        let tar = tar.output().expect("tar runs").stdout;
+        let unique = folder.path().file_name().map(|name| name.to_string_lossy().to_lowercase());
+        let name = format!("mesita-test{}", unique.unwrap_or_default().replace('.', "-"));
+        let (status, answer) =
+            request("POST", &format!("/images/create?fromSrc=-&repo={name}&tag=latest"), &tar);
+        assert_eq!(status, 200, "the import failed: {}", String::from_utf8_lossy(&answer));
+        Some(Self { name })
+    }
+}
+
+impl Drop for Image {
+    fn drop(&mut self) {
+        // The ID stands for all names. Clusters of several machines give the image another one.
+        let (_, found) = request("GET", &format!("/images/{}/json", self.name), b"");
+        let found: Value = serde_json::from_slice(&found).unwrap_or_default();
+        let id = found["Id"].as_str().unwrap_or(&self.name);
+        request("DELETE", &format!("/images/{id}?force=true"), b"");
     }
 }
 
@@ -64,6 +95,9 @@ pub(crate) fn remove_containers_of(run_id: &str) {
 
 /// Removes all containers and networks with a label.
 pub(crate) fn remove_containers_with(label: &str) {
+    if !has_engine() {
+        return;
+    }
     for container in list_with("/containers/json?all=true", label) {
         let id = container["Id"].as_str().expect("an id");
         engine("DELETE", &format!("/containers/{id}?force=true&v=true"), b"");

@@ -2,12 +2,16 @@
 //! health checks without a route to the container.
 
 use std::fs;
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
 use mesita::engine::{Engine, ImageOrigin, RegistryLogins, origin_of, pull_for, tag_image};
+use mesita::os::netns::RootlessNamespace;
+use nix::errno::Errno;
+use nix::sys::socket::{SockaddrStorage, connect};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
@@ -19,8 +23,10 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::compose_folder::ComposeFolder;
 use crate::engine::{ContainerCleanup, Image, engine};
+use crate::harness::busybox::busybox;
+use crate::harness::needs::{Need, is_root};
 use crate::registry::Registry;
-use crate::support::{Dev, is_root, output_of, own_run_id, program, wait_for};
+use crate::support::{Dev, lines_of, output_of, own_run_id, program, wait_for};
 
 /// A kind of processor that no machine of these tests has.
 const OTHER_ARCHITECTURE: &str = "s390x";
@@ -202,9 +208,10 @@ fn an_engine_is_reached_through_ssh() {
     let Some(project) = built_project("echo built >/file", "cat /file", &json!({})) else { return };
     let relay = Relay::new();
     let address = relay.at_port(None).replace("tcp://", "").replace(':', " ");
+    let busybox = busybox().expect("the image has it").display().to_string();
     // Stands in for the login on another machine.
     let script = format!(
-        "#!/bin/sh\ncase \"$*\" in *'-l me -p 2222 -- far docker system dial-stdio') exec /bin/busybox nc {address};; esac\necho 'Permission denied (publickey).' >&2\n"
+        "#!/bin/sh\ncase \"$*\" in *'-l me -p 2222 -- far docker system dial-stdio') exec '{busybox}' nc {address};; esac\necho 'Permission denied (publickey).' >&2\n"
     );
     let (draft, programs) = (project.path().join("draft"), project.path().join("programs"));
     write(&draft, &script);
@@ -269,7 +276,7 @@ fn the_platform_of_a_service_chooses_what_is_pulled_and_built() {
         "{said}"
     );
     save("missing");
-    fs::copy("/bin/busybox", project.path().join("busybox")).expect("copied");
+    fs::copy(busybox().expect("the image has it"), project.path().join("busybox")).expect("copied");
     write(&project.path().join("Dockerfile"), &format!("FROM {}\nCOPY busybox /", pulled.name));
     // The image has no program, so only the pull succeeds.
     run(&project, &["run", "other"], &[]);
@@ -314,7 +321,7 @@ fn only_the_name_under_which_an_image_was_pulled_leads_to_a_registry() {
 
 #[test]
 fn health_checks_need_no_route_to_the_container() {
-    let Some(image) = Image::make().filter(|_| is_root("a namespace without routes")) else { return };
+    let Some(image) = Image::make().filter(|_| is_root()) else { return };
     let (folder, _cleanup) = (tempfile::tempdir().expect("a folder"), ContainerCleanup);
     let check = |protocol: &str| json!({ "protocol": protocol, "path": "/", "portIndex": 0, "intervalSeconds": 2, "timeoutSeconds": 1.9, "gracePeriodSeconds": 300, "delaySeconds": 0 });
     let app = json!({
@@ -335,9 +342,9 @@ fn health_checks_need_no_route_to_the_container() {
         "--mount-proc",
         "sh",
         "-c",
-        "/bin/busybox ip link set lo up; \"$@\"",
-        "sh",
+        "\"$0\" ip link set lo up; \"$@\"",
     ]);
+    command.arg(busybox().expect("the image has it"));
     command.arg(mesita.get_program()).args(["with", "--timeout", "60s", "app.json", "--", "echo", "healthy"]);
     command
         .envs(mesita.get_envs().filter_map(|(name, value)| Some((name, value?))))
@@ -345,4 +352,26 @@ fn health_checks_need_no_route_to_the_container() {
     let ran =
         output_of(command.env("MESITA_RUN_ID", own_run_id()).current_dir(folder.path()).stdin(Stdio::null()));
     assert!(text(&ran.stdout).contains("healthy") && ran.status.success(), "{}", text(&ran.stderr));
+}
+
+#[test]
+fn a_socket_can_be_opened_in_the_namespace_of_a_rootless_engine() {
+    assert!(RootlessNamespace::of_process(std::process::id()).is_none());
+    let mut command = Command::new("unshare");
+    command
+        .args(["--user", "--net", "sh", "-c", "echo; exec cat"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
+    let mut child = command.spawn().expect("unshare runs");
+    let is_ready = lines_of(&mut child).recv().is_ok();
+    let socket = RootlessNamespace::of_process(child.id()).map(|namespace| namespace.tcp_socket(false));
+    child.wait().expect("it ends with its input");
+    if !Need::UserNamespaces.check(is_ready) {
+        return;
+    }
+    // The new namespace has no route, not even to a port on which this process listens.
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let address = SockaddrStorage::from(listener.local_addr().expect("an address"));
+    let socket = socket.expect("a rootless namespace").expect("a socket");
+    assert_eq!(connect(socket.as_raw_fd(), &address), Err(Errno::ENETUNREACH));
 }

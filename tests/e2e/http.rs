@@ -4,6 +4,7 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+use crate::harness::needs::has_python;
 use crate::support::{Dev, file, raw, request, wait_for};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
@@ -46,6 +47,9 @@ fn an_agent_that_is_marked_gone_ends_alone() {
 
 #[test]
 fn a_framework_that_knows_nothing_but_http() {
+    if !has_python() {
+        return;
+    }
     let dev = Dev::start(&[]);
     let output = Command::new("python3")
         .arg(file("examples/framework.py"))

@@ -1,6 +1,4 @@
 //! The ingress and its certificates.
-//!
-//! Without `pebble`, the test of ACME says that it is skipped; with `MESITA_REQUIRE_PEBBLE=1` it fails instead.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -13,6 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::json;
 
 use crate::compose_folder::ComposeFolder;
+use crate::harness::needs::Need;
 use crate::nodes::{Node, cli, command_at, token};
 use crate::support::{DEADLINE, end, output_of, raw, remember, request, wait_for};
 
@@ -76,9 +75,7 @@ struct Pebble {
 impl Pebble {
     /// `None` if the test is skipped. The server checks challenges at `checked`. Its own certificate is `pebble.pem`.
     fn start(folder: &Path, checked: SocketAddr) -> Option<Self> {
-        if Command::new("pebble").arg("-h").output().is_err() {
-            assert!(std::env::var("MESITA_REQUIRE_PEBBLE").is_err(), "there is no pebble");
-            eprintln!("SKIPPED: there is no pebble (MESITA_REQUIRE_PEBBLE=1 makes this fail)");
+        if !Need::Pebble.check_programs(&["pebble", "pebble-challtestsrv"]) {
             return None;
         }
         let [api, management, dns, dns_management] = [10, 11, 12, 13].map(free_address);

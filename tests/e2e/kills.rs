@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use crate::engine::{Image, containers_of, remove_containers_of};
+use crate::engine::{ContainerCleanup, Image, containers_of};
 use crate::support::{Dev, file, own_run_id, processes_of, program, request, signal_process, wait_for};
 
 /// Kills of a short run.
@@ -44,14 +44,6 @@ pub(crate) fn number(name: &str) -> Option<u64> {
 pub(crate) fn seed() -> u64 {
     let drawn = SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |since| since.subsec_nanos());
     number("MESITA_SEED").unwrap_or_else(|| u64::from(drawn) | 1)
-}
-
-struct ContainerCleanup;
-
-impl Drop for ContainerCleanup {
-    fn drop(&mut self) {
-        remove_containers_of(&own_run_id());
-    }
 }
 
 /// The processes of mesita itself. Processes in containers carry the run id, too, and keep running.

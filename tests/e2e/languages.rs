@@ -3,17 +3,15 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use serde_json::Value;
-
 use crate::engine::{ContainerCleanup, Image, containers_of, networks_of};
+use crate::harness::busybox::busybox;
+use crate::harness::needs::Need;
 use crate::support::{file, own_run_id, program};
 
 /// pytest with the plugin, as the wheel would install it. `None` if the test is skipped.
 fn pytest(folder: &Path) -> Option<Command> {
     let found = Command::new("python3").args(["-c", "import pytest"]).stderr(Stdio::null()).status();
-    if !found.is_ok_and(|status| status.success()) {
-        assert!(std::env::var("MESITA_REQUIRE_PYTEST").is_err(), "there is no pytest");
-        eprintln!("SKIPPED: there is no pytest (MESITA_REQUIRE_PYTEST=1 makes this fail)");
+    if !Need::Pytest.check(found.is_ok_and(|status| status.success())) {
         return None;
     }
     let known = std::env::var_os("PYTHONPATH").unwrap_or_default();
@@ -44,7 +42,7 @@ fn the_python_package_passes_its_tests() {
 
 #[test]
 fn a_shell_script_gets_an_isolated_project_with_faults_and_checkpoints() {
-    let Some(image) = Image::make() else { return };
+    let (Some(image), Some(busybox)) = (Image::make(), busybox()) else { return };
     let _cleanup = ContainerCleanup;
     let script = r#"set -eu
         db() { "$0" compose exec -T db sh -c "$1"; }
@@ -56,10 +54,10 @@ fn a_shell_script_gets_an_isolated_project_with_faults_and_checkpoints() {
         echo "restored: $(db 'ls /data; cat /data/file' | xargs), $("$0" fault ls -q | wc -l) faults"
         "$0" checkpoint rm default
         "$0" checkpoint restore || echo "code $?"
-        busybox wget -qO- "http://$MESITA_SERVICE_WEB_80/sh" >/dev/null
+        "$BUSYBOX" wget -qO- "http://$MESITA_SERVICE_WEB_80/sh" >/dev/null
         exit 42"#;
     let mut command = program();
-    command.env("IMAGE", &image.name).current_dir(file("tests/python"));
+    command.env("IMAGE", &image.name).env("BUSYBOX", busybox).current_dir(file("tests/python"));
     command.args([
         "with",
         "--isolate",
@@ -79,17 +77,6 @@ fn a_shell_script_gets_an_isolated_project_with_faults_and_checkpoints() {
     }
 }
 
-/// The program with the Rust test of the example. `cargo test` does not run it, because it finds a bug.
-fn rust_test_of_example() -> String {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["test", "--locked", "--no-run", "--test", "resilience", "--message-format", "json"]);
-    let output = cargo.current_dir(file("")).output().expect("Cargo runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>().flatten();
-    let built = messages.filter(|message| message["target"]["name"] == "resilience").last();
-    built.expect("the test")["executable"].as_str().expect("its program").to_owned()
-}
-
 #[test]
 fn the_tests_of_the_example_find_its_bug_and_pass_with_its_fix() {
     let folder = tempfile::tempdir().expect("a directory");
@@ -103,8 +90,8 @@ fn the_tests_of_the_example_find_its_bug_and_pass_with_its_fix() {
     shell(
         r#"cp -R "$0/web" "$0/tests" .; sed "s/image: busybox/image: $1/" "$0/compose.yaml" > compose.yaml"#,
     );
-    let mut rust = Command::new(rust_test_of_example());
-    rust.current_dir(folder.path());
+    let mut rust = Command::new(std::env::current_exe().expect("this program"));
+    rust.args(["--ignored", "resilience_example::"]).current_dir(folder.path());
     for test in [&mut python, &mut rust] {
         let (code, said) = outcome(test);
         assert!(code != Some(0) && said.contains("the link between web and stock hangs"), "{said}");

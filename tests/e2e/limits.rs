@@ -5,6 +5,7 @@ use std::process::Stdio;
 use mesita::os::cgroup::{Control, TaskGroups};
 use serde_json::{Value, json};
 
+use crate::harness::needs::Need;
 use crate::support::{Dev, end, lines_of, program, wait_for};
 
 /// Processes with exactly this command line.
@@ -23,8 +24,7 @@ fn a_process_task_is_held_to_its_memory_and_leaves_nothing() {
     let groups = TaskGroups::create();
     let lack = groups.lack();
     groups.end();
-    if lack.contains(&Control::Memory) {
-        eprintln!("skipped: this user cannot limit memory");
+    if !Need::MemoryLimits.check(!lack.contains(&Control::Memory)) {
         return;
     }
     let dev = Dev::start(&[]);

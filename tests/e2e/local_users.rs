@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::json;
 
+use crate::harness::needs::is_root;
 use crate::nodes::{Node, command};
 use crate::support::{Dev, wait_for};
 
@@ -37,8 +38,7 @@ fn open_to_nobody(paths: &[PathBuf]) -> String {
 
 #[test]
 fn a_local_user_reads_nothing_of_a_data_directory_and_runs_a_task_there() {
-    if !nix::unistd::Uid::effective().is_root() {
-        eprintln!("skipped: only root can run tasks as another user");
+    if !is_root() {
         return;
     }
     let folder = tempfile::tempdir().expect("a directory");

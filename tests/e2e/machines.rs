@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
 
+use crate::harness::needs::{Need, is_root};
+
 /// How long an address may take to accept a connection, and to answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a datagram and its answer may take. After that, they count as lost.
@@ -57,8 +59,13 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    /// Creates machines. The error says why that is not possible here.
-    pub(crate) fn create(count: usize) -> Result<Self, String> {
+    /// Creates machines. `None` if the test is skipped.
+    pub(crate) fn create(count: usize) -> Option<Self> {
+        let is_possible = is_root() && Need::NetworkTools.check_programs(&["ip"]);
+        is_possible.then(|| Self::connect(count).expect("network namespaces"))
+    }
+
+    fn connect(count: usize) -> Result<Self, String> {
         let group = format!("mesita-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let switch = Namespace::create(format!("{group}-switch"))?;
         ip(&format!("-n {} link add switch type bridge", switch.0))?;

@@ -1,5 +1,9 @@
 //! End-to-end tests against the built program: real processes, real sockets, real signals.
 
+// This `#[test]` takes the place of Rust's own in all modules.
+#[macro_use]
+extern crate mesita_test_attribute;
+
 mod access;
 mod addresses;
 mod agent_api;
@@ -45,6 +49,7 @@ mod faults;
 mod fetch;
 mod formats;
 mod groups;
+mod harness;
 mod http;
 mod images;
 mod import;
@@ -89,6 +94,8 @@ mod registry;
 mod releases;
 mod remote;
 mod removal;
+#[path = "../../examples/resilience/tests/shop.rs"]
+mod resilience_example;
 mod seaweed;
 mod secrets;
 mod services;
@@ -100,3 +107,7 @@ mod test_projects;
 mod v2;
 mod watch;
 mod with;
+
+fn main() -> std::process::ExitCode {
+    harness::main()
+}

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use crate::chaos::cluster::{Cluster, Plan};
 use crate::chaos::http;
+use crate::harness::needs::Need;
 use crate::masters::wait_running;
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -16,15 +17,8 @@ const RESOURCES: &str = "cpus:2;mem:1024;disk:1024;ports:[31000-31039]";
 const OLD: usize = 2;
 
 fn previous() -> Option<PathBuf> {
-    let path = std::env::var_os("MESITA_PREVIOUS").map(PathBuf::from).filter(|path| path.exists());
-    if path.is_none() {
-        assert!(
-            std::env::var("MESITA_REQUIRE_PREVIOUS").is_err(),
-            "the previous version is required: set MESITA_PREVIOUS to its program (scripts/previous.sh)"
-        );
-        eprintln!("SKIPPED: MESITA_PREVIOUS names no program (MESITA_REQUIRE_PREVIOUS=1 makes this fail)");
-    }
-    path
+    let path = std::env::var_os("MESITA_PREVIOUS").map(PathBuf::from).unwrap_or_default();
+    Need::PreviousVersion.check(path.exists()).then_some(path)
 }
 
 /// Makes one of `wanted` the leader, by stopping every other leader. All nodes run afterwards.

@@ -7,10 +7,11 @@ use std::process::{Command, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::harness::needs::is_root;
 use crate::masters::get;
 use crate::nodes::{Node, cli, command, masters_of, token, wait_leader, wait_voters};
 use crate::seaweed::{LOGIN, Seaweed};
-use crate::support::{Dev, is_root, program, wait_for};
+use crate::support::{Dev, program, wait_for};
 
 const NAMES: [&str; 3] = ["one", "two", "three"];
 const ZONES: [&str; 3] = ["zone:east", "zone:east", "zone:west"];
@@ -221,7 +222,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_at_the_target_ends_the_move_and_leaves_the_service_alone() {
-    if !is_root("mounting a small disk") {
+    if !is_root() {
         return;
     }
     let cluster = CountingCluster::start();

@@ -4,17 +4,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use crate::engine::{Image, remove_containers_of};
-use crate::support::{Dev, own_run_id, processes_of, wait_for};
-
-/// Removes the containers that a failed test leaves in the engine.
-struct ContainerCleanup;
-
-impl Drop for ContainerCleanup {
-    fn drop(&mut self) {
-        remove_containers_of(&own_run_id());
-    }
-}
+use crate::engine::{ContainerCleanup, Image};
+use crate::support::{Dev, processes_of, wait_for};
 
 /// Finds a file with this name below a directory.
 fn find(folder: &Path, name: &str) -> Option<PathBuf> {

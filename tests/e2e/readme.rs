@@ -11,6 +11,7 @@ use std::sync::mpsc;
 
 use crate::docker_stacks::free_port;
 use crate::engine::{ContainerCleanup, Image};
+use crate::harness::needs::has_python;
 use crate::support::{
     DEADLINE, Dev, end, file, lines_of, own_run_id, program, request, signal_process, wait_for,
 };
@@ -228,6 +229,9 @@ fn links_lead_to_files_and_headings() {
 
 #[test]
 fn the_app_file_of_the_readme_runs() {
+    if !has_python() {
+        return;
+    }
     let app = block("<!-- app -->\n```json\n");
     let folder = tempfile::tempdir().expect("a directory");
     let path = folder.path().join("site.json");
@@ -273,6 +277,9 @@ fn the_tour_is_true() {
 
 #[test]
 fn the_example_framework_runs_tasks_on_the_example_executor() {
+    if !has_python() {
+        return;
+    }
     follow("<!-- framework -->", &file(""));
 }
 

@@ -6,8 +6,9 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::harness::needs::{Need, find_program, is_root};
 use crate::nodes::{Node, cli, command};
-use crate::support::{is_root, program, wait_for};
+use crate::support::{program, wait_for};
 
 /// Starts a node with a TLS listener, and returns it with the port of that listener.
 pub(crate) fn node_with_tls(folder: &Path, variables: &[(&str, &Path)]) -> (Node, u16) {
@@ -131,15 +132,17 @@ fn set_up_ssh(home: &Path) {
     fs::create_dir_all("/run/sshd").expect("created");
     symlink(env!("CARGO_BIN_EXE_mesita"), home.join("mesita")).expect("linked");
     let home = home.display();
+    let [sshd, ssh] =
+        ["sshd", "ssh"].map(|name| find_program(name).expect("a program").display().to_string());
     let server = format!(
         "HostKey {home}/host\nAuthorizedKeysFile {home}/user.pub\nStrictModes no\nUsePAM yes\nSetEnv PATH={home}\n"
     );
     let client = format!(
-        "ProxyCommand /usr/sbin/sshd -i -f {home}/sshd_config\nIdentityFile {home}/user\nIdentitiesOnly yes\nBatchMode yes\n\
+        "ProxyCommand {sshd} -i -f {home}/sshd_config\nIdentityFile {home}/user\nIdentitiesOnly yes\nBatchMode yes\n\
          UserKnownHostsFile {home}/known_hosts\nStrictHostKeyChecking accept-new\n"
     );
     // The first value of an option counts. A shared login would outlive the test.
-    let program = format!("#!/bin/sh\nexec /usr/bin/ssh -oControlPath=none -F {home}/ssh_config \"$@\"\n");
+    let program = format!("#!/bin/sh\nexec {ssh} -oControlPath=none -F {home}/ssh_config \"$@\"\n");
     for (name, text) in [("sshd_config", server), ("ssh_config", client), ("ssh", program)] {
         fs::write(format!("{home}/{name}"), text).expect("written");
     }
@@ -148,11 +151,7 @@ fn set_up_ssh(home: &Path) {
 
 #[test]
 fn an_ssh_address_needs_no_open_port_and_no_token() {
-    if !Path::new("/usr/sbin/sshd").exists() {
-        assert!(std::env::var_os("MESITA_REQUIRE_CLIENTS").is_none(), "install the server of OpenSSH");
-        return eprintln!("SKIPPED: this machine has no sshd");
-    }
-    if !is_root("starting sshd") {
+    if !(is_root() && Need::Sshd.check_programs(&["sshd", "ssh", "ssh-keygen"])) {
         return;
     }
     let folder = tempfile::tempdir().expect("a directory");

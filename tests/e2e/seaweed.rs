@@ -1,6 +1,4 @@
 //! SeaweedFS on loopback, as a store with the API of S3.
-//!
-//! Without its program `weed`, tests say that they are skipped; with `MESITA_REQUIRE_SEAWEEDFS=1` they fail instead.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
@@ -9,6 +7,7 @@ use std::process::{Child, Command};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::harness::needs::Need;
 use crate::support::wait_for;
 
 /// What the store accepts as `ACCESS_KEY:SECRET_KEY`.
@@ -28,9 +27,7 @@ pub(crate) struct Seaweed {
 impl Seaweed {
     /// `None` if the test is skipped.
     pub(crate) fn start() -> Option<Self> {
-        if Command::new("weed").arg("version").output().is_err() {
-            assert!(std::env::var("MESITA_REQUIRE_SEAWEEDFS").is_err(), "there is no weed");
-            eprintln!("SKIPPED: there is no weed (MESITA_REQUIRE_SEAWEEDFS=1 makes this fail)");
+        if !Need::SeaweedFs.check_programs(&["weed"]) {
             return None;
         }
         let (folder, (key, secret)) = (tempfile::tempdir().expect("a directory"), LOGIN.split_once(':')?);

@@ -22,7 +22,7 @@ fn running(dev: &Dev) -> usize {
     dev.tasks("/many").iter().filter(|task| task["state"] == "TASK_RUNNING").count()
 }
 
-#[test]
+#[test(alone)]
 fn twenty_instances_on_one_agent_start_at_once() {
     // Its tasks are simulated, because a busy machine takes seconds to start twenty processes.
     let cluster = Cluster::builder().start_blocking().expect("a cluster");

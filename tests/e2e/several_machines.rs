@@ -11,6 +11,7 @@ use tempfile::TempDir;
 
 use crate::docker_engine::request_at;
 use crate::engine::Image;
+use crate::harness::needs::{Need, is_root};
 use crate::machines::{Machine, Machines};
 use crate::nodes::{Node, command, token};
 use crate::reaping::ContainerCleanup;
@@ -24,13 +25,16 @@ struct OtherEngine {
 
 impl OtherEngine {
     /// Starts an engine in a network of its own, where nothing can reach its containers.
-    fn start() -> Result<Self, String> {
+    fn start() -> Option<Self> {
         Self::start_in(&["unshare", "--net"])
     }
 
     /// Starts an engine with the settings of this machine's own one, but without images. `network` is a command that runs
-    /// the engine in another network. The error says why it cannot run.
-    fn start_in(network: &[&str]) -> Result<Self, String> {
+    /// the engine in another network. `None` if the test is skipped.
+    fn start_in(network: &[&str]) -> Option<Self> {
+        if !(is_root() && Need::SecondEngine.check_programs(&["dockerd"])) {
+            return None;
+        }
         let folder = tempfile::tempdir().expect("a directory");
         let path = |name: &str| folder.path().join(name);
         let own = fs::read("/etc/docker/daemon.json").unwrap_or_default();
@@ -58,17 +62,15 @@ impl OtherEngine {
             .stdout(Stdio::null())
             .stderr(File::create(&log).expect("a file"))
             .spawn()
-            .map_err(|error| format!("dockerd: {error}"))?;
+            .expect("dockerd starts");
         let mut engine = Self { process, folder };
         wait_for("another Docker engine", || {
-            let said = fs::read_to_string(&log).unwrap_or_default();
-            if said.contains("API listen on") {
-                return Some(Ok(()));
-            }
             let has_ended = !matches!(engine.process.try_wait(), Ok(None));
-            has_ended.then(|| Err(format!("another Docker engine cannot run here: {said}")))
-        })?;
-        Ok(engine)
+            let said = fs::read_to_string(&log).unwrap_or_default();
+            assert!(!has_ended, "another Docker engine cannot run here: {said}");
+            said.contains("API listen on").then_some(())
+        });
+        Some(engine)
     }
 
     /// The number of its volumes.
@@ -119,19 +121,10 @@ fn run(first: &Node, folder: &Path, arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-/// Skips a test that cannot run here, or fails if it must run.
-fn skip(problem: &str) {
-    assert!(std::env::var_os("MESITA_REQUIRE_DOCKER").is_none(), "{problem}");
-    eprintln!("SKIPPED: {problem}");
-}
-
 #[test]
 fn an_image_without_a_registry_and_a_mounted_file_reach_every_machine() {
     let Some(image) = Image::make() else { return };
-    let other = match OtherEngine::start() {
-        Ok(engine) => engine,
-        Err(problem) => return skip(&problem),
-    };
+    let Some(other) = OtherEngine::start() else { return };
     let folder = tempfile::tempdir().expect("a directory");
     let path = |name: &str| folder.path().canonicalize().expect("a path").join(name);
     let _sweep = ContainerCleanup(format!("mesita.owner={}", path("first").display()));
@@ -190,14 +183,14 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Starts everything. The error says why that is not possible here.
-    fn start() -> Result<Self, String> {
+    /// Starts everything. `None` if the test is skipped.
+    fn start() -> Option<Self> {
         let machines = Machines::create(3)?;
         let start_engine = |machine: &Machine| {
             let [program, network] = machine.enter();
             OtherEngine::start_in(&[&program, &network])
         };
-        let engines = machines.all.iter().map(start_engine).collect::<Result<Vec<_>, _>>()?;
+        let engines = machines.all.iter().map(start_engine).collect::<Option<Vec<_>>>()?;
         let folder = tempfile::tempdir().expect("a directory");
         let mut nodes: Vec<Node> = Vec::new();
         for (number, (machine, engine)) in machines.all.iter().zip(&engines).enumerate() {
@@ -213,7 +206,7 @@ impl Cluster {
             command.env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "5s");
             nodes.push(Node::of(&data, &mut machine.node(&command)));
         }
-        Ok(Self { nodes, engines, machines, folder })
+        Some(Self { nodes, engines, machines, folder })
     }
 
     /// Runs a command for a project on a machine. Returns its output, or what is wrong.
@@ -258,10 +251,7 @@ fn wait_for_echo(from: &Machine, address: &str) {
 #[test]
 fn every_machine_leads_a_published_port_to_its_service() {
     let Some(image) = Image::make() else { return };
-    let mut cluster = match Cluster::start() {
-        Ok(cluster) => cluster,
-        Err(problem) => return skip(&problem),
-    };
+    let Some(mut cluster) = Cluster::start() else { return };
     let project = cluster.folder.path().join("shop");
     fs::create_dir(&project).expect("made");
     build_echo(&project);
@@ -321,10 +311,7 @@ fn every_machine_leads_a_published_port_to_its_service() {
 #[test]
 fn a_volume_of_the_engine_moves_with_its_service() {
     let Some(image) = Image::make() else { return };
-    let cluster = match Cluster::start() {
-        Ok(cluster) => cluster,
-        Err(problem) => return skip(&problem),
-    };
+    let Some(cluster) = Cluster::start() else { return };
     let project = cluster.folder.path().join("shop");
     fs::create_dir(&project).expect("made");
     let script = "echo start >> /data/log; trap 'echo end >> /data/log; exit 0' TERM; sleep 1000 & wait";

@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use crate::harness::needs::has_python;
 use crate::support::{file, own_run_id, processes_of, program, wait_for};
 
 /// The numbers of batch tasks and of interactive tasks that have finished on one side.
@@ -17,6 +18,9 @@ fn finished(printed: &str, side: &str) -> (u32, u32) {
 
 #[test]
 fn two_frameworks_finish_their_tasks_on_shared_and_on_split_agents() {
+    if !has_python() {
+        return;
+    }
     let run_id = format!("{}-sharing", own_run_id());
     let folder = tempfile::tempdir().expect("a directory");
     let drawing = folder.path().join("utilisation.svg");
@@ -49,6 +53,9 @@ fn two_frameworks_finish_their_tasks_on_shared_and_on_split_agents() {
 
 #[test]
 fn a_guarantee_holds_while_a_batch_framework_floods_the_cluster() {
+    if !has_python() {
+        return;
+    }
     let script = file("examples/sharing/guarantee.py");
     let output =
         crate::support::output_of(program().args(["with", "--", "python3"]).arg(script).stdin(Stdio::null()));

@@ -22,6 +22,9 @@ const RUN_LIMIT: Duration = Duration::from_secs(180);
 /// Pause between two checks of a condition.
 pub(crate) const POLL: Duration = Duration::from_millis(10);
 
+/// The pauses of [`wait_for`] grow up to this, because many checks start a program, and other tests need the cores.
+const LONGEST_POLL: Duration = Duration::from_millis(200);
+
 /// Pause between two signals to one process. The kernel merges signals that the process has not handled yet.
 const SIGNAL_PAUSE: Duration = Duration::from_millis(50);
 
@@ -206,16 +209,6 @@ impl Drop for Dev {
     }
 }
 
-/// Whether a test that needs root for `purpose` can run. If not, prints the reason, or panics if the test is required.
-pub(crate) fn is_root(purpose: &str) -> bool {
-    let is_root = nix::unistd::geteuid().is_root();
-    if !is_root {
-        assert!(std::env::var("MESITA_REQUIRE_ROOT").is_err(), "{purpose} needs root");
-        eprintln!("SKIPPED: {purpose} needs root (MESITA_REQUIRE_ROOT=1 makes this fail)");
-    }
-    is_root
-}
-
 /// Ends a process quickly, but lets it clean up. If it does not end, kills it.
 pub(crate) fn end(child: &mut Child) {
     // The second signal cuts the grace periods short. A process that is killed leaves files and tasks, so the limit is
@@ -288,7 +281,7 @@ pub(crate) fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) 
             let answers = answers.iter().map(String::as_str).collect::<Vec<_>>().join("\n");
             panic!("waited {DEADLINE:?} for {what}. The last answers were:\n{answers}");
         }
-        std::thread::park_timeout(POLL);
+        std::thread::park_timeout((start.elapsed() / 4).clamp(POLL, LONGEST_POLL));
     }
 }
 

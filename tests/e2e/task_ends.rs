@@ -9,8 +9,9 @@ use mesita::containerizer::Containerizer as _;
 use mesita::os::cgroup::{self, Control, TaskGroups};
 use serde_json::json;
 
+use crate::harness::needs::{Need, is_root};
 use crate::outliving::{Agent, LauncherFixture};
-use crate::support::{DEADLINE, Dev, is_root, lines_of, wait_for};
+use crate::support::{DEADLINE, Dev, lines_of, wait_for};
 
 /// Starts the launcher of a fixture from a shell, which runs `before` first.
 fn start_launcher(fixture: &LauncherFixture, before: &str, flags: &[&str]) -> (Child, Agent) {
@@ -39,15 +40,15 @@ fn left_of(sandbox: &Path) -> Vec<String> {
 struct OwnGroup(PathBuf);
 
 impl OwnGroup {
-    fn create(kind: &str, name: &str) -> Option<Self> {
+    fn create(kind: &str, need: Need, name: &str) -> Option<Self> {
+        if !is_root() {
+            return None;
+        }
         let mounts = fs::read_to_string("/proc/mounts").expect("readable");
         let top = mounts.lines().find(|line| line.starts_with("cgroup") && line.contains(kind));
         let group = top.and_then(|line| line.split(' ').nth(1)).map(|top| Path::new(top).join(name));
-        let group = group.filter(|group| is_root("a control group") && fs::create_dir(group).is_ok());
-        if group.is_none() {
-            eprintln!("SKIPPED: this machine has no control groups of the kind {kind}");
-        }
-        group.map(Self)
+        let group = group.filter(|group| fs::create_dir(group).is_ok());
+        need.check(group.is_some()).then_some(group?).map(Self)
     }
 }
 
@@ -94,7 +95,9 @@ fn a_process_that_is_slow_to_die_delays_only_the_end_of_its_own_task() {
     for flags in [&[][..], &["--no-cgroup"]] {
         let fixture = LauncherFixture::new();
         // A frozen process of version 1 survives SIGKILL until it is thawed.
-        let Some(freezer) = OwnGroup::create("freezer", &format!("test-{}", std::process::id())) else {
+        let Some(freezer) =
+            OwnGroup::create("freezer", Need::Freezer, &format!("test-{}", std::process::id()))
+        else {
             return;
         };
         let (launcher, mut agent) = start_launcher(&fixture, "true", flags);
@@ -120,7 +123,7 @@ fn a_process_that_is_slow_to_die_delays_only_the_end_of_its_own_task() {
 #[test]
 fn tasks_stay_in_a_delegated_unit() {
     let unit = format!("test-{}.service", std::process::id());
-    let Some(group) = OwnGroup::create("cgroup2", &unit) else { return };
+    let Some(group) = OwnGroup::create("cgroup2", Need::UnifiedHierarchy, &unit) else { return };
     let fixture = LauncherFixture::new();
     let enter = format!("mkdir {0}/node && echo $$ > {0}/node/cgroup.procs", group.0.display());
     let (launcher, agent) = start_launcher(&fixture, &enter, &[]);
@@ -137,8 +140,7 @@ fn commands_name_an_exceeded_memory_limit() {
     let groups = TaskGroups::create();
     let lack = groups.lack();
     groups.end();
-    if lack.contains(&Control::Memory) {
-        eprintln!("SKIPPED: this user cannot limit memory");
+    if !Need::MemoryLimits.check(!lack.contains(&Control::Memory)) {
         return;
     }
     let dev = Dev::start(&[]);

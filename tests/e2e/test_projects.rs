@@ -42,13 +42,14 @@ fn left(shop: &ComposeFolder) -> Vec<String> {
     own.map(|thing| format!("{} {}", thing["Name"], thing["Names"])).collect()
 }
 
-#[tokio::test]
-async fn a_test_drives_the_services_of_its_project() {
+#[test]
+fn a_test_drives_the_services_of_its_project() {
     let Some(folder) = ComposeFolder::new() else { return };
     folder.save(&server(&folder));
     let (builder, path) = (builder(), folder.path());
     // Only futures that are `Send` can be spawned.
-    let test = tokio::spawn(async move {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let test = runtime.spawn(async move {
         let cluster = builder.start().await.expect("a cluster");
         let shop = cluster.up(path).await?;
         use_commands_and_files(&shop).await?;
@@ -58,7 +59,7 @@ async fn a_test_drives_the_services_of_its_project() {
         assert!(matches!(web.logs().await, Err(ProjectError::Removed)));
         Ok::<_, ProjectError>(())
     });
-    test.await.expect("no panic").expect("no error");
+    runtime.block_on(test).expect("no panic").expect("no error");
     assert_eq!(left(&folder), [""; 0]);
 }
 

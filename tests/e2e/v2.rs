@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use crate::engine::{Image, remove_containers_of};
-use crate::support::{Dev, exchange, own_run_id, request, wait_for};
+use crate::engine::{ContainerCleanup, Image};
+use crate::support::{Dev, exchange, request, wait_for};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
@@ -435,15 +435,6 @@ fn objects_have_only_members_that_clients_know() {
         "buildref elected eventSubscriber frameworkId http_config leader marathon_config name version zookeeper_config",
     );
     assert!(info["frameworkId"].is_string(), "{info}");
-}
-
-/// Removes the containers that a failed test leaves in the engine.
-struct ContainerCleanup;
-
-impl Drop for ContainerCleanup {
-    fn drop(&mut self) {
-        remove_containers_of(&own_run_id());
-    }
 }
 
 #[test]

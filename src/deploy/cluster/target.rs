@@ -325,25 +325,6 @@ mod tests {
         drop(listener);
         inherited.wait_until_closed();
         assert!(own_token(&base, &file).is_err(), "no listener is known at this address");
-        if mesita_os::users::own().uid != 0 {
-            eprintln!("SKIPPED: only root can let another user listen");
-            return;
-        }
-        let mut theirs = std::process::Command::new("python3");
-        theirs.args(["-c", "import socket,sys; s=socket.create_server(('127.0.0.1',0)); print(s.getsockname()[1],flush=True); sys.stdin.read()"]);
-        std::os::unix::process::CommandExt::uid(&mut theirs, 65_534);
-        let mut theirs = theirs
-            .stdin(std::process::Stdio::piped())
-            .stdout(std::process::Stdio::piped())
-            .spawn()
-            .expect("python3 runs");
-        let mut port = String::new();
-        let mut output = std::io::BufReader::new(theirs.stdout.take().expect("piped"));
-        std::io::BufRead::read_line(&mut output, &mut port).expect("a port");
-        let refused = own_token(&format!("http://127.0.0.1:{}", port.trim()), &file);
-        drop(theirs.stdin.take());
-        theirs.wait().expect("it ended");
-        assert!(refused.expect_err("another user listens").contains("MESITA_TOKEN"));
     }
 
     #[test]

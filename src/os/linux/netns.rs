@@ -161,30 +161,4 @@ mod tests {
         }
         assert!(connect(u32::MAX, address, timeout).is_err());
     }
-
-    #[test]
-    fn a_socket_can_be_opened_in_a_rootless_namespace() {
-        use std::io::Read as _;
-        use std::process::{Command, Stdio};
-
-        assert!(RootlessNamespace::of_process(std::process::id()).is_none());
-        let mut command = Command::new("unshare");
-        command
-            .args(["--user", "--net", "sh", "-c", "echo; exec cat"])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let mut child = command.spawn().expect("unshare runs");
-        let is_ready = child.stdout.take().expect("piped").read_exact(&mut [0]).is_ok();
-        let socket = RootlessNamespace::of_process(child.id()).map(|namespace| namespace.tcp_socket(false));
-        child.wait().expect("it ends with its input");
-        if !is_ready {
-            eprintln!("SKIPPED: this machine allows no user namespaces");
-            return;
-        }
-        // The new namespace has no route, not even to a port on which this process listens.
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let address = nix::sys::socket::SockaddrStorage::from(listener.local_addr().expect("an address"));
-        let socket = socket.expect("a rootless namespace").expect("a socket");
-        assert_eq!(nix::sys::socket::connect(socket.as_raw_fd(), &address), Err(Errno::ENETUNREACH));
-    }
 }

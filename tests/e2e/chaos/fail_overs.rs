@@ -144,7 +144,7 @@ fn kill(folder: &Path, instance: &str) {
     signal_process(pid, "KILL");
 }
 
-#[test]
+#[test(alone)]
 fn names_and_addresses_follow_the_master_while_an_instance_and_the_machine_of_the_leader_are_lost() {
     let Some(network) = Network::new() else { return };
     let (folder, machines) = machines(&network);

@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::sched::{CloneFlags, setns};
 
+use crate::harness::needs::{Need, is_root};
+
 /// Hosts of a network: three for masters, and one more.
 const HOSTS: usize = 4;
 /// Address of the switch, where tests and proxies run.
@@ -108,21 +110,9 @@ impl Namespace {
 }
 
 impl Network {
-    /// Creates a network. If that is not possible, prints the reason and returns `None`, or panics if the test is
-    /// required.
+    /// Creates a network. `None` if the test is skipped.
     pub(crate) fn new() -> Option<Self> {
-        let problem = if !nix::unistd::geteuid().is_root() {
-            "this is not root"
-        } else if ["ip", "nft"].iter().any(|tool| !is_there(tool)) {
-            "ip (iproute2) or nft (nftables) is missing"
-        } else {
-            return Some(Self::make());
-        };
-        assert!(std::env::var("MESITA_REQUIRE_ROOT").is_err(), "network namespaces are required: {problem}");
-        eprintln!(
-            "SKIPPED: {problem}, so there are no network namespaces (MESITA_REQUIRE_ROOT=1 makes this fail)"
-        );
-        None
+        (is_root() && Need::NetworkTools.check_programs(&["ip", "nft"])).then(Self::make)
     }
 
     fn make() -> Self {
@@ -169,10 +159,6 @@ impl Network {
     pub(crate) fn plug_in(&self, number: usize) {
         ip(&format!("-n {} link set n{number} up", self.switch.name()));
     }
-}
-
-fn is_there(tool: &str) -> bool {
-    Command::new(tool).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
 }
 
 #[cfg(test)]

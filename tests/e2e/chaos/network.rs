@@ -166,12 +166,12 @@ fn last_states(history: &History) -> BTreeMap<String, String> {
     heard.collect()
 }
 
-#[test]
+#[test(alone)]
 fn a_machine_without_power_is_replaced_in_time() {
     power_off(false);
 }
 
-#[test]
+#[test(alone)]
 fn so_is_the_machine_of_the_leader() {
     power_off(true);
 }
@@ -248,7 +248,7 @@ fn leads_separated_followers(cluster: &Cluster) -> bool {
     leads && term() == Some(before)
 }
 
-#[test]
+#[test(alone)]
 fn followers_that_do_not_hear_each_other_depose_nobody() {
     let Some(cluster) = cluster() else { return };
     // A busy machine may silence a healthy leader for longer than an election timeout, but hardly each time.
@@ -313,7 +313,7 @@ fn shown(cluster: &Cluster, asked: usize) -> BTreeSet<String> {
     ids.iter().filter_map(|app| app["id"].as_str().map(str::to_owned)).collect()
 }
 
-#[test]
+#[test(alone)]
 fn packets_that_are_late_and_overtake_each_other_depose_nobody_and_lose_nothing() {
     let Some(cluster) = cluster() else { return };
     let seed = crate::kills::seed();

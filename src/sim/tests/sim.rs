@@ -16,7 +16,7 @@ const SEEDS: u64 = 20;
 /// Virtual seconds with faults.
 const SECONDS: u64 = 60;
 /// Seeds that failed once.
-const FAILED: &str = include_str!("../testdata/sim/seeds.txt");
+const FAILED: &str = include_str!("../../../testdata/sim/seeds.txt");
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -29,6 +29,26 @@ fn seeds() -> Vec<u64> {
 
 fn duration() -> Duration {
     Duration::from_secs(number("MESITA_SIM_SECONDS").unwrap_or(SECONDS))
+}
+
+/// The world of a seed. Each kind has a test below, and `testdata/sim/seeds.txt` names it.
+fn world(kind: &str, seed: u64, duration: Duration) -> (u64, Options) {
+    let plain = Options { frameworks: 0, rogues: 0, duration, ..Options::default() };
+    let options = match kind {
+        "faults" => Options::drawn(seed, duration, false),
+        "majority" => Options::drawn(seed, duration, true),
+        "releases" => Options { has_project: true, ..plain },
+        "drains" => Options { frameworks: 1, has_drains: true, has_project: seed % 8 > 3, ..plain },
+        "moves" => Options { apps: 5, has_moves: true, ..plain },
+        "sharing" => Options { frameworks: 1, has_sharing: true, ..plain },
+        _ => panic!("no kind of world is called {kind:?}"),
+    };
+    (seed, options)
+}
+
+/// The worlds of one kind, for one in `step` seeds.
+fn worlds(kind: &str, step: usize) -> Vec<(u64, Options)> {
+    seeds().into_iter().step_by(step).map(|seed| world(kind, seed, duration())).collect()
 }
 
 /// Runs all simulations in parallel threads and returns their reports. The first failure ends the test.
@@ -87,9 +107,7 @@ fn a_failure_is_cut_down_to_what_it_needs() {
 
 #[test]
 fn failed_releases_are_rolled_back_and_jobs_run() {
-    let options =
-        Options { frameworks: 0, rogues: 0, has_project: true, duration: duration(), ..Options::default() };
-    let reports = run_all(&seeds().into_iter().step_by(4).map(|seed| (seed, options)).collect::<Vec<_>>());
+    let reports = run_all(&worlds("releases", 4));
     let (rollbacks, job_tasks) = (sum(&reports, |it| it.rollbacks), sum(&reports, |it| it.job_tasks));
     eprintln!("{} worlds: {rollbacks} rollbacks, {job_tasks} tasks of jobs", reports.len());
     assert!(reports.len() < 5 || rollbacks > 0 && job_tasks > 0);
@@ -97,23 +115,14 @@ fn failed_releases_are_rolled_back_and_jobs_run() {
 
 #[test]
 fn drains_finish_and_keep_services_whole() {
-    let options =
-        Options { frameworks: 1, rogues: 0, has_drains: true, duration: duration(), ..Options::default() };
-    let world = |seed: u64| (seed, Options { has_project: seed % 8 > 3, ..options });
-    let reports = run_all(&seeds().into_iter().step_by(4).map(world).collect::<Vec<_>>());
+    let reports = run_all(&worlds("drains", 4));
     eprintln!("{} worlds: {} drains", reports.len(), sum(&reports, |it| it.drains));
     assert!(reports.len() < 5 || sum(&reports, |it| it.drains) > 0);
 }
 
-fn with_moves() -> Options {
-    Options { frameworks: 0, rogues: 0, apps: 5, has_moves: true, duration: duration(), ..Options::default() }
-}
-
 #[test]
 fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
-    // With the last seed, the newest copy of a volume is lost, and a user tries to move an old one.
-    let seeds = seeds().into_iter().step_by(2).chain([29]);
-    let reports = run_all(&seeds.map(|seed| (seed, with_moves())).collect::<Vec<_>>());
+    let reports = run_all(&worlds("moves", 2));
     let (moves, disturbed) = (sum(&reports, |it| it.moves), sum(&reports, |it| it.disturbed_moves));
     eprintln!("{} worlds: {moves} moves, {disturbed} interrupted or failed", reports.len());
     assert!(reports.len() < 10 || moves > 0 && disturbed > 0);
@@ -121,10 +130,7 @@ fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
 
 #[test]
 fn services_recover_from_changes_of_quota_and_maintenance() {
-    let options =
-        Options { frameworks: 1, rogues: 0, has_sharing: true, duration: duration(), ..Options::default() };
-    let worlds: Vec<_> = seeds().into_iter().step_by(4).map(|seed| (seed, options)).collect();
-    let reports = run_all(&worlds);
+    let reports = run_all(&worlds("sharing", 4));
     assert!(reports.len() < 5 || sum(&reports, |it| it.emptied_machines) > 0);
 }
 
@@ -132,10 +138,8 @@ fn sum(reports: &[Report], of: impl Fn(&Report) -> u64) -> u64 {
     reports.iter().map(of).sum()
 }
 
-fn hold(seeds: &[u64], only_majority: bool) {
-    let worlds: Vec<_> =
-        seeds.iter().map(|seed| (*seed, Options::drawn(*seed, duration(), only_majority))).collect();
-    let reports = run_all(&worlds);
+fn hold(worlds: &[(u64, Options)]) {
+    let reports = run_all(worlds);
     let all = |of: fn(&Report) -> u64| sum(&reports, of);
     eprintln!(
         "{} worlds: {} steps, {} faults, {} commands, {} reads, {} releases, {} rollbacks, {} tasks, \
@@ -160,13 +164,12 @@ fn hold(seeds: &[u64], only_majority: bool) {
 
 #[test]
 fn whatever_goes_wrong_it_comes_to_rest_as_it_should() {
-    hold(&seeds(), false);
+    hold(&worlds("faults", 1));
 }
 
 #[test]
 fn a_majority_is_enough_to_go_on() {
-    let seeds: Vec<u64> = seeds().into_iter().step_by(4).collect();
-    hold(&seeds, true);
+    hold(&worlds("majority", 4));
 }
 
 #[test]
@@ -176,13 +179,17 @@ fn what_failed_once_does_not_fail_again() {
     let longest = if number("MESITA_SIM_SEEDS").is_some() { u64::MAX } else { SECONDS };
     let mut worlds = Vec::new();
     for line in FAILED.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let mut words = line.split_whitespace();
-        let mut next = || words.next().and_then(|word| word.parse().ok()).expect("seed, seconds, mode");
-        let (seed, seconds, mode): (u64, u64, u64) = (next(), next(), next());
+        let words = Vec::from_iter(line.split_whitespace());
+        let [seed, seconds, kind, ref more @ ..] = words[..] else { panic!("{line:?} has too few words") };
+        let [seed, seconds] = [seed, seconds].map(|number| number.parse::<u64>().expect("a number"));
+        let mut options = world(kind, seed, Duration::from_secs(seconds)).1;
+        match more {
+            [] => {}
+            ["no-project"] => options.has_project = false,
+            _ => panic!("{line:?} has an unknown option"),
+        }
         if seconds <= longest {
-            // Events for a project would change what happens in these worlds.
-            let options = Options::drawn(seed, Duration::from_secs(seconds), mode == 1);
-            worlds.push((seed, Options { has_project: false, ..options }));
+            worlds.push((seed, options));
         }
     }
     assert!(!worlds.is_empty());
@@ -215,7 +222,7 @@ fn a_seed_decides_everything() {
 #[cfg(planted)]
 #[test]
 fn planted_bugs_are_found() {
-    use mesita::base::planted::{Bug, choose};
+    use mesita_base::planted::{Bug, choose};
 
     /// Most seeds that the simulator may need for a bug.
     const WITHIN: u64 = 2_000;
@@ -229,10 +236,8 @@ fn planted_bugs_are_found() {
             let next = bugs.lock().expect("not poisoned").next();
             let Some(bug) = next else { return };
             choose(Some(bug));
-            let options = |seed| match bug {
-                Bug::MoveWhileRunning => with_moves(),
-                _ => Options::drawn(seed, duration(), false),
-            };
+            let kind = if matches!(bug, Bug::MoveWhileRunning) { "moves" } else { "faults" };
+            let options = |seed| world(kind, seed, duration()).1;
             let found = (1..=WITHIN).find_map(|seed| run(seed, &options(seed)).err());
             match found {
                 Some(failure) => eprintln!("{bug:?}: seed {}: {}", failure.seed, failure.what),

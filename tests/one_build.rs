@@ -1,0 +1,39 @@
+//! Tests that one build serves `cargo run`, `cargo test` and `cargo test -p CRATE`. `src/testing/features` says how.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// The packages of a build, each as "NAME VERSION [FEATURES]". One that build scripts use with other features than the
+/// program appears twice.
+fn packages(arguments: &[&str]) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--frozen", "--prefix=none", "--format={p} [{f}]"]).args(arguments);
+    let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("Cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.lines()
+        .filter(|line| !line.is_empty())
+        .map(|line| line.trim_end_matches(" (*)").to_owned())
+        .collect()
+}
+
+#[test]
+fn all_commands_give_a_package_the_same_features() {
+    let of_all_tests = packages(&[]);
+    let members = packages(&["--depth=0"]);
+    assert!(members.len() > 20, "{members:?}");
+    let names = members.iter().filter_map(|member| member.split(' ').next());
+    // These two have no tests.
+    let names = names.filter(|name| !["mesita-features", "mesita-testing"].contains(name));
+    let mut builds = vec![("cargo run".to_owned(), packages(&["--edges=no-dev"]))];
+    builds.extend(names.map(|name| (format!("cargo test -p {name}"), packages(&["-p", name]))));
+    let differences = builds.iter().flat_map(|(command, build)| {
+        build.difference(&of_all_tests).map(move |package| format!("{command} compiles {package}"))
+    });
+    let differences = Vec::from_iter(differences).join("\n");
+    assert!(
+        differences.is_empty(),
+        "{differences}\n`cargo test` uses other features: add them to src/testing/features/Cargo.toml, or for a \
+         crate of ours to the dev-dependencies"
+    );
+}
