@@ -44,7 +44,7 @@ step "macOS, arm64 and the portable fallback"
 scripts/check-portable.sh
 
 step "the published crates"
-cargo package --workspace --locked
+cargo package --workspace --exclude mesita-sim --locked
 
 step "the simulator: fresh seeds, and bugs that are planted on purpose"
 # Without a chosen bug, the build with planted bugs behaves as any other one, so both runs share it. A seed that fails is

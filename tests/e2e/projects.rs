@@ -23,6 +23,7 @@ struct Home {
 }
 
 impl Home {
+    /// All tests share the engine, so a project with containers needs a name that no other test has.
     fn new(projects: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a directory");
         let path = folder.path().canonicalize().expect("a path");
@@ -445,7 +446,7 @@ fn a_second_interrupt_ends_all_services_at_once() {
 fn a_task_of_a_compose_service_runs_with_its_dependencies() {
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
-    let home = Home::new(&["notes"]);
+    let home = Home::new(&[&image.name]);
     let notes = &home.projects[0];
     let serve = "echo rows > /www/index.html; exec httpd -f -p 8080 -h /www";
     let test = ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8080/"];
@@ -475,14 +476,15 @@ fn a_task_of_a_compose_service_runs_with_its_dependencies() {
     // In the project's own cluster, the database stays.
     home.says(notes, &["up", "-d", "db"]);
     check();
-    wait_for("the task's removal", || (home.says(notes, &["ps", "-q"]) == "/notes/db\n").then_some(()));
+    let only_db = format!("/{}/db\n", image.name);
+    wait_for("the task's removal", || (home.says(notes, &["ps", "-q"]) == only_db).then_some(()));
 }
 
 #[test]
 fn a_service_uses_the_network_of_another_one_and_restarts_with_it() {
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
-    let home = Home::new(&["notes"]);
+    let home = Home::new(&[&image.name]);
     let notes = &home.projects[0];
     let serve = "echo page > /www/index.html; exec httpd -f -p 8080 -h /www";
     let fetch = ["wget", "-q", "-O", "-", "http://127.0.0.1:8080/"];
