@@ -117,6 +117,12 @@ impl LauncherFixture {
         fs::read_to_string(self.launcher.join("lock")).expect("a lock").parse().expect("a process id")
     }
 
+    /// Waits until a launcher without control groups has recorded a process that left the process group of its task.
+    fn wait_for_record_of_stray(&self) {
+        let written = || fs::read_to_string(self.launcher.join("tasks")).expect("a file");
+        wait_for("it to be written down", || written().contains("\"id\":\"\"").then_some(()));
+    }
+
     fn exits(&self) -> String {
         fs::read_to_string(self.launcher.join("exits")).expect("a file")
     }
@@ -301,6 +307,10 @@ fn a_launcher_that_is_killed_takes_its_tasks_along_and_they_are_lost() {
     let spec = fixture.spec("task", command);
     fixture.launch(&agent, &spec);
     wait_for("three processes", || (fixture.sleeping("task") == 3).then_some(()));
+    // The launcher of an ordinary user often has no control groups.
+    if fs::read_to_string(fixture.launcher.join("cgroup")).expect("a file").is_empty() {
+        fixture.wait_for_record_of_stray();
+    }
     let launcher = fixture.launcher_pid();
     signal_process(launcher, "KILL");
     assert_eq!(fixture.next(&mut agent), ("task".to_owned(), Exit::Lost));
@@ -338,8 +348,7 @@ fn without_control_groups_processes_are_found_by_what_was_written_down() {
     fixture.launch(&agent, &spec);
     wait_for("three processes", || (fixture.sleeping("task") == 3).then_some(()));
     // Only the process with its own session is outside of the task's process group.
-    let written = || fs::read_to_string(fixture.launcher.join("tasks")).expect("a file");
-    wait_for("it to be written down", || written().contains("\"id\":\"\"").then_some(()));
+    fixture.wait_for_record_of_stray();
     launcher.kill().expect("killed");
     launcher.wait().expect("our own child");
     assert_eq!(fixture.next(&mut agent), ("task".to_owned(), Exit::Lost));

@@ -312,7 +312,10 @@ mod tests {
         };
         for other in ENGINE_SOCKETS {
             let problem = check(Path::new(other), &["/", "/run", "/var/run"]).expect_err(other);
-            assert!(problem.contains("docker.host_paths"), "{problem}");
+            // Only root may look into the directory of containerd.
+            let is_hidden = Path::new(other).try_exists().is_err();
+            let wanted = if is_hidden { "cannot be looked up" } else { "docker.host_paths" };
+            assert!(problem.contains(wanted), "{problem}");
         }
         assert!(check(socket, &["/srv", ENGINE_SOCKETS[0]]).is_ok());
         assert!(check(socket, &[ENGINE_SOCKETS[1]]).is_ok(), "both names lead to the same socket");
