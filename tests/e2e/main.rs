@@ -65,6 +65,7 @@ mod launcher;
 mod limits;
 mod link_faults;
 mod load_balancer;
+mod local_node;
 mod local_users;
 mod log_forwarding;
 mod logs;

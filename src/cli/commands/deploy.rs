@@ -106,6 +106,8 @@ pub(crate) async fn deploy(
         named,
         data_dir: None,
         is_one_off: false,
+        // `deploy` starts no cluster, and its fallback below prefers the node.
+        uses_node: false,
         timeout: arguments.timeout,
     };
     let cluster = match Box::pin(start.prepare(&global.cluster, &printer)).await? {

@@ -9,6 +9,7 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use mesita_deploy::cluster::local_node::LocalNode;
 use mesita_deploy::deployments::wait::DEPLOY_TIMEOUT;
 use mesita_deploy::local::folder::ReadFiles;
 use mesita_deploy::project::leftovers;
@@ -76,9 +77,19 @@ pub(crate) async fn dev(
     }
     let data_dir = kept_data_dir(settings);
     let (data_dir, timeout) = (data_dir.as_deref(), DEPLOY_TIMEOUT);
-    let start = Start { definitions: &definitions, named: None, data_dir, is_one_off: false, timeout };
+    let start = Start {
+        definitions: &definitions,
+        named: None,
+        data_dir,
+        is_one_off: false,
+        uses_node: false,
+        timeout,
+    };
     match (Box::pin(start.prepare(&global.cluster, &printer)).await?, arguments.flags.first()) {
         (Destination::New(lock), _) => {
+            if LocalNode::find().is_some() {
+                printer.warning("`dev` starts a separate cluster beside the node of this machine; `mesita deploy` uses the node");
+            }
             Box::pin(in_new_cluster(definitions, watch, lock, settings, global, printer)).await
         }
         (Destination::Running(cluster, _), Some(flag)) => {

@@ -137,9 +137,8 @@ fn tell(news: News) {
     }
 }
 
-/// Lets commands of this user find the projects that a node with a master runs, whatever its address is.
+/// Lets commands of this user find the node, whatever its address is.
 fn announce_to_commands(line: &serde_json::Value) -> Option<Announcement> {
-    line["masters"][0].as_str()?;
     let mut node = RunningCluster::own(line, Project { name: None, folder: "/".into() }, false);
     node.is_node = true;
     // A system service often has no home directory. Commands still find its node at the default port.

@@ -1,6 +1,7 @@
 //! `mesita up`: starts the project of the current folder, or updates it if it runs.
 //!
-//! If a cluster runs the project (`mesita_deploy::project::start`), [`update`] deploys to it, and without `--detach` shows its output.
+//! If a cluster runs the project, or a node runs on this machine (`mesita_deploy::project::start`), [`update`] deploys to it, and
+//! without `--detach` shows the output.
 //! Otherwise, `up` does what `mesita dev` does, or with `--detach` starts a process for the project's cluster
 //! ([`start_cluster`], `background`) and deploys to that.
 
@@ -53,7 +54,8 @@ pub(crate) async fn up(
         false => setup::kept_data_dir(settings),
     };
     let (named, data_dir) = (global.cluster.addr.as_deref(), data_dir.as_deref());
-    let start = Start { definitions: &definitions, named, data_dir, is_one_off: false, timeout };
+    let start =
+        Start { definitions: &definitions, named, data_dir, is_one_off: false, uses_node: true, timeout };
     let lock = match Box::pin(start.prepare(&global.cluster, &printer)).await? {
         Destination::Running(cluster, _) => {
             let afterwards = if arguments.detach { AfterUpdate::Report } else { AfterUpdate::Follow };

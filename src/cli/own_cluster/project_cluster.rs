@@ -54,7 +54,8 @@ impl ClusterFinder<'_> {
         ProjectLock::take(self.project, WAIT_TIMEOUT, &self.printer).await
     }
 
-    /// The cluster that the user names, else the one that runs the project now. This changes nothing, and needs no lock.
+    /// The cluster that the user names, else the one that runs the project now, else that of this machine's node. This
+    /// changes nothing, and needs no lock.
     pub(crate) async fn running(&self) -> Result<Option<FoundCluster>, ClientError> {
         let options = &self.global.cluster;
         if let Some(address) = &options.addr {
@@ -66,7 +67,7 @@ impl ClusterFinder<'_> {
                 return self.connect_own(own).await.map(Some);
             }
         }
-        match Box::pin(start::find_cluster(self.project, false, options, &self.printer)).await? {
+        match Box::pin(start::find_cluster(self.project, false, true, options, &self.printer)).await? {
             Some((cluster, _)) => self.connect(*cluster).await.map(Some),
             None => Ok(None),
         }

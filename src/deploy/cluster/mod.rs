@@ -2,6 +2,7 @@
 
 pub mod archives;
 pub mod contexts;
+pub mod local_node;
 pub mod options;
 pub mod replies;
 mod route;

@@ -13,6 +13,7 @@ use mesita_client::HttpAgent;
 use mesita_client::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKEN, Token};
 use mesita_os::connection_owner;
 
+use super::local_node::LocalNode;
 use super::route::{PinnedTls, Route, parse_authority};
 use super::ssh::Ssh;
 use crate::local::clusters::{RunningCluster, list, nodes};
@@ -44,8 +45,8 @@ impl RunningCluster {
 
 impl Target {
     /// Chooses the cluster: the address in `named`, else the one that was started for the project of the current folder,
-    /// else the only one that runs here, else the default port on this machine. No cluster is asked for its services;
-    /// `project::cluster_search` does that.
+    /// else the node of this machine, else the only one that runs here, else the default port. No cluster is asked for its
+    /// services; `project::cluster_search` does that.
     ///
     /// # Errors
     /// The address is malformed, or several clusters run and none belongs to the current folder.
@@ -56,6 +57,12 @@ impl Target {
         // Without a current directory, only the other rules apply.
         if let Some(own) = folder::meant().ok().and_then(|project| clusters::of_project(&project)) {
             return Ok(own.target());
+        }
+        match LocalNode::find() {
+            Some(LocalNode::Master(base)) => return Ok(Self::at(base)),
+            // The port may be a tunnel to a master.
+            Some(LocalNode::AgentOnly) => return Ok(Self::at_default_port()),
+            None => {}
         }
         let lasting = clusters::list().into_iter().filter(|cluster| !cluster.is_temporary);
         let cluster = clusters::choose(lasting.collect(), &std::env::current_dir().unwrap_or_default())?;

@@ -204,6 +204,11 @@ pub fn list() -> Vec<RunningCluster> {
 
 /// The running nodes with a master, the oldest first.
 pub fn nodes() -> Vec<RunningCluster> {
+    all_nodes().into_iter().filter(|node| !node.base().is_empty()).collect()
+}
+
+/// The same with the nodes that have only agents.
+pub(crate) fn all_nodes() -> Vec<RunningCluster> {
     state_directory().map_or_else(|_| Vec::new(), |state| list_in(&state.join(NODES), &owner::place()))
 }
 

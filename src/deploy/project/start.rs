@@ -13,6 +13,7 @@ use super::cluster_search::{ProjectCluster, Search};
 use super::foreign_owner::Starter;
 use super::sources::Definitions;
 use super::{cluster_search, foreign_owner, leftovers, volume_origin};
+use crate::cluster::local_node::LocalNode;
 use crate::cluster::options::ClusterOptions;
 use crate::cluster::target;
 use crate::local::project::Project;
@@ -39,6 +40,8 @@ pub struct Start<'a> {
     pub data_dir: Option<&'a Path>,
     /// Whether the command only runs one task, and so can use the cluster that another `run` has started.
     pub is_one_off: bool,
+    /// Whether the node of this machine gets a project that no cluster runs.
+    pub uses_node: bool,
     /// Maximum time to wait for another command.
     pub timeout: Duration,
 }
@@ -72,7 +75,9 @@ impl Start<'_> {
             return Ok(Destination::Running(Box::new(cluster), None));
         }
         let lock = ProjectLock::take(&project, self.timeout, reporter).await?;
-        let Some((cluster, stay)) = find_cluster(&project, self.is_one_off, options, reporter).await? else {
+        let Some((cluster, stay)) =
+            find_cluster(&project, self.is_one_off, self.uses_node, options, reporter).await?
+        else {
             Box::pin(leftovers::clean_up_before_start(&project, reporter)).await?;
             foreign_owner::check(self.definitions, Starter::New(self.data_dir)).await?;
             foreign_owner::announce_replacements(self.definitions, reporter).await?;
@@ -86,26 +91,32 @@ impl Start<'_> {
 }
 
 /// The cluster that runs a project, and the file that keeps it from ending if it is that of a `run`. Only a command that
-/// `is_one_off` can use such a cluster.
+/// `is_one_off` can use such a cluster. With `uses_node`, the node of this machine gets a project that no cluster runs.
 ///
 /// # Errors
-/// It is unknown whether a node runs the project, or the project runs in the cluster of a `run`.
+/// It is unknown whether a node runs the project, the node cannot take it, or it runs in the cluster of a `run`.
 pub async fn find_cluster(
     project: &Project,
     is_one_off: bool,
+    uses_node: bool,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
 ) -> Result<Option<(Box<ProjectCluster>, Option<File>)>, ClientError> {
+    let on_node = || {
+        let node = uses_node.then(LocalNode::find).flatten();
+        node.map(|node| Ok((Box::new(cluster_of(node, project, options)?), None))).transpose()
+    };
     let mut attempts = 0;
     loop {
         attempts += 1;
         let cluster = match cluster_search::search(project, options).await? {
             Search::Found(cluster) => cluster,
-            Search::OtherEngine(_) | Search::Absent => return Ok(None),
+            Search::OtherEngine(_) => return Ok(None),
+            Search::Absent => return on_node(),
             // Any program may have the default port, so silence there must not keep all projects from starting.
             Search::Undecided(error) if error.exit != Exit::NoLeader => {
                 reporter.warning(&error.message);
-                return Ok(None);
+                return on_node();
             }
             Search::Undecided(error) if attempts >= SEARCH_ATTEMPTS => return Err(error),
             Search::Undecided(_) => {
@@ -130,6 +141,34 @@ pub async fn find_cluster(
             ClientError::new(message).hint("wait for the end of that task, or end it with `mesita down`")
         );
     }
+}
+
+/// The cluster of this machine's node, for a project that it does not run yet.
+fn cluster_of(
+    node: LocalNode,
+    project: &Project,
+    options: &ClusterOptions,
+) -> Result<ProjectCluster, ClientError> {
+    let master = node.master()?;
+    let Some(name) = &project.name else {
+        return Err(ClientError::with(
+            Exit::Usage,
+            "a node runs on this machine, and there is no compose project to give it",
+        )
+        .hint(
+            "`mesita deploy FILE` deploys definitions to the node; `mesita dev` starts a separate cluster",
+        ));
+    };
+    // The node knows nothing of that cluster's volumes, and could start the services on another machine.
+    if ProjectState::of(project.clone()).is_ok_and(|state| state.started.is_some()) {
+        return Err(ClientError::new(format!(
+            "a node runs on this machine, but {name} last ran in a cluster of its own"
+        ))
+        .hint(format!(
+            "`mesita down -p {name}` removes the rest of that cluster, and keeps its volumes on this machine"
+        )));
+    }
+    ProjectCluster::named(&master, project, options)
 }
 
 /// Records that a cluster runs the project from its folder from now on, and warns if it came from another one.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::task_labels::PROJECT;
+use mesita_deploy::cluster::local_node::LocalNode;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::deployments::stop;
 use mesita_deploy::local::clusters::{self, RunningCluster};
@@ -172,6 +173,8 @@ async fn find_cluster(
         Ok(_) => Ok(Some(ProjectCluster { target, own: None })),
         // The node of another user may run the project, unless this user's cluster was killed.
         Err(error) if error.exit == Exit::NotAuthorized && !was_killed => Err(error),
+        // A node without a master cannot say whether its cluster has the project.
+        Err(_) if !was_killed => LocalNode::find().map(LocalNode::master).transpose().map(|_| None),
         // No other cluster runs.
         Err(_) => Ok(None),
     }

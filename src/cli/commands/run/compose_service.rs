@@ -76,7 +76,14 @@ pub(crate) async fn run(
     change_service(&mut definitions, arguments)?;
     let project = definitions.project()?;
     let (named, timeout) = (global.cluster.addr.as_deref(), DEPENDENCIES_TIMEOUT);
-    let start = Start { definitions: &definitions, named, data_dir: None, is_one_off: true, timeout };
+    let start = Start {
+        definitions: &definitions,
+        named,
+        data_dir: None,
+        is_one_off: true,
+        uses_node: true,
+        timeout,
+    };
     let destination = Box::pin(start.prepare(&global.cluster, &printer)).await?;
     let running = match &destination {
         Destination::Running(cluster, _) => Some(cluster.target.clone()),

@@ -16,6 +16,7 @@ use mesita_api::v1::scheduler::{call, event};
 use mesita_api::v1::{TaskState, master, scheduler};
 use mesita_api::{ApiError, v1};
 use mesita_client::{Framework, scalar_resource};
+use mesita_deploy::cluster::local_node::LocalNode;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::project::cluster_search;
 use mesita_deploy::project::sources::Definitions;
@@ -211,7 +212,11 @@ async fn cluster(global: &Global, printer: Printer) -> Result<(Target, Option<No
     match answers {
         Ok(_) => Ok((target, None)),
         Err(error) if global.cluster.addr.is_some() => Err(error.into()),
-        Err(_) => {
+        Err(error) => {
+            if let Some(node) = LocalNode::find() {
+                node.master()?;
+                return Err(error.into());
+            }
             if global.output == Format::Table {
                 printer.note("no cluster is running; starting the task in one of its own");
             }
