@@ -152,7 +152,7 @@ fn check_path_of_project(scope: ProjectScope<'_>, method: &str, path: &str) -> R
     let below_agents = path.strip_prefix(AGENTS_PATH).map(|below| below.split('/').collect::<Vec<_>>());
     let is_allowed = match (method, below_agents.as_deref()) {
         ("POST", Some(["", _, "api", "v1"])) => true,
-        ("DELETE", Some(["", _, "volumes", name])) => scope.has_resource(name),
+        ("DELETE", Some(["", _, "volumes", name])) => scope.may_name_resource(name),
         _ if is_below(path, "/v2") => !is_below(path, "/v2/events") && !is_below(path, "/v2/metrics"),
         _ if is_below(path, ARCHIVES_PATH) => method != "DELETE",
         _ if [SECRETS_PATH, projects::PATH, jobs::PATH].iter().any(|api| is_below(path, api)) => true,

@@ -1,8 +1,7 @@
-//! What belongs to a compose project, and so to a token that is limited to it.
+//! The limits of a project's token that hold whoever owns a thing. `mesita_definitions::ProjectAccess` adds the owners.
 //!
-//! Names decide: the project `shop` has the apps below `/shop`, the secrets below `shop/`, and the volumes and networks that
-//! begin with `shop_`. Its apps must be ordinary containers ([`crate::host_power`]), because power over a host is power over
-//! all projects.
+//! The project `shop` may name apps below `/shop`, secrets below `shop/`, and volumes and networks that begin with `shop_`. Its
+//! apps must be ordinary containers ([`crate::host_power`]), because power over a host is power over all projects.
 
 use crate::archives::SnapshotPath;
 use crate::docker::{MountSource, Parameter};
@@ -28,45 +27,25 @@ pub fn task_role(app: &App) -> &str {
     project.unwrap_or(&app.role)
 }
 
-/// The things of the project with this name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProjectScope<'a>(pub &'a str);
+/// The networks that an app joins or creates, without those in its parameters.
+#[must_use]
+pub fn networks_of(app: &App) -> Vec<String> {
+    let created =
+        app.labels.get(NETWORKS).and_then(|value| task_labels::networks(value).ok()).unwrap_or_default();
+    app.networks.iter().filter_map(|network| network.name.clone()).chain(created.into_keys()).collect()
+}
 
-impl ProjectScope<'_> {
-    /// Why the token does not reach something.
-    #[must_use]
-    pub fn refusal(self, what: &str) -> String {
-        format!("the token is limited to the project {}, and {what} is beyond that", self.0)
-    }
-
-    /// Whether an id is that of the project's group, or of an app in it.
-    #[must_use]
-    pub fn has_app(self, id: &str) -> bool {
-        crate::access::is_below(id, &project_group(self.0)) && !id.split('/').any(|part| part == "..")
-    }
-
+/// What a project owns on agents, according to the registry.
+pub trait ProjectOwnership: std::fmt::Debug + Send + Sync {
     /// Whether a task of the service framework belongs to the project.
-    #[must_use]
-    pub fn has_task(self, task_id: &str) -> bool {
-        begins_with(task_id, &project_group(self.0)[1..], '_')
-    }
+    fn has_task(&self, task_id: &str) -> bool;
 
-    /// Whether a secret belongs to the project.
-    #[must_use]
-    pub fn has_secret(self, name: &str) -> bool {
-        begins_with(name, self.0, '/')
-    }
-
-    /// Whether a volume or a network belongs to the project.
-    #[must_use]
-    pub fn has_resource(self, name: &str) -> bool {
-        begins_with(name, self.0, '_')
-    }
+    /// Whether the project owns a volume, or could create it.
+    fn has_volume(&self, name: &str) -> bool;
 
     /// Whether a virtual path of an agent leads into the sandbox of a task of the project, or only to lists of sandboxes.
     /// `framework_id` is that of the service framework.
-    #[must_use]
-    pub fn has_file(self, path: &str, framework_id: &str) -> bool {
+    fn has_file(&self, path: &str, framework_id: &str) -> bool {
         let spool = path.strip_prefix(SPOOLS_PATH);
         let parts: Vec<&str> = spool.unwrap_or(path).split('/').collect();
         let (framework, below) = match parts.as_slice() {
@@ -79,8 +58,38 @@ impl ProjectScope<'_> {
         };
         *framework == framework_id && below.first().is_none_or(|task| self.has_task(task))
     }
+}
 
-    /// Checks that an app belongs to the project, and uses nothing else.
+/// The limits of the project with this name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProjectScope<'a>(pub &'a str);
+
+impl ProjectScope<'_> {
+    /// Why the token does not reach something.
+    #[must_use]
+    pub fn refusal(self, what: &str) -> String {
+        format!("the token is limited to the project {}, and {what} is beyond that", self.0)
+    }
+
+    /// Whether an id is that of the project's group, or of an app in it.
+    #[must_use]
+    pub fn may_name_app(self, id: &str) -> bool {
+        crate::access::is_below(id, &project_group(self.0)) && !id.split('/').any(|part| part == "..")
+    }
+
+    /// Whether a secret is in the folder of the project.
+    #[must_use]
+    pub fn may_name_secret(self, name: &str) -> bool {
+        begins_with(name, self.0, '/')
+    }
+
+    /// Whether the name of a volume or a network begins with that of the project.
+    #[must_use]
+    pub fn may_name_resource(self, name: &str) -> bool {
+        begins_with(name, self.0, '_')
+    }
+
+    /// Checks that an app runs ordinary containers of the project, and uses only names that the project may use.
     ///
     /// # Errors
     /// What is beyond the project, as a sentence for the user.
@@ -88,7 +97,7 @@ impl ProjectScope<'_> {
         let label = app.labels.get(PROJECT);
         let is_labelled =
             label.map_or_else(|| !app.labels.contains_key(KEPT_CONTAINER), |name| name == self.0);
-        if !self.has_app(&app.id) || app.id == project_group(self.0) || !is_labelled {
+        if !self.may_name_app(&app.id) || app.id == project_group(self.0) || !is_labelled {
             return Err(self.refusal(&app.id));
         }
         if roles::top_level(task_role(app)) != self.0 {
@@ -109,15 +118,11 @@ impl ProjectScope<'_> {
         if app.is_host_mode() {
             return Err(foreign_network("host"));
         }
-        let created =
-            app.labels.get(NETWORKS).and_then(|value| task_labels::networks(value).ok()).unwrap_or_default();
-        let mut networks =
-            app.networks.iter().filter_map(|network| network.name.as_ref()).chain(created.keys());
-        if let Some(name) = networks.find(|name| !self.has_network(name)) {
+        if let Some(name) = networks_of(app).iter().find(|name| !self.has_network(name)) {
             return Err(foreign_network(name));
         }
         let mut rest = app.clone();
-        rest.secrets.retain(|_, secret| !self.has_secret(&secret.source));
+        rest.secrets.retain(|_, secret| !self.may_name_secret(&secret.source));
         let Some(container) = &mut rest.container else { return Ok(rest) };
         container
             .volumes
@@ -132,7 +137,7 @@ impl ProjectScope<'_> {
     }
 
     fn has_network(self, name: &str) -> bool {
-        self.has_resource(name) || ["bridge", "none"].contains(&name)
+        self.may_name_resource(name) || ["bridge", "none"].contains(&name)
     }
 
     fn has_parameter(self, parameter: &Parameter) -> bool {
@@ -140,7 +145,7 @@ impl ProjectScope<'_> {
             Parameter::Mount(mount) => match &mount.source {
                 MountSource::Volume { name, driver, options, .. } => {
                     let is_local = driver.as_deref().is_none_or(|driver| driver == "local");
-                    name.as_deref().is_none_or(|name| self.has_resource(name))
+                    name.as_deref().is_none_or(|name| self.may_name_resource(name))
                         && is_local
                         && options.is_empty()
                 }
@@ -166,25 +171,6 @@ mod tests {
     use super::*;
 
     const SHOP: ProjectScope<'_> = ProjectScope("my_shop");
-
-    #[test]
-    fn files_are_those_of_own_sandboxes() {
-        for (path, is_own) in [
-            ("/frameworks/F/executors/my-shop_web.instance-1/runs/latest/stdout", true),
-            ("/slaves/A/frameworks/F/executors/my-shop_web.instance-1", true),
-            ("/spools/F/my-shop_web.instance-1/stdout", true),
-            ("/slaves/A/frameworks/F/executors", true),
-            ("/frameworks/F/executors/my-shop-2_web.instance-1/runs/latest/stdout", false),
-            ("/frameworks/F/executors/my-shop_web.instance-1/../blog_web.instance-1", false),
-            ("/frameworks/F/executors//blog_web.instance-1", false),
-            ("/frameworks/G/executors/my-shop_web.instance-1", false),
-            ("/spools/F/blog_web.instance-1/stdout", false),
-            ("/slave/log", false),
-            ("/var/lib/mesita/agent-0/work/slaves", false),
-        ] {
-            assert_eq!(SHOP.has_file(path, "F"), is_own, "{path}");
-        }
-    }
 
     #[test]
     fn an_app_may_use_only_what_the_project_has() {

@@ -14,9 +14,14 @@ impl Command {
     /// Protobuf bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
+        self.clone().into_wire().encode_to_vec()
+    }
+
+    fn into_wire(self) -> wire::Command {
         use wire::command::Command as Wire;
 
-        let command = match self.clone() {
+        let command = match self {
+            Self::WithOwners(owners, command) => return wire::Command { owners, ..command.into_wire() },
             Self::Put(plan) => Wire::PutPlan(wire::PutPlan {
                 deployment_id: plan.deployment_id,
                 version_ns: plan.version.nanos(),
@@ -51,7 +56,7 @@ impl Command {
             Self::Reservations(change) => change.into_wire(),
             Self::Framework { id } => Wire::SetFrameworkId(wire::SetFrameworkId { framework_id: id }),
         };
-        wire::Command { command: Some(command) }.encode_to_vec()
+        wire::Command { command: Some(command), owners: Vec::new() }
     }
 
     /// Reads what [`Command::encode`] wrote.
@@ -62,7 +67,7 @@ impl Command {
         use wire::command::Command as Wire;
 
         let message = wire::Command::decode(bytes)?;
-        Ok(match message.command.ok_or(DecodeError::LaterVersion)? {
+        let command = match message.command.ok_or(DecodeError::LaterVersion)? {
             Wire::PutPlan(put) => Self::Put(Box::new(Plan {
                 deployment_id: put.deployment_id,
                 version: Timestamp::from_nanos(put.version_ns),
@@ -103,6 +108,11 @@ impl Command {
                 Self::Reservations(ReservationChange::Forget { instance_id: forget.instance_id })
             }
             Wire::SetFrameworkId(set) => Self::Framework { id: set.framework_id },
+        };
+        Ok(if message.owners.is_empty() {
+            command
+        } else {
+            Self::WithOwners(message.owners, Box::new(command))
         })
     }
 }

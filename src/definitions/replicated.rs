@@ -14,6 +14,7 @@ use super::groups::{GroupChanges, GroupRecords, ReplacedApp, ReplacedGroup};
 use super::images::{ImageChange, Images};
 use super::jobs::{JobUpdate, Jobs};
 use super::operations::{Operations, OperationsUpdate};
+use super::owners::Owners;
 use super::projects::{EndRelease, NewRelease, Projects};
 use super::reservations::{ReservationChange, Reservations};
 use super::secrets::{SecretChange, Secrets};
@@ -179,6 +180,8 @@ pub enum Command {
     Images(ImageChange),
     /// The reservations of instances with persistent volumes change.
     Reservations(ReservationChange),
+    /// A command, and the owners to record if it succeeds. Since version 12 of the registry's commands.
+    WithOwners(Vec<wire::Ownership>, Box<Command>),
     /// The master has assigned an id to the framework.
     Framework {
         /// The id.
@@ -217,6 +220,7 @@ pub struct State {
     projects: Projects,
     jobs: Jobs,
     operations: Operations,
+    pub(super) owners: Owners,
 }
 
 impl State {
@@ -344,6 +348,10 @@ impl State {
             Command::Secrets(change) => Arc::make_mut(&mut self.secrets).apply(change),
             Command::Images(change) => Arc::make_mut(&mut self.images).apply(change),
             Command::Reservations(change) => Arc::make_mut(&mut self.reservations).apply(change),
+            Command::WithOwners(records, command) => match self.apply(*command, _time) {
+                Reply::Done => self.owners = std::mem::take(&mut self.owners).with(records),
+                refusal => return refusal,
+            },
             Command::Framework { id } => self.framework_id = Some(id),
         }
         Reply::Done
@@ -518,6 +526,7 @@ impl State {
             projects: self.projects.to_wire(),
             jobs: self.jobs.to_wire(),
             operations: self.operations.to_wire(),
+            owners: self.owners.since(&Owners::default()),
         };
         state.encode_to_vec()
     }
@@ -554,6 +563,7 @@ impl State {
             projects: Projects::from_wire(state.projects),
             jobs: Jobs::from_wire(state.jobs),
             operations: Operations::from_wire(state.operations),
+            owners: Owners::default().with(state.owners),
             framework_id: state.framework_id,
             apps: apps.collect(),
             deployments: deployments.collect(),

@@ -13,7 +13,7 @@ use mesita_api::interfaces::sessions::{OwnSessions, SessionStream, SessionTask, 
 use mesita_api::project_scope::ProjectScope;
 use mesita_api::v1::agent::{Call, call};
 use mesita_base::id::NodeId;
-use mesita_definitions::{AppSpec, State, ids};
+use mesita_definitions::{AppSpec, ProjectAccess, State, ids};
 use mesita_network::discovery;
 use mesita_registry::run::Registry;
 
@@ -170,7 +170,6 @@ fn check_task(task: &SessionTask, scope: ProjectScope<'_>, state: &State) -> Res
     let instance = ids::instance_of(&task.task).ok().and_then(|id| state.instances().get(id));
     let instance = instance.filter(|_| state.framework_id() == Some(&task.framework));
     let entry = instance.and_then(|instance| state.apps().get(&instance.app_id));
-    let app =
-        entry.and_then(|entry| AppSpec::of_version(&entry.current).ok()).filter(|app| app.pod.is_none());
-    scope.check_app(&app.ok_or_else(|| scope.refusal(&task.task))?.definition)
+    let app = entry.and_then(|entry| AppSpec::of_version(&entry.current).ok());
+    ProjectAccess::new(scope.0, state).check_app(&app.ok_or_else(|| scope.refusal(&task.task))?)
 }

@@ -24,6 +24,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesita_api::access::{ExecutorCaller, Permissions, is_executor_api, is_open_to_all, roles_of};
 use mesita_api::http_names::TOKEN_FILE;
+use mesita_api::project_scope::ProjectOwnership;
 use mesita_api::v1::scheduler;
 use mesita_os::connection_owner::{self, OpenSocket};
 use mesita_os::users;
@@ -89,13 +90,15 @@ pub struct Caller {
     pub permissions: Permissions,
     /// The id of the built-in service framework. Callers with a token may not subscribe as this framework.
     pub service_framework: Option<String>,
+    /// What the project of the token owns. Without this, such a token reaches nothing on agents.
+    pub ownership: Option<Arc<dyn ProjectOwnership>>,
 }
 
 impl Caller {
     /// A caller without a name who may do everything, for listeners that require no token.
     #[must_use]
     pub fn anybody() -> Self {
-        Self { principal: None, permissions: Permissions::Admin, service_framework: None }
+        Self { principal: None, permissions: Permissions::Admin, service_framework: None, ownership: None }
     }
 
     /// The caller of a request. If the request has none, a caller without permissions.
@@ -104,6 +107,7 @@ impl Caller {
             principal: None,
             permissions: Permissions::NONE,
             service_framework: None,
+            ownership: None,
         })
     }
 
@@ -380,7 +384,12 @@ mod tests {
 
         fn find(&self, name: Option<&str>, token: &str) -> Option<Caller> {
             let permissions = Permissions::Limited { reads: true, roles: std::collections::BTreeSet::new() };
-            let caller = Caller { principal: Some("ci".to_owned()), permissions, service_framework: None };
+            let caller = Caller {
+                principal: Some("ci".to_owned()),
+                permissions,
+                service_framework: None,
+                ownership: None,
+            };
             let is_valid = token == "secret" && !*self.is_revoked.borrow();
             (name.is_none_or(|name| name == "ci") && is_valid).then_some(caller)
         }

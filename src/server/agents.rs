@@ -16,7 +16,7 @@ use mesita_base::id::AgentId;
 use super::access::Caller;
 use super::error::{refusal, text};
 use super::messages::{message, read_call};
-use super::project_scope::{check_agent_call, hide_other_files};
+use super::project_scope::{check_agent_call, check_volume, hide_other_files};
 
 /// The routes.
 pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
@@ -57,6 +57,9 @@ async fn remove_volume(
     Path((id, name)): Path<(String, String)>,
     request: Request,
 ) -> Response<Body> {
+    if let Err(error) = check_volume(&name, &Caller::of(request.extensions())) {
+        return refusal(&error, request.uri().path());
+    }
     match api.remove_volume(AgentId::from(id), name).await {
         Ok(()) => text(StatusCode::OK, ""),
         Err(error) => refusal(&error, request.uri().path()),

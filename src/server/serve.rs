@@ -96,6 +96,8 @@ pub async fn serve(
     access: Access,
     shutdown: Shutdown,
 ) -> io::Result<()> {
+    // A test reads this, to try each route with the token of a project.
+    tracing::trace!(?router, "the routes of a listener");
     let hosts = guard::Hosts::new(hostnames, host::name());
     // The last layer runs first.
     let router = router

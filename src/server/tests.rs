@@ -204,7 +204,8 @@ async fn operators_get_a_stream_in_the_encoding_that_they_accept() {
 #[tokio::test]
 async fn a_framework_with_a_forbidden_role_gets_an_error_event() {
     let permissions = Permissions::Limited { reads: false, roles: ["batch".to_owned()].into() };
-    let caller = Caller { principal: Some("ci".to_owned()), permissions, service_framework: None };
+    let caller =
+        Caller { principal: Some("ci".to_owned()), permissions, service_framework: None, ownership: None };
     let router = scheduler::router(Arc::new(Fake::default())).layer(axum::Extension(caller));
     let ask = async |mut call: serde_json::Value, member: &str| {
         call[member]["framework_info"] =

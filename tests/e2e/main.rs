@@ -85,6 +85,7 @@ mod placement;
 mod plan;
 mod pods;
 mod project_commands;
+mod project_routes;
 mod project_tokens;
 mod projects;
 mod quota;

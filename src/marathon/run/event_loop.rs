@@ -14,14 +14,14 @@ use mesita_api::discovery::ReadinessReport;
 use mesita_api::interfaces::{EventStream, Origin, SchedulerApi, SubscriptionStream};
 use mesita_api::marathon::{MarathonError, Request, Response};
 use mesita_api::metrics::MarathonMetrics;
-use mesita_api::project_scope::ProjectScope;
 use mesita_api::v1::scheduler;
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
+use mesita_definitions::{ProjectAccess, with_owners};
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_PROJECTS, Reply,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_OWNERS, RECORDS_PROJECTS, Reply,
 };
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use tokio::sync::{mpsc, oneshot};
@@ -398,10 +398,11 @@ impl ServiceLoop {
         let Some(PendingRequest { request, origin, is_confined, answer }) = admitted else { return };
         let changed_group = term.observers.has_readers().then(|| requests::changed_group(&request)).flatten();
         let project = origin.project.clone();
-        let of_project = project.as_deref().map(|name| Confinement::Project(ProjectScope(name)));
+        let view = self.registry.view();
+        let access = project.as_deref().map(|name| ProjectAccess::new(name, view.service()));
+        let of_project = access.as_ref().map(Confinement::Project);
         let confinement = of_project.or_else(|| is_confined.then_some(Confinement::Container));
         let posted = matches!(request, Request::PutApps { .. } | Request::Pods(_)).then_some(origin);
-        let view = self.registry.view();
         let (core, address) = (&term.core, self.address.as_str());
         let context = RequestContext { state: view.service(), core, registry: &view, now, address };
         let mut outcome = requests::answer(request, context);
@@ -422,8 +423,16 @@ impl ServiceLoop {
                 let _ = answer.send(result);
             }
             Answer::Propose(proposal) => {
+                let command = match view.version() >= RECORDS_OWNERS {
+                    true => with_owners(proposal.command.clone(), project.as_deref(), context.state),
+                    false => Ok(proposal.command.clone()),
+                };
+                let change = match command {
+                    Ok(command) => Change::Service(command),
+                    // The client may have disconnected.
+                    Err(refusal) => return drop(answer.send(Err(refusal))),
+                };
                 term.changes.begin(&proposal);
-                let change = Change::Service(proposal.command.clone());
                 let committed = self.registry.propose(Command { time: now.wall, change });
                 let events = term.events.clone();
                 tokio::spawn(async move {

@@ -15,12 +15,12 @@ use mesita_api::interfaces::{
 use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::metrics::{MarathonMetrics, Metrics};
 use mesita_api::migration::MigrationRequest;
-use mesita_api::project_scope::ProjectScope;
 use mesita_api::projects::{ProjectChange, ProjectRequest};
 use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_crypto::secrets::SecretKeys;
+use mesita_definitions::ProjectAccess;
 use mesita_definitions::Projects;
 use mesita_registry::run::{Registry, run_while_leading};
 use serde_json::json;
@@ -196,10 +196,11 @@ impl MarathonApi for Handle {
         let Some(project) = origin.project.clone() else {
             return self.answer(request, principal, origin).await;
         };
-        let listing = check_request(&request, ProjectScope(&project))?;
+        let access = || ProjectAccess::new(&project, self.registry.view().service());
+        let listing = check_request(&request, &access())?;
         let mut response = self.answer(request, principal, origin).await?;
         if let Some(listing) = listing {
-            hide_others(&mut response.body, listing, ProjectScope(&project));
+            hide_others(&mut response.body, &listing, &access());
         }
         Ok(response)
     }

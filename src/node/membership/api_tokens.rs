@@ -16,7 +16,7 @@ use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
 use mesita_client::http::OWN_TOKEN;
-use mesita_definitions::{ids, project_group};
+use mesita_definitions::{ProjectAccess, ids, project_group};
 use mesita_os::files;
 use mesita_registry::core::{
     AccessChange, ApiToken, Change, KNOWS_API_TOKENS, RECORDS_PROJECTS, State, check_token_name,
@@ -85,7 +85,12 @@ impl ApiTokens {
     /// The sender of a request that another master authenticated and forwarded. Without a principal, that master required
     /// no token.
     pub(super) fn forwarded(&self, principal: Option<&str>) -> Caller {
-        let nobody = || Caller { principal: None, permissions: Permissions::NONE, service_framework: None };
+        let nobody = || Caller {
+            principal: None,
+            permissions: Permissions::NONE,
+            service_framework: None,
+            ownership: None,
+        };
         match principal {
             None if !self.is_required() => Caller::anybody(),
             None => nobody(),
@@ -103,11 +108,17 @@ impl ApiTokens {
     }
 
     fn caller(&self, name: &str, permissions: Permissions) -> Caller {
-        let service_framework = match &self.source {
-            TokenSource::Registry(registry, _) => registry.view().service().framework_id().map(str::to_owned),
+        let view = match &self.source {
+            TokenSource::Registry(registry, _) => Some(registry.view()),
             TokenSource::Elsewhere(_) => None,
         };
-        Caller { principal: Some(name.to_owned()), permissions, service_framework }
+        let state = view.as_ref().map(|view| view.service());
+        let service_framework = state.and_then(|state| state.framework_id()).map(str::to_owned);
+        let ownership = permissions
+            .project()
+            .zip(state)
+            .map(|(scope, state)| Arc::new(ProjectAccess::new(scope.0, state)) as _);
+        Caller { principal: Some(name.to_owned()), permissions, service_framework, ownership }
     }
 }
 

@@ -2,6 +2,9 @@
 /// A replicated command.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Command {
+    /// Recorded if the command succeeds. Since version 12 of the registry's commands.
+    #[prost(message, repeated, tag = "95")]
+    pub owners: ::prost::alloc::vec::Vec<Ownership>,
     #[prost(
         oneof = "command::Command",
         tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 40, 41, 42, 50, 51, 52, 70, 71, 80, 81, 82"
@@ -65,6 +68,26 @@ impl ::prost::Name for Command {
     }
     fn type_url() -> ::prost::alloc::string::String {
         "/mesita.service.Command".into()
+    }
+}
+/// The owner of a group, a secret, a volume, a network or a host name.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Ownership {
+    /// The kind of the thing, a space, and its name.
+    #[prost(string, required, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// Empty for what only admins reach.
+    #[prost(string, required, tag = "2")]
+    pub project: ::prost::alloc::string::String,
+}
+impl ::prost::Name for Ownership {
+    const NAME: &'static str = "Ownership";
+    const PACKAGE: &'static str = "mesita.service";
+    fn full_name() -> ::prost::alloc::string::String {
+        "mesita.service.Ownership".into()
+    }
+    fn type_url() -> ::prost::alloc::string::String {
+        "/mesita.service.Ownership".into()
     }
 }
 /// Changes apps in one deployment.
@@ -1145,6 +1168,9 @@ pub struct State {
     pub jobs: ::prost::alloc::vec::Vec<Job>,
     #[prost(message, optional, tag = "82")]
     pub operations: ::core::option::Option<Operations>,
+    /// Since version 12 of the registry's commands.
+    #[prost(message, repeated, tag = "95")]
+    pub owners: ::prost::alloc::vec::Vec<Ownership>,
 }
 impl ::prost::Name for State {
     const NAME: &'static str = "State";

@@ -29,7 +29,7 @@ pub use sharing::{Sharing, SharingChange};
 pub use state::{AgentEntry, FrameworkEntry, MAX_REMOVED_FRAMEWORKS, Standing, State};
 
 /// The newest version of commands and snapshots that this program knows.
-pub const VERSION: u32 = 11;
+pub const VERSION: u32 = 12;
 /// The first version with [`Change::ForgetAgents`].
 pub const FORGETS_AGENTS: u32 = 2;
 /// The first version that records masters, the certificate authority and join tokens.
@@ -50,6 +50,8 @@ pub const DEACTIVATES_AGENTS: u32 = 9;
 pub const COMPLETES_SERVICES: u32 = 10;
 /// The first version that records compose projects and their releases.
 pub const RECORDS_PROJECTS: u32 = 11;
+/// The first version that records which project owns a secret, a volume, a network or a host name.
+pub const RECORDS_OWNERS: u32 = 12;
 /// The first version with [`DeactivationChange::MoveServices`].
 pub const MOVES_SERVICES: u32 = 11;
 /// The first version with quota, weights and maintenance schedules.

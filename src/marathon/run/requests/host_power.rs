@@ -7,8 +7,7 @@
 use mesita_api::host_power::{check_app, check_pod};
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::MarathonError;
-use mesita_api::project_scope::ProjectScope;
-use mesita_definitions::{AppSpec, AppVersion, Command, ReservationChange, State, ids};
+use mesita_definitions::{AppSpec, AppVersion, Command, ProjectAccess, ReservationChange, State, ids};
 
 use super::answer::Answer;
 use crate::core::Input;
@@ -19,7 +18,7 @@ pub(in crate::run) enum Confinement<'a> {
     /// All that run ordinary containers.
     Container,
     /// Those of a project. `check_request` has checked what the request names.
-    Project(ProjectScope<'a>),
+    Project(&'a ProjectAccess),
 }
 
 /// Replaces an answer that has not taken effect yet by a refusal, if it concerns more than the caller may change.
@@ -93,8 +92,7 @@ impl ChangeCheck<'_> {
     fn version(self, version: &AppVersion) -> Result<(), String> {
         let spec = AppSpec::of_version(version).map_err(|_| self.refusal())?;
         let checked = match (self.confinement, &spec.pod) {
-            (Confinement::Project(scope), None) => return scope.check_app(&spec.definition),
-            (Confinement::Project(scope), Some(_)) => return Err(scope.refusal(&version.id)),
+            (Confinement::Project(access), _) => return access.check_app(&spec),
             (Confinement::Container, None) => check_app(&spec.definition),
             (Confinement::Container, Some(pod)) => check_pod(&pod.definition),
         };
@@ -116,7 +114,7 @@ impl ChangeCheck<'_> {
     fn refusal(self) -> String {
         match self.confinement {
             Confinement::Container => "this change needs a token".to_owned(),
-            Confinement::Project(scope) => scope.refusal("this change"),
+            Confinement::Project(access) => access.scope().refusal("this change"),
         }
     }
 }

@@ -1,0 +1,122 @@
+//! What the token of a project reaches.
+
+use std::sync::OnceLock;
+
+use mesita_api::project_scope::{ProjectOwnership, ProjectScope};
+
+use super::records::{Kind, Owners, owner_of, routes_of, stored, used_by};
+use crate::{AppSpec, State, project_group};
+
+/// The things of one project in a state: those that it owns, and the free names that it may take.
+#[derive(Debug)]
+pub struct ProjectAccess {
+    project: String,
+    state: State,
+    owners: OnceLock<Owners>,
+}
+
+impl ProjectAccess {
+    /// The access of the project with this name.
+    #[must_use]
+    pub fn new(project: &str, state: &State) -> Self {
+        Self { project: project.to_owned(), state: state.clone(), owners: OnceLock::new() }
+    }
+
+    /// The limits of the project that need no records.
+    pub fn scope(&self) -> ProjectScope<'_> {
+        ProjectScope(&self.project)
+    }
+
+    /// Whether a path is the project's group, or lies in it.
+    pub fn has_group(&self, id: &str) -> bool {
+        self.scope().may_name_app(id) && self.is_available(Kind::Group, &project_group(&self.project))
+    }
+
+    /// Whether the project owns an app, or could create it.
+    pub fn has_app(&self, id: &str) -> bool {
+        if self.state.apps().contains_key(id) { self.owns_app(id) } else { self.has_group(id) }
+    }
+
+    /// Whether the project owns an app, or did until its removal.
+    pub fn owns_app(&self, id: &str) -> bool {
+        self.scope().may_name_app(id)
+            && match self.state.apps().contains_key(id) {
+                true => stored(&self.state, id).is_some_and(|app| owner_of(&app) == self.project),
+                false => self.owners().get(Kind::RemovedApp, id) == Some(&self.project),
+            }
+    }
+
+    /// Whether the project owns a secret, or could create it.
+    pub fn has_secret(&self, name: &str) -> bool {
+        self.scope().may_name_secret(name) && self.is_available(Kind::Secret, name)
+    }
+
+    /// Checks that an app belongs to the project, and uses nothing of others.
+    ///
+    /// # Errors
+    /// What is beyond the project, as a sentence for the user.
+    pub fn check_app(&self, app: &AppSpec) -> Result<(), String> {
+        if app.pod.is_some() || !self.has_app(app.id()) {
+            return Err(self.scope().refusal(app.id()));
+        }
+        self.scope().check_app(&app.definition)?;
+        let foreign = used_by(app).into_iter().find(|(kind, name)| match kind {
+            Kind::Group => false,
+            Kind::Host => !self.has_host(name) && !self.has_shared_routes(app, name),
+            _ => !self.is_available(*kind, name),
+        });
+        let Some((kind, name)) = foreign else { return Ok(()) };
+        let refusal = self.scope().refusal(&format!("the {}", kind.key(&name)));
+        Err(format!(
+            "{refusal}: it has another owner. Use another name, or deploy {} with an admin token",
+            app.id()
+        ))
+    }
+
+    fn owners(&self) -> &Owners {
+        self.owners.get_or_init(|| Owners::of(&self.state))
+    }
+
+    fn is_available(&self, kind: Kind, name: &str) -> bool {
+        self.owners().get(kind, name).is_none_or(|owner| owner == self.project)
+    }
+
+    /// A new wildcard would also get requests for the hosts that it covers.
+    fn has_host(&self, host: &str) -> bool {
+        let covers_other = |domain: &str| {
+            let others = self.owners().0.iter().filter(|(_, owner)| **owner != self.project);
+            let mut hosts =
+                others.filter_map(|(key, _)| key.strip_prefix(&Kind::Host.key(""))?.split_once('.'));
+            hosts.any(|(_, rest)| rest == domain)
+        };
+        match self.owners().get(Kind::Host, host) {
+            Some(owner) => owner == self.project,
+            None => !host.strip_prefix("*.").is_some_and(covers_other),
+        }
+    }
+
+    /// Whether the project has all routes of `app` on a host already, which only an admin can have given it.
+    fn has_shared_routes(&self, app: &AppSpec, host: &str) -> bool {
+        let apps =
+            self.state.apps_below(&project_group(&self.project)).filter_map(|id| stored(&self.state, id));
+        let shared: Vec<_> =
+            apps.filter(|app| owner_of(app) == self.project).flat_map(|app| routes_of(&app)).collect();
+        routes_of(app).iter().all(|route| route.0 != host || shared.contains(route))
+    }
+}
+
+impl ProjectOwnership for ProjectAccess {
+    fn has_task(&self, task_id: &str) -> bool {
+        let app = task_id.rsplit_once(".instance-");
+        app.is_some_and(|(app, _)| self.owns_app(&format!("/{}", app.replace('_', "/"))))
+    }
+
+    fn has_volume(&self, name: &str) -> bool {
+        let mut reservations = self.state.reservations().iter();
+        match reservations.find(|one| one.local_volumes.volumes.iter().any(|one| one.persistence_id == name))
+        {
+            Some(reservation) => self.owns_app(&reservation.app_id),
+            None => self.scope().may_name_resource(name) && self.is_available(Kind::Volume, name),
+        }
+    }
+}
