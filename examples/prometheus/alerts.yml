@@ -60,6 +60,29 @@ groups:
         annotations:
           summary: "{{ $labels.task }} uses {{ $value | humanizePercentage }} of its processors."
 
+  - name: mesita-data
+    rules:
+      - alert: MesitaBackupFails
+        expr: max by (volume, schedule) (mesita_backup_last_failed) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The last backup of {{ $labels.volume }} has failed. `mesita volume backups` says why."
+      - alert: MesitaBackupIsOld
+        expr: time() - max by (volume) (mesita_backup_last_success_timestamp_seconds) > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The last good backup of {{ $labels.volume }} is {{ $value | humanizeDuration }} old."
+      - alert: MesitaVolumeDiverged
+        expr: max by (volume) (mesita_volume_diverged_copies) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An old copy of {{ $labels.volume }} may have writes of its own. See `mesita cluster status`."
+      - alert: MesitaVolumeBlocked
+        expr: max by (volume) (mesita_volume_blocked) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The services of {{ $labels.volume }} wait until you choose a copy. See `mesita volume copies`."
+
   - name: mesita-ingress
     rules:
       - alert: MesitaRequestsFail

@@ -8,6 +8,7 @@ pub mod agent_names;
 pub mod archives;
 pub mod autoscaling;
 pub mod config;
+pub mod copies;
 pub mod cron;
 pub mod deploy_policy;
 pub mod discovery;
@@ -50,6 +51,7 @@ pub mod tasks;
 pub mod transfers;
 pub mod validate;
 pub mod volume_orders;
+pub mod volume_record;
 
 pub use error::ApiError;
 pub use mesita_proto::{agent_protocol, binary, json, pieces, registry, service, v1};

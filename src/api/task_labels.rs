@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::discovery::{NETWORK_SCOPE, ProjectService};
 use super::docker::{is_name, is_own_label};
 use super::v1;
+use crate::copies::{VOLUME_CLAIMS, VolumeClaim};
 use crate::kept_container::{
     CONTAINER_COUNT, CONTAINER_NUMBER, EngineHealthCheck, HOOKS, Hooks, KEPT_CONTAINER, KeptContainer,
 };
@@ -130,6 +131,8 @@ pub struct TaskLabels {
     pub service: Option<TaskService>,
     /// The output of the task stays on its machine.
     pub keeps_logs: bool,
+    /// The copies of its volumes on which it may start.
+    pub volume_claims: Vec<VolumeClaim>,
 }
 
 /// Settings of a health check. A task with this label is not killed for failed checks, unless its health check asks
@@ -284,6 +287,10 @@ impl TaskLabels {
                 hooks,
             }),
             keeps_logs: find(FORWARD_LOGS).map(forward_logs).transpose()? == Some(false),
+            volume_claims: find(VOLUME_CLAIMS)
+                .map(|text| json(VOLUME_CLAIMS, text))
+                .transpose()?
+                .unwrap_or_default(),
         })
     }
 }

@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::copies::Stamp;
 use crate::jobs::Time;
 use crate::migration::{MigrationRequest, RebalanceRequest};
 
@@ -42,8 +43,12 @@ pub enum OperationRequest {
     Backups,
     /// Removes the backup with this number.
     RemoveBackup(u64),
-    /// Sets the schedule of a volume, or removes it.
-    Schedule(String, Option<Box<ScheduleRequest>>),
+    /// Adds a schedule to a volume, or changes the one with the same times and the same store.
+    Schedule(String, Box<ScheduleRequest>),
+    /// Removes the schedule of a volume with this number, or all its schedules.
+    RemoveSchedule(String, Option<u32>),
+    /// Lists the copies of all volumes.
+    Copies,
     /// Shows the last migration.
     Migration,
     /// Plans, begins or changes a migration.
@@ -68,7 +73,7 @@ pub enum TransferRequest {
         #[serde(default)]
         leaves_host_paths: bool,
     },
-    /// Makes a backup of the same volumes.
+    /// Makes a backup of a volume, and of those to which its writers also write.
     Backup {
         /// Its name.
         volume: String,
@@ -76,8 +81,11 @@ pub enum TransferRequest {
         store: Option<BackupStore>,
         /// Commands that make the data consistent. Without them, the services stop.
         hooks: Option<Hooks>,
+        /// The id or the node of an old copy to back up instead.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        copy: Option<String>,
     },
-    /// Replaces the data by that of a backup.
+    /// Replaces the data of the same volumes by that of a backup. What they had becomes an old copy.
     Restore {
         /// Its name.
         volume: String,
@@ -87,12 +95,29 @@ pub enum TransferRequest {
         file: Option<BackupFile>,
         /// The node that gets the data. Without this, it is that of the volume, or another one if that is down.
         to: Option<String>,
+        /// Leaves the other volumes alone.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        only: bool,
+        /// Fails if the archive was made of a volume with another name.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        refuses_other_volume: bool,
     },
-    /// Removes the copy that a move has left on a node.
+    /// Makes a copy the current one, together with the copies of the other volumes that were replaced with it.
+    UseCopy {
+        /// The name of the volume.
+        volume: String,
+        /// The id of the copy, or its node.
+        copy: String,
+        /// Leaves the other volumes alone.
+        #[serde(default)]
+        only: bool,
+    },
+    /// Removes an old copy.
     RemoveCopy {
         /// The name of the volume.
         volume: String,
-        /// The node.
+        /// The node of the copy, or its id.
+        #[serde(alias = "copy")]
         node: String,
     },
 }
@@ -121,6 +146,15 @@ pub struct Volume {
     /// The role of a persistent volume.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub role: Option<String>,
+    /// The copy that a transfer reads, chooses or removes. Without this, it is the mounted one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<Stamp>,
+    /// Whether that is not the current copy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_old_copy: bool,
+    /// The stamp of the copy that a transfer mounts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stamp: Option<Stamp>,
 }
 
 /// Where backups are kept.
@@ -195,12 +229,20 @@ pub enum Purpose {
         hooks: Option<Hooks>,
         /// Whether a schedule has asked for it, and removes it later.
         is_scheduled: bool,
+        /// The number of that schedule.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        schedule: Option<u32>,
     },
     /// Fills them from an archive.
     Restore {
         /// The archive.
         file: BackupFile,
+        /// As in the request.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        refuses_other_volume: bool,
     },
+    /// Makes other copies the current ones.
+    UseCopy,
     /// Removes an old copy.
     RemoveCopy,
 }
@@ -264,6 +306,12 @@ pub struct Transfer {
     /// What happens now. The registry does not record this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub progress: Option<Progress>,
+    /// What the user may not expect of it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// Whether the first machine was out of reach at some time, so that its copies diverge.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_source_lost: bool,
 }
 
 /// The work that a node is doing.
@@ -294,6 +342,18 @@ pub struct Backup {
     pub file: BackupFile,
     /// Whether a schedule has made it, and removes it later.
     pub is_scheduled: bool,
+    /// The number of that schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<u32>,
+    /// Whether one of its volumes was given up since. No schedule removes such a backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_earlier_volume: bool,
+    /// Whether it was made of an old copy. A restore takes it only by its number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_old_copy: bool,
+    /// Why its archive could not be removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub removal_failure: Option<String>,
 }
 
 /// When backups of a volume are made, and how many stay.
@@ -310,22 +370,6 @@ pub struct ScheduleRequest {
     pub store: BackupStore,
     /// Commands that run instead of a stop.
     pub hooks: Option<Hooks>,
-}
-
-/// What the cluster records of a volume beside its place.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct VolumeRecord {
-    /// The machines that may have old copies of a volume of the engine.
-    pub copies: Vec<Machine>,
-    /// Its backups, the newest last.
-    pub backups: Vec<Backup>,
-    /// Its schedule.
-    pub schedule: Option<ScheduleRequest>,
-    /// No time of the schedule up to this one leads to a backup any more.
-    pub done_until: Time,
-    /// Why the last scheduled backup has failed, if it has.
-    pub failure: Option<String>,
 }
 
 /// The file of a backup that a client uploads or downloads. It is in the data directory of a node.
@@ -345,8 +389,31 @@ impl OperationRequest {
     pub fn is_change(&self) -> bool {
         !matches!(
             self,
-            Self::Transfers | Self::Transfer(_) | Self::Backups | Self::Migration | Self::Rebalancing
+            Self::Transfers
+                | Self::Transfer(_)
+                | Self::Backups
+                | Self::Copies
+                | Self::Migration
+                | Self::Rebalancing
         )
+    }
+}
+
+impl BackupStore {
+    /// Whether both are the same place. The agent of a node and the login of a bucket may change.
+    #[must_use]
+    pub fn is_same(&self, other: &Self) -> bool {
+        let is_other_service =
+            matches!((self, other), (Self::S3(own), Self::S3(other)) if own.endpoint != other.endpoint);
+        !is_other_service && self.to_string() == other.to_string()
+    }
+}
+
+impl Backup {
+    /// The number of the schedule that has made it.
+    #[must_use]
+    pub fn schedule_number(&self) -> Option<u32> {
+        self.is_scheduled.then(|| self.schedule.unwrap_or(crate::volume_record::FIRST_SCHEDULE))
     }
 }
 
@@ -371,6 +438,18 @@ impl Transfer {
         self.volumes.iter().map(|volume| volume.name.clone()).collect()
     }
 
+    /// Whether its services go on with other data than they had.
+    #[must_use]
+    pub fn replaces_data(&self) -> bool {
+        matches!(self.purpose, Purpose::Restore { .. } | Purpose::UseCopy)
+    }
+
+    /// Whether it only reads an old copy, which no service uses.
+    #[must_use]
+    pub fn backs_up_old_copy(&self) -> bool {
+        matches!(self.purpose, Purpose::Backup { .. }) && self.volumes.iter().any(|volume| volume.is_old_copy)
+    }
+
     /// Whether no instance may use its volumes now.
     #[must_use]
     pub fn holds_services(&self) -> bool {
@@ -385,6 +464,7 @@ impl fmt::Display for Transfer {
             Purpose::Move => write!(f, "the move of {names} to {to}"),
             Purpose::Backup { .. } => write!(f, "the backup of {names}"),
             Purpose::Restore { .. } => write!(f, "the restore of {names} on {to}"),
+            Purpose::UseCopy => write!(f, "the change to the copy of {names} on {to}"),
             Purpose::RemoveCopy => write!(f, "the removal of the old copy of {names} on {to}"),
         }
     }
@@ -413,3 +493,25 @@ impl fmt::Display for BackupFile {
 pub fn is_file_name(name: &str) -> bool {
     !["", ".", ".."].contains(&name) && !name.contains(['/', '\0'])
 }
+
+/// The volume of a backup that stands for the one with this name: that with the same name, or else the persistent volume of
+/// the same app and path.
+#[must_use]
+pub fn own_volume<'a>(name: &str, present: &'a [String]) -> Option<&'a String> {
+    let app_and_path = |id: &str| id.rsplit_once('#').map(|(first, _)| first.to_owned());
+    let is_similar =
+        |other: &&String| app_and_path(name).is_some() && app_and_path(other) == app_and_path(name);
+    present.iter().find(|other| *other == name).or_else(|| present.iter().find(is_similar))
+}
+
+/// Says that a backup with the volumes `present` is none of the volume `name`.
+#[must_use]
+pub fn other_volume_problem(name: &str, present: &[String]) -> Option<String> {
+    let problem = || format!("{OTHER_VOLUME_WARNING} {}, not of {name}", present.join(", "));
+    own_volume(name, present).is_none().then(problem)
+}
+
+/// The beginning of that sentence.
+pub const OTHER_VOLUME_WARNING: &str = "the backup was made of";
+/// What a user can do about [`other_volume_problem`].
+pub const OTHER_VOLUME_REMEDY: &str = "if you want that data in this volume, add --yes";

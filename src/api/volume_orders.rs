@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::copies::{Survey, VolumeClaim};
 use crate::transfers::{BackupFile, BackupStore, Hooks, Progress, Volume};
 
 /// One step of a transfer, for one agent.
@@ -21,11 +22,14 @@ pub struct VolumeOrder {
     pub step: Step,
 }
 
-/// The work of an order. `replaces` names the volumes whose data on the receiving machine may be lost.
+/// The work of an order. `replaces` names the volumes that the cluster knows on the receiving machine. That machine refuses to
+/// set aside another volume that has files and no stamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
     /// Adds up the sizes of the files.
     Measure,
+    /// Checks that only tasks of the cluster use the volumes. No other container would stop for the last copy.
+    CheckUsers,
     /// Gets these images, so that the services need not wait for them.
     Pull(Vec<String>),
     /// Copies the volumes to another agent.
@@ -52,9 +56,16 @@ pub enum Step {
         file: BackupFile,
         /// See [`Step`].
         replaces: Vec<String>,
+        /// Fails if the archive was made of a volume with another name.
+        #[serde(default)]
+        refuses_other_volume: bool,
     },
-    /// Puts the unpacked data in the place of the volumes.
+    /// Mounts the unpacked data, and sets the mounted copies aside.
     Install,
+    /// Does the same with other copies that the machine has.
+    Activate,
+    /// Brings the copies on the machine in line with these claims, and reports all that it has.
+    Survey(Vec<VolumeClaim>),
     /// Removes the volumes, which are old copies.
     RemoveCopy,
     /// Removes snapshots and incomplete copies.
@@ -72,6 +83,9 @@ pub struct DataSize {
     pub active_bytes: u64,
     /// Number of files and directories.
     pub files: u64,
+    /// The data comes from the archive of a volume with another name.
+    #[serde(default)]
+    pub is_of_other_volume: bool,
 }
 
 /// Why a node cannot carry out an order.
@@ -91,6 +105,8 @@ pub enum OrderState {
     Working(Progress),
     /// It is done.
     Done(DataSize),
+    /// A survey is done.
+    Surveyed(Survey),
     /// It has failed. If the leader repeats it, the node tries again.
     Failed(TransferError),
 }

@@ -63,11 +63,23 @@ pub enum Bug {
     EndSubscribedExecutor,
     /// A move copies the rest of a volume before its service has ended.
     MoveWhileRunning,
+    /// An agent starts a task on whatever copy of a volume it has, or on none.
+    StartOnAnyCopy,
+    /// A move or a restore destroys the copy whose place it takes.
+    ReplaceCopy,
+    /// The cluster forgets the copies of a volume that a user gives up.
+    ForgetOldCopies,
+    /// A cluster that was restored from a snapshot does not wait until its machines have reported their copies.
+    TrustSnapshot,
+    /// A restore also replaces the volumes that some service reads together with the named one.
+    RestoreReadVolumes,
+    /// A schedule removes the archives of other schedules, and those of a volume that was given up.
+    ExpireAnyBackup,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 33] = [
         Self::AnswerBeforeSync,
         Self::VoteTwice,
         Self::ApplyTwice,
@@ -95,6 +107,12 @@ impl Bug {
         Self::KeepUndelivered,
         Self::EndSubscribedExecutor,
         Self::MoveWhileRunning,
+        Self::StartOnAnyCopy,
+        Self::ReplaceCopy,
+        Self::ForgetOldCopies,
+        Self::TrustSnapshot,
+        Self::RestoreReadVolumes,
+        Self::ExpireAnyBackup,
     ];
 }
 

@@ -122,6 +122,17 @@ pub fn seconds_capped(seconds: f64, cap: Duration) -> Duration {
     }
 }
 
+/// A duration in its largest whole unit, such as `3m` or `5d`.
+#[must_use]
+pub fn rough_duration(duration: Duration) -> String {
+    match duration.as_secs() {
+        seconds @ 0..60 => format!("{seconds}s"),
+        seconds @ 60..3_600 => format!("{}m", seconds / 60),
+        seconds @ 3_600..86_400 => format!("{}h", seconds / 3_600),
+        seconds => format!("{}d", seconds / 86_400),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ pub struct DataMount {
     name: String,
     source: DataSource,
     /// Whether the instances write to it.
-    is_written: bool,
+    pub(super) is_written: bool,
     /// Whether each instance has a volume of its own, whose name begins with this one.
     pub(super) is_for_one_instance: bool,
 }

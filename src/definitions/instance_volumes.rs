@@ -31,6 +31,11 @@ fn numbered(name: &str, number: u32) -> String {
     if number <= 1 { name.to_owned() } else { format!("{name}_{number}") }
 }
 
+fn volume_of_instance(mount: &DataMount, number: u32) -> Option<String> {
+    let name = mount.volume()?;
+    Some(if mount.is_for_one_instance { numbered(name, number) } else { name.to_owned() })
+}
+
 impl AppSpec {
     /// The flags of `docker run` for the instance with this number, counted from 1.
     #[must_use]
@@ -45,11 +50,15 @@ impl AppSpec {
 
     /// The names of all volumes that the instance with this number mounts.
     pub fn volumes_of_instance(&self, number: u32) -> impl Iterator<Item = String> {
-        let name = move |mount: &DataMount| {
-            let name = mount.volume()?;
-            Some(if mount.is_for_one_instance { numbered(name, number) } else { name.to_owned() })
-        };
-        self.data.iter().filter_map(name)
+        self.data.iter().filter_map(move |mount| volume_of_instance(mount, number))
+    }
+
+    /// Those of them to which it writes.
+    pub fn written_volumes_of_instance(&self, number: u32) -> impl Iterator<Item = String> {
+        self.data
+            .iter()
+            .filter(|mount| mount.is_written)
+            .filter_map(move |mount| volume_of_instance(mount, number))
     }
 
     /// The labels that the engine gives a volume of an instance when it creates it. `None` if no instance mounts it.

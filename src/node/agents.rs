@@ -66,6 +66,8 @@ pub(super) struct Environment {
     pub(super) shared_parts: Option<Arc<SharedParts>>,
     /// The images and files that the masters keep for the agents. `None` if other machines cannot join the cluster.
     pub(super) archives: Option<Arc<dyn ArchiveSource>>,
+    /// Checks the copies of volumes before a launch.
+    pub(super) launch_guard: Option<Arc<dyn mesita_api::interfaces::volumes::LaunchGuard>>,
 }
 
 /// Connects agents to the leading master.
@@ -265,6 +267,7 @@ impl Agents {
             Arc::clone(&slot.clock),
             Diagnostics::new(flags, "/slave/log", config.log.clone()),
             log_proxy,
+            self.environment.launch_guard.clone(),
         );
         if let Some(listener) = listener {
             let metrics = self.environment.metrics(number, handle.clone());

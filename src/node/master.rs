@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use mesita_api::config::{Advertise, Executor, Listen, NodeConfig};
 use mesita_api::interfaces::archives::ArchiveSource;
-use mesita_api::interfaces::volumes::NodeWorkers;
+use mesita_api::interfaces::volumes::{LaunchGuard, NodeWorkers};
 use mesita_api::interfaces::{
     Diagnostics, DirectorySource, FaultApi, MasterConnector, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
 };
@@ -137,6 +137,14 @@ impl Environment {
             faults.set_agents(agents);
             jobs.spawn("faults", faults.clone().run(jobs.shutdown()));
         }
+    }
+
+    /// What checks the copies of volumes before the agents launch a task.
+    pub(super) fn launch_guard(&self) -> Option<Arc<dyn LaunchGuard>> {
+        #[cfg(feature = "tls")]
+        return Some(Arc::new(self.worker.clone()));
+        #[cfg(not(feature = "tls"))]
+        None
     }
 
     /// The way to the volumes of all nodes.

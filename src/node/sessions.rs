@@ -45,6 +45,12 @@ impl NodeSessions {
         agents.apis().find(|agent| agent.agent_id().is_some_and(|own| own.as_str() == id))
     }
 
+    /// The agents of this node that run.
+    #[cfg(feature = "tls")]
+    pub(super) fn agents(&self) -> Vec<Arc<dyn AgentApi>> {
+        self.agents.get().and_then(Weak::upgrade).map(|agents| agents.apis().collect()).unwrap_or_default()
+    }
+
     /// The work directory of an agent of this node that runs.
     #[cfg(feature = "tls")]
     pub(super) fn work_directory(&self, agent_id: &str) -> Option<std::path::PathBuf> {

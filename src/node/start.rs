@@ -120,6 +120,7 @@ impl Node {
             container_dns: dns.for_containers(data.root()),
             shared_parts: masters.is_empty().then(|| Arc::clone(&environment.shared_parts)),
             archives: environment.archives.get().cloned(),
+            launch_guard: environment.launch_guard(),
         };
         let agents = Arc::new(Agents::start(environment_of_agents).await?);
         environment.set_agents(&mut jobs, &agents);
@@ -145,6 +146,11 @@ impl Node {
             reserved: BTreeMap::new(),
             is_removed: false,
         })
+    }
+
+    #[cfg(all(test, feature = "tls"))]
+    pub(crate) fn worker(&self) -> super::worker::Worker {
+        self.environment.worker.clone()
     }
 
     /// The number of the master of this node that leads, counted from 0. A paused master does not count.

@@ -9,6 +9,7 @@ mod agents;
 mod checker;
 mod clients;
 mod containers;
+mod data;
 mod disk;
 mod drains;
 mod events;
@@ -35,6 +36,7 @@ mod sharing;
 mod shrink;
 mod world;
 
+pub use data::{Counts, run_data_world};
 pub use schedule::{EventKind, PlannedEvent};
 pub use shrink::shrink;
 pub use world::{Failure, Options, Report, play, run, schedule};

@@ -73,7 +73,7 @@ impl Process {
                     panic!("no client of the simulator asks for migrations or autoscaling")
                 }
                 // No client of the simulator reads events.
-                Effect::Publish(_) | Effect::PublishDeployment { .. } => {}
+                Effect::Publish(_) | Effect::PublishDeployment { .. } | Effect::WarnOperator { .. } => {}
                 // A node of the simulator refuses damaged data, so every definition that it has is valid.
                 Effect::ReportDamage { app_id, problem } => {
                     panic!("the definition of {app_id} cannot be read: {problem}");

@@ -413,14 +413,17 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
             });
         }
         Ok(Err(what)) => what,
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            format!("a panic: {}", text.unwrap_or_default())
-        }
+        Err(panic) => panic_text(panic.as_ref()),
     };
     let trace = world.trace.into_iter().collect();
     Err(Failure { seed, at: world.now.since_start(), what, trace })
+}
+
+/// Describes the panic that has ended a run.
+pub(super) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().cloned();
+    let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+    format!("a panic: {}", text.unwrap_or_default())
 }
 
 impl World {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use mesita_api::transfers::own_volume;
 use mesita_api::volume_orders::{DataSize, TransferError};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode, percent_encode};
 use ring::digest::{Context, SHA256};
@@ -242,18 +243,13 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
     Ok(manifest)
 }
 
-/// The volume in an archive that has the data for one of `wanted` volumes: the one with its name, the persistent volume of the
-/// same app and path, or the only one.
+/// The volume in an archive that has the data for one of `wanted` volumes: its own, or the only one.
 fn counterpart<'a>(name: &str, wanted: usize, present: &'a [String]) -> Result<&'a str> {
-    let without_uuid = |id: &str| id.rsplit_once('#').map(|(first, _)| first.to_owned());
-    let similar = || {
-        present.iter().find(|other| without_uuid(name).is_some() && without_uuid(other) == without_uuid(name))
-    };
     let only = present.first().filter(|_| wanted == 1 && present.len() == 1);
-    let found = present.iter().find(|other| *other == name).or_else(similar).or(only);
-    found.map(String::as_str).ok_or_else(|| {
+    own_volume(name, present).or(only).map(String::as_str).ok_or_else(|| {
+        let remedy = if wanted > 1 { "; `--only` restores one volume alone" } else { "" };
         TransferError::lasting(format!(
-            "the backup has no data for the volume {name}, only for {}",
+            "the backup has no data for the volume {name}, only for {}{remedy}",
             present.join(", ")
         ))
     })

@@ -18,6 +18,7 @@
 mod apply;
 pub mod archive;
 mod blocks;
+mod copy_files;
 mod entry;
 mod error;
 pub mod files;

@@ -17,7 +17,7 @@ use crate::{Result, failed, remove_tree};
 
 const STATE: &str = "state.json";
 const INCOMING: &str = "incoming";
-const REPLACED: &str = "replaced";
+pub(crate) const REPLACED: &str = "replaced";
 
 /// Where a volume is, or will be, on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,7 +109,11 @@ impl Place {
         }
     }
 
-    fn is_empty(&self) -> Result<bool> {
+    /// Whether the volume has no files.
+    ///
+    /// # Errors
+    /// Its directory cannot be read.
+    pub fn is_empty(&self) -> Result<bool> {
         match fs::read_dir(&self.data) {
             Ok(mut entries) => Ok(entries.next().is_none()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
@@ -159,9 +163,9 @@ impl Staging {
     /// Prepares that directory for changes. It keeps the files of an earlier attempt, unless it should be `empty`.
     ///
     /// # Errors
-    /// The volume has files that may not be replaced, or the workspace cannot be written.
+    /// The volume has files without a stamp and `may_replace` is false, or the workspace cannot be written.
     pub fn open(&mut self, may_replace: bool, empty: bool) -> Result<PathBuf> {
-        if !may_replace && !self.place.is_empty()? {
+        if !may_replace && !self.place.is_empty()? && self.place.metadata()?.is_none() {
             return Err(TransferError::lasting(format!(
                 "{} has files that the cluster does not know; if they are not needed, remove that volume there",
                 self.place.data.display()
@@ -198,7 +202,8 @@ impl Staging {
         self.record(State { stage: Stage::Sealed, ..self.state })
     }
 
-    /// Makes the complete copy the volume. [`Place::discard`] removes the earlier data, which may take long.
+    /// Makes the complete copy the volume. [`Place::discard`] removes the earlier data, which may take long. So only a snapshot
+    /// may still have some: a copy of a volume must be set aside first.
     ///
     /// # Errors
     /// The copy is not complete, or the system refuses.

@@ -13,13 +13,19 @@ use crate::read_ahead::ReadAhead;
 use crate::records::{Record, RecordReader, RecordWriter};
 use crate::walk::InodeTime;
 use crate::write_back::WriteBack;
-use crate::{Place, ProgressMeter, Result, failed};
+use crate::{Place, ProgressMeter, Result, Staging, failed};
 
-/// Receives a copy for the order with this epoch, until the sender ends. Blocks.
+/// Receives a copy for the order with this epoch, until the sender ends. `install` puts the complete copy in its place. Blocks.
 ///
 /// # Errors
 /// The volume has data and `may_replace` is false, a file cannot be written, or the link broke.
-pub fn receive(link: Link, place: &Place, epoch: u64, may_replace: bool) -> Result<()> {
+pub fn receive(
+    link: Link,
+    place: &Place,
+    epoch: u64,
+    may_replace: bool,
+    install: impl FnOnce(&mut Staging) -> Result<()>,
+) -> Result<()> {
     let Link { mut reader, mut writer } = link;
     let mut staging = place.claim(epoch)?;
     if staging.is_installed() {
@@ -53,7 +59,7 @@ pub fn receive(link: Link, place: &Place, epoch: u64, may_replace: bool) -> Resu
             }
             Record::Install => {
                 staging.seal()?;
-                staging.install()?;
+                install(&mut staging)?;
                 return writer.send(&Record::Done);
             }
             Record::End => return writer.send(&Record::Done),

@@ -43,7 +43,11 @@ impl Machines {
         let target = self.target.clone();
         let (source, spool) = (self.source.clone(), self.folder.path().to_owned());
         let sending = link::run(near, move |link| work(link, &source, &spool));
-        tokio::join!(sending, link::run(far, move |link| receive(link, &target, epoch, epoch > 1))).0
+        tokio::join!(
+            sending,
+            link::run(far, move |link| receive(link, &target, epoch, epoch > 1, crate::Staging::install))
+        )
+        .0
     }
 
     async fn live(&self, epoch: u64) -> Result<Option<SentFiles>> {

@@ -84,6 +84,7 @@ impl Agent {
             offered_ports: Vec::new(),
             published_ports: BTreeSet::new(),
             keeps_logs: false,
+            volume_claims: Vec::new(),
             fetch_cache: std::path::PathBuf::new(),
             host_addresses: BTreeMap::new(),
             networks: BTreeMap::new(),

@@ -30,6 +30,7 @@ mod conformance;
 mod console;
 mod container_callers;
 mod containers;
+mod copies;
 mod data_plane;
 mod dev;
 mod diagnostics;

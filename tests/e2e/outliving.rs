@@ -84,6 +84,7 @@ impl LauncherFixture {
             offered_ports: Vec::new(),
             published_ports: std::collections::BTreeSet::new(),
             keeps_logs: false,
+            volume_claims: Vec::new(),
             fetch_cache: std::path::PathBuf::new(),
             host_addresses: std::collections::BTreeMap::new(),
             networks: std::collections::BTreeMap::new(),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use crate::reaping::ContainerCleanup;
 use crate::support::{TOKEN, end, program, wait_for};
 
 /// The engine of another machine. Dropping it ends it.
-struct OtherEngine {
+pub(crate) struct OtherEngine {
     process: Child,
     folder: TempDir,
 }
@@ -73,9 +73,13 @@ impl OtherEngine {
         Some(engine)
     }
 
+    pub(crate) fn socket(&self) -> PathBuf {
+        self.folder.path().join("socket")
+    }
+
     /// The number of its volumes.
     fn volumes(&self) -> usize {
-        let (_, found) = request_at(&self.folder.path().join("socket"), "GET", "/volumes", b"");
+        let (_, found) = request_at(&self.socket(), "GET", "/volumes", b"");
         let found: Value = serde_json::from_slice(&found).expect("JSON");
         found["Volumes"].as_array().map_or(0, Vec::len)
     }
@@ -175,16 +179,16 @@ fn an_image_without_a_registry_and_a_mounted_file_reach_every_machine() {
 }
 
 /// Three machines with an engine and a node each. The fields are dropped in this order.
-struct Cluster {
-    nodes: Vec<Node>,
-    engines: Vec<OtherEngine>,
+pub(crate) struct Cluster {
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) engines: Vec<OtherEngine>,
     machines: Machines,
-    folder: TempDir,
+    pub(crate) folder: TempDir,
 }
 
 impl Cluster {
     /// Starts everything. `None` if the test is skipped.
-    fn start() -> Option<Self> {
+    pub(crate) fn start() -> Option<Self> {
         let machines = Machines::create(3)?;
         let start_engine = |machine: &Machine| {
             let [program, network] = machine.enter();
@@ -192,25 +196,44 @@ impl Cluster {
         };
         let engines = machines.all.iter().map(start_engine).collect::<Option<Vec<_>>>()?;
         let folder = tempfile::tempdir().expect("a directory");
-        let mut nodes: Vec<Node> = Vec::new();
-        for (number, (machine, engine)) in machines.all.iter().zip(&engines).enumerate() {
-            let data = folder.path().canonicalize().expect("a path").join(format!("node-{number}"));
-            let mut command = match nodes.first() {
-                None => command(&data, &["--bootstrap"]),
-                Some(first) => {
-                    let token = token(&first.data, "master");
-                    command(&data, &["--join", &first.peer(), "--token-file", &token])
-                }
+        let mut cluster = Self { nodes: Vec::new(), engines, machines, folder };
+        for number in 0..3 {
+            let data = cluster.folder.path().canonicalize().expect("a path").join(format!("node-{number}"));
+            let node = match cluster.nodes.first() {
+                None => cluster.node(number, &data, &["--bootstrap"]),
+                Some(first) => cluster.node(
+                    number,
+                    &data,
+                    &["--join", &first.peer(), "--token-file", &token(&first.data, "master")],
+                ),
             };
-            command.env("DOCKER_HOST", address(engine.folder.path()));
-            command.env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "5s");
-            nodes.push(Node::of(&data, &mut machine.node(&command)));
+            cluster.nodes.push(node);
         }
-        Some(Self { nodes, engines, machines, folder })
+        wait_for("all agents", || {
+            let status = cluster.run(0, cluster.folder.path(), &["cluster", "status"]).ok()?;
+            (status.matches(" yes ").count() == 3).then_some(())
+        });
+        Some(cluster)
+    }
+
+    /// Starts the node `node-NUMBER` on its machine.
+    pub(crate) fn node(&self, number: usize, data: &Path, arguments: &[&str]) -> Node {
+        let mut command = command(data, arguments);
+        command.args(["--name", &format!("node-{number}")]);
+        command.env("DOCKER_HOST", address(self.engines[number].folder.path()));
+        command.env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", "5s");
+        Node::of(data, &mut self.machines.all[number].node(&command))
+    }
+
+    /// Starts a node again that was killed.
+    pub(crate) fn restart(&mut self, number: usize) {
+        let new = self.node(number, &self.nodes[number].data, &[]);
+        // Dropping the old node would end its tasks.
+        std::mem::forget(std::mem::replace(&mut self.nodes[number], new));
     }
 
     /// Runs a command for a project on a machine. Returns its output, or what is wrong.
-    fn run(&self, number: usize, project: &Path, arguments: &[&str]) -> Result<String, String> {
+    pub(crate) fn run(&self, number: usize, project: &Path, arguments: &[&str]) -> Result<String, String> {
         let mut command = program();
         command.args(arguments).current_dir(project).env("MESITA_TOKEN", TOKEN);
         command.env("MESITA_ADDR", self.nodes[number].master());

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use mesita_api::copies::VolumeClaim;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::secrets::SecretValue;
 use mesita_api::task_labels::{NetworkSettings, TaskService};
@@ -83,6 +84,8 @@ pub struct LaunchSpec {
     pub secrets: ContainerSecrets,
     /// The agent does not forward the output to its log receivers.
     pub keeps_logs: bool,
+    /// The copies of its volumes on which the container may start.
+    pub volume_claims: Vec<VolumeClaim>,
 }
 
 impl LaunchSpec {
@@ -206,6 +209,10 @@ pub enum LaunchFailure {
     /// [`ENGINE_ABSENT`](mesita_api::docker::ENGINE_ABSENT)). The text says what to do.
     #[error("{0}")]
     Engine(String),
+    /// The machine lacks the current copy of a volume (as [`LaunchFailure::Prepare`], marked with
+    /// [`VOLUME_REFUSED`](mesita_api::copies::VOLUME_REFUSED)). The text says what to do.
+    #[error("{0}")]
+    Volume(String),
     /// The container's settings are invalid, or the system refused to start it (TASK_STARTING, then TASK_FAILED from
     /// the executor).
     #[error("{0}")]

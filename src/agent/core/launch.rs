@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::agent_protocol;
+use mesita_api::copies::VOLUME_REFUSED;
 use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
 use mesita_api::secrets::without_values;
 use mesita_api::v1::task_status::{Reason, Source};
@@ -338,6 +339,10 @@ impl Agent {
             }
             LaunchFailure::Engine(message) => {
                 task.missing_label = Some(ENGINE_ABSENT);
+                launch_failed(message.clone())
+            }
+            LaunchFailure::Volume(message) => {
+                task.missing_label = Some(VOLUME_REFUSED);
                 launch_failed(message.clone())
             }
             LaunchFailure::Start(message) => {

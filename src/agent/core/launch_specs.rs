@@ -197,6 +197,7 @@ fn base(
         terminal,
         secrets: ContainerSecrets::default(),
         keeps_logs: false,
+        volume_claims: Vec::new(),
         fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
     }
 }
@@ -238,6 +239,7 @@ fn with_task(config: &Config, spec: LaunchSpec, info: &v1::TaskInfo) -> LaunchSp
         networks: labels.networks,
         service: labels.service,
         keeps_logs: labels.keeps_logs,
+        volume_claims: labels.volume_claims,
         secrets: secrets::of_task(&config.work_dir, &spec.container_id, info),
         ..with_resources(spec, &info.resources)
     }

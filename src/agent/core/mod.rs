@@ -49,6 +49,7 @@ pub mod container;
 mod container_calls;
 mod container_path;
 mod containers;
+pub mod copies;
 mod custom_executors;
 mod drain;
 mod environment;

@@ -478,9 +478,14 @@ impl AgentLoop {
         let (events, launches) = (state.events.clone(), Arc::clone(&state.launches));
         let (cancel, cancelled) = oneshot::channel();
         state.cancel_launch.insert(container_id.clone(), cancel);
+        let guard = self.shared.launch_guard.clone().filter(|_| !spec.volume_claims.is_empty());
+        let work_dir = self.config.work_dir.clone();
         tokio::spawn(async move {
             let launch = async {
                 let _permit = launches.acquire().await;
+                if let Some(guard) = guard {
+                    guard.admit(&work_dir, &spec.volume_claims).await.map_err(LaunchFailure::Volume)?;
+                }
                 containerizer.launch(spec).await
             };
             let outcome = tokio::select! {

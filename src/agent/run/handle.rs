@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use async_trait::async_trait;
 use mesita_api::access::ExecutorCaller;
+use mesita_api::interfaces::volumes::LaunchGuard;
 use mesita_api::interfaces::{
     AgentApi, AgentDocument, Diagnostics, ExecutorApi, FileChunk, FileEntry, MasterConnector,
     MetricsApi as _, SubscriptionStream,
@@ -53,6 +54,8 @@ pub(super) struct Shared {
     pub(super) diagnostics: Diagnostics,
     pub(super) measurements: Measurements,
     pub(super) logs: TaskLogs,
+    /// `None` in a program without the feature `tls`, in which a volume has only one copy.
+    pub(super) launch_guard: Option<Arc<dyn LaunchGuard>>,
 }
 
 impl Shared {
@@ -114,6 +117,7 @@ impl Handle {
         clock: Arc<SystemClock>,
         diagnostics: Diagnostics,
         log_shipper: Option<Arc<LogShipper>>,
+        launch_guard: Option<Arc<dyn LaunchGuard>>,
     ) -> Arc<Self> {
         let (drain, drained) = (watch::channel(false).0, watch::channel(None).0);
         let (to_loop, requests) = mpsc::channel(REQUEST_CHANNEL_CAPACITY);
@@ -130,6 +134,7 @@ impl Handle {
             diagnostics,
             measurements: Measurements::new(Arc::clone(&clock)),
             logs: TaskLogs::new(log_shipper, config.hostname.clone()),
+            launch_guard,
         });
         let work_dir = config.work_dir.clone();
         let event_loop = AgentLoop::new(config, master, containerizers, store, clock, Arc::clone(&shared));

@@ -8,6 +8,7 @@ use super::sessions::SessionStream;
 use crate::ApiError;
 use crate::archives::ArchiveId;
 use crate::autoscaling::RequestCounts;
+use crate::copies::VolumeClaim;
 use crate::secrets::SecretValue;
 use crate::transfers::FileAccess;
 use crate::volume_orders::{OrderState, VolumeOrder};
@@ -50,4 +51,14 @@ pub trait NodeWorkers: Send + Sync {
 pub trait OwnWorker: Send + Sync {
     /// Answers a connection until its end. `is_master` says whether the certificate of the peer is that of a master.
     async fn serve(&self, peer: NodeId, is_master: bool, connection: Connection);
+}
+
+/// Lets an agent ask its node whether a task would start on the current copies of its volumes.
+#[async_trait]
+pub trait LaunchGuard: Send + Sync {
+    /// Prepares the volumes for a launch on the agent with this work directory.
+    ///
+    /// # Errors
+    /// The task must not start. The text says why, and what to do.
+    async fn admit(&self, work_dir: &std::path::Path, claims: &[VolumeClaim]) -> Result<(), String>;
 }

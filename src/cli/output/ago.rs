@@ -1,18 +1,11 @@
 //! Formats points in time relative to now.
 
-use mesita_base::time::Timestamp;
+use mesita_base::time::{Timestamp, rough_duration};
 
 /// Turns an RFC 3339 time into a text such as `3m ago`. Any other text is returned unchanged.
 pub(crate) fn ago(text: &str, now: Timestamp) -> String {
     let Ok(then) = Timestamp::parse_rfc3339(text) else { return text.to_owned() };
-    let seconds = now.since(then).as_secs();
-    let (count, unit) = match seconds {
-        0..60 => (seconds, "s"),
-        60..3_600 => (seconds / 60, "m"),
-        3_600..86_400 => (seconds / 3_600, "h"),
-        _ => (seconds / 86_400, "d"),
-    };
-    format!("{count}{unit} ago")
+    format!("{} ago", rough_duration(now.since(then)))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use mesita_definitions::AppSpec;
 use serde_json::Value;
 
 use crate::services::client::MarathonClient;
+use crate::services::operations::OperationClient;
 use crate::services::state::Service;
 use crate::services::volumes::{self, UnusedVolume, VOLUMES_PATH};
 use crate::{ClientError, Exit, Reporter};
@@ -93,6 +94,11 @@ impl ProjectVolumes {
             removed.push(name.to_owned());
         }
         self.remove_forgotten(&listed).await?;
+        let mut volumes = listed["volumes"].as_array().into_iter().flatten();
+        if volumes.any(|volume| volume["copies"].as_array().is_some_and(|copies| !copies.is_empty())) {
+            let staying = OperationClient::new(target)?.staying_copies(&removed).await?;
+            staying.iter().for_each(|warning| reporter.warning(warning));
+        }
         Ok(removed)
     }
 

@@ -23,15 +23,17 @@ pub fn upload_place(node: &Machine) -> BackupFile {
     BackupFile { store, name: format!("{UPLOAD_PREFIX}{:016x}.tar", rand::random::<u64>()) }
 }
 
-/// Reads a whole archive on this machine.
+/// Reads a whole archive on this machine. Returns the names of its volumes.
 ///
 /// # Errors
 /// It cannot be read, or is damaged.
-pub async fn check(path: &Path) -> Result<(), ClientError> {
+pub async fn check(path: &Path) -> Result<Vec<String>, ClientError> {
     let own = path.to_owned();
     let checked =
         blocking(move || archive::read(&mut files::open(&own)?, &[], &ProgressMeter::default())).await;
-    checked.map(drop).map_err(|error| ClientError::new(format!("{}: {error}", path.display())))
+    checked
+        .map(|manifest| manifest.volumes)
+        .map_err(|error| ClientError::new(format!("{}: {error}", path.display())))
 }
 
 /// Sends an archive to the data directory of a node. An earlier request to `target` must have found its token.

@@ -1,9 +1,11 @@
 //! A client for the operations that the cluster carries through: transfers of volumes, migrations and rebalancing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mesita_api::copies::{COPIES_PATH, VolumeCopies};
 use mesita_api::migration::{
     MIGRATION_PATH, MigrationRequest, MigrationStatus, REBALANCING_PATH, RebalanceRequest, RebalancingStatus,
 };
@@ -42,6 +44,10 @@ enum WriteRequest {
     Delete,
 }
 
+fn schedules_path(volume: &str) -> String {
+    format!("{SCHEDULES_PATH}/{}", String::from_iter(form_urlencoded::byte_serialize(volume.as_bytes())))
+}
+
 impl OperationClient {
     /// A client for the cluster of a target.
     ///
@@ -63,6 +69,7 @@ impl OperationClient {
         let mut names: Vec<Value> =
             list(&volumes, "volumes").iter().map(|volume| volume["name"].clone()).collect();
         names.extend(list(&backups, "backups").iter().flat_map(|backup| list(backup, "volumes")));
+        names.extend(self.copies().await?.into_iter().map(|volume| json!(volume.name)));
         let own = format!("{project}_{typed}");
         Ok(if names.contains(&json!(own)) && !names.contains(&json!(typed)) { own } else { typed.to_owned() })
     }
@@ -109,20 +116,66 @@ impl OperationClient {
         self.get(BACKUPS_PATH).await
     }
 
-    /// Removes a backup with its archive.
-    pub async fn remove_backup(&self, number: u64) -> Result<(), ClientError> {
-        self.change::<Value>(&format!("{BACKUPS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
+    /// The copies of all volumes. Empty for a cluster of an earlier version, and for the token of a project.
+    pub async fn copies(&self) -> Result<Vec<VolumeCopies>, ClientError> {
+        match self.get(COPIES_PATH).await {
+            Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
+            listed => read(listed?["volumes"].take()),
+        }
     }
 
-    /// Sets the schedule of a volume's backups, or removes it.
-    pub async fn set_schedule(
-        &self,
-        volume: &str,
-        schedule: Option<&ScheduleRequest>,
-    ) -> Result<(), ClientError> {
-        let name: String = form_urlencoded::byte_serialize(volume.as_bytes()).collect();
-        let change = schedule.map_or(WriteRequest::Delete, |schedule| WriteRequest::Put(json!(schedule)));
-        self.change::<Value>(&format!("{SCHEDULES_PATH}/{name}"), change).await.map(drop)
+    /// Checks that the cluster has a version that knows the copies of volumes.
+    pub async fn check_has_copies(&self) -> Result<(), ClientError> {
+        match self.get(COPIES_PATH).await {
+            Err(error) if error.exit == Exit::NotFound => {
+                Err(ClientError::new("the cluster has an earlier version, which cannot do that")
+                    .hint("upgrade its masters"))
+            }
+            listed => listed.map(drop),
+        }
+    }
+
+    /// Says which old copies stay of volumes that were removed.
+    pub async fn staying_copies(&self, removed: &[String]) -> Result<Vec<String>, ClientError> {
+        let volumes = self.copies().await?.into_iter().filter(|volume| removed.contains(&volume.name));
+        let described = volumes.filter_map(|VolumeCopies { name, copies }| {
+            // The cluster lists the removed copy as given up until its node has reported.
+            let old = copies.iter().filter(|copy| copy.replaced_in.is_some() || copy.is_set_aside);
+            let nodes: BTreeSet<&str> = old.map(|copy| copy.machine.name.as_str()).collect();
+            let nodes = Some(Vec::from_iter(nodes).join(", ")).filter(|nodes| !nodes.is_empty())?;
+            Some(format!("old copies of {name} stay on {nodes}, and no service starts on them; `mesita volume copies {name}` lists them"))
+        });
+        Ok(described.collect())
+    }
+
+    /// Removes a backup, and waits until its archive is gone. Returns a warning if the cluster has only forgotten it.
+    pub async fn remove_backup(&self, number: u64) -> Result<Option<String>, ClientError> {
+        let answer: Value = self.change(&format!("{BACKUPS_PATH}/{number}"), WriteRequest::Delete).await?;
+        loop {
+            let listed = self.backups().await?;
+            let mut backups = listed["backups"].as_array().into_iter().flatten();
+            if let Some(backup) = backups.find(|backup| backup["number"] == number) {
+                let failure = backup["removalFailure"].as_str().unwrap_or("the cluster still lists it");
+                return Err(ClientError::new(format!("the backup {number} stays: {failure}")));
+            }
+            if !listed["removals"].as_array().is_some_and(|open| open.contains(&json!(number))) {
+                return Ok(answer["warning"].as_str().map(str::to_owned));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Adds a schedule of backups to a volume, or changes the one with the same times and the same store.
+    pub async fn set_schedule(&self, volume: &str, schedule: &ScheduleRequest) -> Result<(), ClientError> {
+        self.change::<Value>(&schedules_path(volume), WriteRequest::Put(json!(schedule))).await.map(drop)
+    }
+
+    /// Removes the schedule of a volume with this number, or all its schedules.
+    pub async fn remove_schedule(&self, volume: &str, number: Option<u32>) -> Result<(), ClientError> {
+        let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
+        self.change::<Value>(&format!("{}{query}", schedules_path(volume)), WriteRequest::Delete)
+            .await
+            .map(drop)
     }
 
     /// Plans, begins or changes the migration.

@@ -41,6 +41,7 @@ fn spec(docker: DockerInfo) -> LaunchSpec {
         terminal: None,
         secrets: Default::default(),
         keeps_logs: false,
+        volume_claims: Vec::new(),
         fetch_cache: std::path::PathBuf::new(),
     }
 }

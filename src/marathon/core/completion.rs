@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::copies::VOLUME_REFUSED;
 use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
 use mesita_api::task_exit::{TaskExit, exceeded_memory};
 use mesita_api::v1::scheduler::call;
@@ -60,12 +61,12 @@ pub(super) fn has_label(update: &v1::TaskStatus, name: &str) -> bool {
     update.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == name)
 }
 
-/// Whether a task failed by itself. A lost machine, a missing image, a Docker engine that does not run and a drained agent
-/// are no failures of the task.
+/// Whether a task failed by itself. A lost machine, a missing image, a Docker engine that does not run, a refused copy
+/// of a volume and a drained agent are no failures of the task.
 pub(super) fn failed_by_itself(state: TaskState, update: &v1::TaskStatus) -> bool {
     state == TaskState::TaskFailed
         && !matches!(update.reason(), Reason::AgentDraining | Reason::ExecutorTerminated)
-        && ![IMAGE_MISSING, ENGINE_ABSENT].into_iter().any(|name| has_label(update, name))
+        && ![IMAGE_MISSING, ENGINE_ABSENT, VOLUME_REFUSED].into_iter().any(|name| has_label(update, name))
 }
 
 impl Services {

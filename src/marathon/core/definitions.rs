@@ -107,9 +107,10 @@ impl Services {
 
     /// Wakes the apps that can start anywhere now, because a volume is forgotten.
     fn volumes_changed(&mut self, old: &State, new: &State) {
-        let changes = old.volumes().changes(new.volumes()).into_iter();
+        let changes = old.volumes().changes(new.volumes());
+        changes.iter().for_each(|(name, ..)| self.note_volume(name));
         let forgotten: Vec<&String> =
-            changes.filter(|(_, _, after)| after.is_none()).map(|(name, _, _)| name).collect();
+            changes.into_iter().filter(|(_, _, after)| after.is_none()).map(|(name, _, _)| name).collect();
         if forgotten.is_empty() {
             return;
         }

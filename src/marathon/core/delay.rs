@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mesita_api::copies::VOLUME_REFUSED;
 use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
 use mesita_api::marathon::App;
 use mesita_api::v1;
@@ -96,7 +97,8 @@ impl Services {
         let chosen = self.app(&instance.app_id).and_then(|app| app.deploy.restart_delay_ms);
         let chosen = chosen.map(|millis| Duration::from_millis(millis).clamp(MIN_CHOSEN_DELAY, MAX_DELAY));
         let Some(app) = self.apps.get_mut(&instance.app_id) else { return };
-        let fixed = has_label(update, ENGINE_ABSENT).then_some(ENGINE_RETRY_DELAY).or(chosen);
+        let is_of_machine = has_label(update, ENGINE_ABSENT) || has_label(update, VOLUME_REFUSED);
+        let fixed = is_of_machine.then_some(ENGINE_RETRY_DELAY).or(chosen);
         app.delay_launches(instance, fixed, now);
         if has_label(update, IMAGE_MISSING)
             && let Some(delay) = app.delay_mut()

@@ -254,6 +254,11 @@ pub enum Effect {
         /// Why it cannot be read.
         problem: String,
     },
+    /// Tell the operator of a problem with the data of a volume.
+    WarnOperator {
+        /// The problem and its remedy.
+        text: String,
+    },
     /// Send an event to the readers of `/v2/events`. The core emits this only while there are some.
     Publish(Box<marathon::Event>),
     /// Tell them what happened to a deployment.

@@ -368,8 +368,11 @@ impl Services {
             self.note_progress(&instance.app_id, now.mono);
         }
         let launches = launch.tasks.into_iter();
-        let launches: Vec<InstanceLaunch> =
-            launches.map(|(instance, launch)| self.with_service_names(&instance.app_id, launch)).collect();
+        let launches: Vec<InstanceLaunch> = launches
+            .map(|(instance, launch)| {
+                self.with_service_names(&instance.app_id, launch.with_claims(&self.launch_claims(&instance)))
+            })
+            .collect();
         let role = role_of(&launch.offer);
         let offer_ids = vec![launch.offer.id];
         if launches.is_empty() {

@@ -126,6 +126,7 @@ pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};
 pub use matcher::{Reject, RejectReason};
 pub use metrics::ServiceCounters;
 pub use nodes::{AgentAvailability, KnownAgent};
+pub use operations::after_snapshot_restore;
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
 pub use plan::plan;
 pub use pod_tasks::ContainerTask;

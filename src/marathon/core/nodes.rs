@@ -84,6 +84,11 @@ impl Nodes {
         self.agents.iter()
     }
 
+    /// False for a cluster on a developer's machine.
+    pub(super) fn have_names(&self) -> bool {
+        !self.names.is_empty()
+    }
+
     /// The agents that take new tasks.
     pub(super) fn active(&self) -> impl Iterator<Item = &KnownAgent> {
         self.agents.values().filter(|agent| agent.takes_tasks())
@@ -185,6 +190,9 @@ impl Services {
             };
             if let Some(name) = node_name(&agent.info.attributes) {
                 self.nodes.names.insert(agent.info.hostname.clone(), name.to_owned());
+            }
+            if agent.is_reachable && agent.has_node_name() {
+                self.operations.note_node(&id);
             }
             self.nodes.agents.insert(id, agent);
         }

@@ -295,8 +295,8 @@ impl Services {
             let Reservation { instance_id, host, local_volumes, .. } = &**reservation;
             let volume = local_volumes.volumes.first().map_or("", |volume| volume.persistence_id.as_str());
             format!(
-                "{instance_id} starts only on {host}, where its volumes are; if that machine is lost, \
-                 `mesita volume restore {volume}` starts from a backup, and `mesita volume rm {volume}` gives the data up"
+                "{instance_id} starts only on {host}, where its volumes are; if that machine is lost, {}",
+                self.loss_advice(volume)
             )
         };
         vacant.iter().map(shown).collect()

@@ -1,5 +1,6 @@
 //! The metrics of services and deployments for Prometheus.
 
+use mesita_api::copies::CopyState;
 use mesita_api::metrics::{Kind, Metrics, Writer};
 use mesita_api::v1::TaskState;
 use mesita_definitions::AppSpec;
@@ -30,6 +31,19 @@ pub struct ServiceMetrics {
     deployments: usize,
     /// The services with metrics of their own.
     listed: Vec<ServiceInstances>,
+    schedules: Vec<ScheduleState>,
+    /// The volumes that wait for a decision, each with its number of diverged copies, and whether its services cannot start.
+    undecided: Vec<(String, usize, bool)>,
+}
+
+/// How the last backups of a schedule have ended.
+#[derive(Clone, Debug)]
+struct ScheduleState {
+    volume: String,
+    number: String,
+    has_failed: bool,
+    /// Seconds since 1970.
+    last_success: Option<u64>,
 }
 
 impl Services {
@@ -53,7 +67,22 @@ impl Services {
             }
             service
         };
+        let (mut schedules, mut undecided) = (Vec::new(), Vec::new());
+        for (name, record) in self.operations.volume_records() {
+            schedules.extend(record.schedules.iter().map(|schedule| ScheduleState {
+                volume: name.clone(),
+                number: schedule.number.to_string(),
+                has_failed: schedule.failure.is_some(),
+                last_success:
+                    record.last_success(schedule).map(|time| time.0.nanos().unsigned_abs() / 1_000_000_000),
+            }));
+            let diverged = record.copies.iter().filter(|copy| copy.state == CopyState::Diverged).count();
+            let has_conflict = record.conflict(name).is_some();
+            undecided.extend((diverged > 0 || has_conflict).then(|| (name.clone(), diverged, has_conflict)));
+        }
         ServiceMetrics {
+            schedules,
+            undecided,
             services: apps.len(),
             deployments: self.state.deployments().len(),
             listed: apps.keys().take(MAX_SERVICES).map(instances).collect(),
@@ -91,6 +120,32 @@ impl Metrics for ServiceMetrics {
             if let Some(has_failed) = service.has_failed_run {
                 out.own_sample(&[("service", &service.id)], usize::from(has_failed));
             }
+        }
+        out.own_family("backup_last_failed", Kind::Gauge, "1 if the last backup of a schedule has failed");
+        for ScheduleState { volume, number, has_failed, .. } in &self.schedules {
+            out.own_sample(&[("volume", volume), ("schedule", number)], usize::from(*has_failed));
+        }
+        out.own_family(
+            "backup_last_success_timestamp_seconds",
+            Kind::Gauge,
+            "Time of the last good backup of a schedule",
+        );
+        for ScheduleState { volume, number, last_success, .. } in &self.schedules {
+            if let Some(seconds) = last_success {
+                out.own_sample(&[("volume", volume), ("schedule", number)], *seconds);
+            }
+        }
+        out.own_family("volume_diverged_copies", Kind::Gauge, "Old copies that may have writes of their own");
+        self.undecided
+            .iter()
+            .for_each(|(volume, diverged, _)| out.own_sample(&[("volume", volume)], *diverged));
+        out.own_family(
+            "volume_blocked",
+            Kind::Gauge,
+            "1 if the services of a volume wait until the operator chooses a copy",
+        );
+        for (volume, _, has_conflict) in &self.undecided {
+            out.own_sample(&[("volume", volume)], usize::from(*has_conflict));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! What starts an instance: the TaskInfo of an app, or the executor and the task group of a pod (Marathon:
 //! TaskGroupBuilder). New persistent volumes need operations before that.
 
+use mesita_api::copies::{VOLUME_CLAIMS, VolumeClaim};
 use mesita_api::marathon::{LinuxInfo, Pod, PodContainer, PodImage, VolumeMount};
 use mesita_api::resources::{Format, Resources};
 use mesita_api::v1;
@@ -55,6 +56,20 @@ impl InstanceLaunch {
             None => Tasks::One(Box::new(task_info(app, instance, &resources, volume_number))),
         };
         Self { preparation, tasks }
+    }
+
+    /// Tells the agent on which copies of its volumes the instance may start. A definition cannot set that label.
+    pub(super) fn with_claims(mut self, claims: &[VolumeClaim]) -> Self {
+        let tasks = match &mut self.tasks {
+            Tasks::One(task) => std::slice::from_mut(&mut **task),
+            Tasks::Group(group) => group.task_group.tasks.as_mut_slice(),
+        };
+        for labels in tasks.iter_mut().map(|task| &mut task.labels.get_or_insert_default().labels) {
+            labels.retain(|label| label.key != VOLUME_CLAIMS);
+            let value = (!claims.is_empty()).then(|| serde_json::json!(claims).to_string());
+            labels.extend(value.map(|value| v1::Label { key: VOLUME_CLAIMS.to_owned(), value: Some(value) }));
+        }
+        self
     }
 
     /// The task of an app. `None` for a pod.

@@ -124,7 +124,8 @@ impl Services {
             let volume = persistent.map(|volume| &volume.persistence_id).chain(&instance.volumes).next();
             let end = match volume.filter(|_| has_data_on_machine(&self.state, instance)) {
                 Some(volume) if unreachable.expunge_at.is_none() => format!(
-                    ", and waits for it, because its data is there; if that machine is lost, `mesita volume restore {volume}` starts from a backup, and `mesita volume rm {volume}` gives the data up"
+                    ", and waits for it, because its data is there; if that machine is lost, {}",
+                    self.loss_advice(volume)
                 ),
                 Some(_) => ", and soon starts elsewhere without its data".to_owned(),
                 None => String::new(),

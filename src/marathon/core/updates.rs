@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::copies::VOLUME_REFUSED;
 use mesita_api::v1::scheduler::{Event, call, event};
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::Now;
 use mesita_definitions::{Command, Failure, Instance};
 
 use super::app_state::FreeInstanceId;
-use super::completion::{UnrecordedEnd, failed_by_itself};
+use super::completion::{UnrecordedEnd, failed_by_itself, has_label};
 use super::health::first_probe;
 use super::in_place::DataLocation;
 use super::instance_status::{InstanceStatus, KILL_RETRY_INTERVAL};
@@ -142,6 +143,7 @@ impl Services {
 
     fn on_running(&mut self, instance: &Instance, now: Now, effects: &mut Vec<Effect>) {
         self.forget_failed_launches(&instance.app_id);
+        self.note_launch_result(instance, false);
         if instance.started_ns.is_none() {
             // Record the start time, so that a new leader knows it.
             let started = Instance { started_ns: Some(now.wall.nanos()), ..instance.clone() };
@@ -171,6 +173,7 @@ impl Services {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
+        self.note_launch_result(instance, has_label(update, VOLUME_REFUSED));
         let killed = self.status_of(instance).is_some_and(|status| status.killing);
         let is_attempt = !killed && (state == TaskState::TaskFinished || failed_by_itself(state, update));
         let is_counted = self.has_extended_records && is_attempt && self.max_restarts(instance).is_some();

@@ -253,6 +253,7 @@ impl Services {
         reasons.extend(self.unreachable_reasons(id));
         reasons.extend(self.queue_reasons(id, now));
         reasons.extend(self.launch_reasons(id));
+        reasons.extend(self.copy_reasons(id, false));
         reasons.extend(self.volume_reasons(id));
         reasons.extend(self.reservation_reasons(id));
         if self.ended(id).next().is_none() {
@@ -360,6 +361,7 @@ impl Services {
             .map(|ended| format!("its task {}", completion::describe(ended.end)))
             .or_else(|| self.failed_dependency(id))
             .or_else(|| self.missing_image(id, now).map(str::to_owned))
+            .or_else(|| self.copy_reasons(id, true).pop())
     }
 
     /// The parsed definition of this version of an app, if it is the current one.

@@ -83,14 +83,19 @@ impl Services {
         app.volumes_of_instance(number).filter(|_| !app.is_global).find_map(|volume| {
             let recorded = self.state.volumes().get(&volume).map(|location| location.host.as_str());
             let uses = |instance: &&Instance| instance.volumes.contains(&volume);
-            let home = recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()))?;
+            let home = recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()));
+            let Some(home) = home else { return self.creation_refusal(&volume, host) };
             (home != host).then(|| format!("its volume {volume} is on {}", self.nodes.name(home)))
         })
     }
 
     /// Names a volume that keeps the only instance of an app from starting on a host.
     pub(super) fn only_volume_elsewhere(&self, app: &AppSpec, host: &str) -> Option<String> {
-        self.volume_elsewhere(app, 1, host, std::iter::empty()).filter(|_| app.instances() == 1)
+        // A volume without a place waits at most for the next report of a node.
+        let is_placed = app.volumes().all(|volume| {
+            self.state.volumes().contains_key(volume) || self.creation_refusal(volume, host).is_none()
+        });
+        self.volume_elsewhere(app, 1, host, std::iter::empty()).filter(|_| app.instances() == 1 && is_placed)
     }
 
     /// The volumes that an app's instances use now, with the ids of their tasks. Empty if the instances share all
@@ -127,12 +132,22 @@ impl Services {
         let located = volumes.filter_map(|volume| Some((volume, self.state.volumes().get(volume)?)));
         located
             .map(|(volume, location)| {
-                format!(
+                let reason = format!(
                     "its volume {volume} is on {}, so it starts only there",
                     self.nodes.name(&location.host)
-                )
+                );
+                // While an instance waits there, its own reason has the advice.
+                match self.is_host_lost(&location.host) && self.unreachable_reasons(id).is_empty() {
+                    true => format!("{reason}; if that machine is lost, {}", self.loss_advice(volume)),
+                    false => reason,
+                }
             })
             .collect()
+    }
+
+    fn is_host_lost(&self, host: &str) -> bool {
+        self.nodes.have_names()
+            && !self.nodes.iter().any(|(_, agent)| agent.is_reachable && agent.info.hostname == host)
     }
 
     /// One of the tasks that use each volume, by name of the volume. Tasks on unreachable machines do not count.

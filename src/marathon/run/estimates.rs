@@ -36,13 +36,14 @@ async fn measure(step: &mut MigrationStep, workers: &dyn NodeWorkers) {
     loop {
         match workers.order(order.clone(), None).await {
             OrderState::Working(_) => {}
-            OrderState::Done(DataSize { bytes, active_bytes, files }) => {
+            OrderState::Done(DataSize { bytes, active_bytes, files, .. }) => {
                 step.bytes = Some(bytes);
                 if step.pause_ms > 0 {
                     step.pause_ms += active_bytes / BYTES_PER_MILLISECOND + files / FILES_PER_MILLISECOND;
                 }
                 return;
             }
+            OrderState::Surveyed(_) => return,
             OrderState::Failed(error) => return step.problem = Some(error.reason),
         }
     }

@@ -21,7 +21,8 @@ use mesita_base::time::{Clock, Mono};
 use mesita_crypto::secrets::SecretKeys;
 use mesita_definitions::{ProjectAccess, with_owners};
 use mesita_registry::core::{
-    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_OWNERS, RECORDS_PROJECTS, Reply,
+    COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_COPIES, RECORDS_OWNERS, RECORDS_PROJECTS,
+    Reply,
 };
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use tokio::sync::{mpsc, oneshot};
@@ -250,6 +251,7 @@ impl ServiceLoop {
         core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         core.set_complete_records(view.version() >= COMPLETES_SERVICES);
         core.set_job_records(view.version() >= RECORDS_PROJECTS);
+        core.set_copy_records(view.version() >= RECORDS_COPIES);
         core.refresh_agents(&mesita_registry::core::State::default(), &view);
         let unchecked = core.checked_tasks().map(str::to_owned).collect();
         let (changes, observers) = (ChangeQueue::default(), Observers::new(now.mono));
@@ -312,6 +314,7 @@ impl ServiceLoop {
         term.core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
         term.core.set_complete_records(view.version() >= COMPLETES_SERVICES);
         term.core.set_job_records(view.version() >= RECORDS_PROJECTS);
+        term.core.set_copy_records(view.version() >= RECORDS_COPIES);
         term.core.refresh_agents(&term.seen, &view);
         term.seen = Arc::clone(&view);
         let state = Arc::clone(view.service());
@@ -482,6 +485,7 @@ impl ServiceLoop {
                         "the stored definition of an app cannot be read: its instances keep running, but ended ones are not replaced. Deploy the app again"
                     );
                 }
+                Effect::WarnOperator { text } => tracing::warn!("{text}"),
                 Effect::Publish(event) => term.observers.publish(&event, self.clock.now().wall),
                 Effect::PublishDeployment { deployment, change } => {
                     self.publish_deployment(term, &deployment, change);

@@ -231,6 +231,7 @@ impl ClusterOperations {
         warnings.extend(self.reports.warnings(now, other_than, || node_names(&status, &state)));
         warnings.extend(shortage);
         warnings.extend(gone_agent_warnings(&state));
+        warnings.extend(super::volume_warnings::list(&state, now));
         let masters = masters.collect();
         let (agent_node_count, agent_nodes) = self.agent_nodes(&state, selection, leads, now).await?;
         Ok(ClusterStatus {

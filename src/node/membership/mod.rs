@@ -43,6 +43,7 @@ mod recovery;
 #[cfg(feature = "tls")]
 mod secret_keys;
 mod snapshots;
+mod volume_warnings;
 
 #[cfg(feature = "tls")]
 pub(crate) use api_tokens::{ApiTokens, TokenSource, warn_if_open};

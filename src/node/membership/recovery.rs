@@ -8,7 +8,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_os::files;
-use mesita_registry::core::State;
+use mesita_registry::core::{Change, Command, State};
 use mesita_registry::run::{RegistryConfig, StoppedRegistry, read_stopped_registry, write_initial_registry};
 use mesita_storage::{SledStore, Store};
 use mesita_transport::{Authority, Identity, PeerName, Role};
@@ -138,6 +138,11 @@ pub fn restore(snapshot: &Snapshot, root: &Path) -> Result<(), RecoveryError> {
     let making = making.map_err(at(parent))?;
     let backup = &snapshot.backup;
     let mut state = backup.state.clone();
+    let time = SystemClock::new().now().wall;
+    if let Some(update) = mesita_marathon::core::after_snapshot_restore(&state, time) {
+        let change = Change::Service(mesita_definitions::Command::Operations(Box::new(update)));
+        state.apply(Command { time, change });
+    }
     // Use a new node id: the nodes with the old ids may still run somewhere.
     let id = match state.authority().cloned() {
         Some(authority) => {

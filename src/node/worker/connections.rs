@@ -6,10 +6,11 @@ use mesita_api::transfers::{BackupFile, BackupStore, FileAccess};
 use mesita_api::volume_orders::{Step, TransferError, VolumeOrder};
 use mesita_base::id::NodeId;
 use mesita_volumes::link::{self, read_message, write_message};
-use mesita_volumes::{Result, files};
+use mesita_volumes::{ProgressMeter, Result, files};
 use serde::{Deserialize, Serialize};
 
 use super::Worker;
+use super::copies::VolumeStore;
 use super::places::identity;
 
 /// How long a node may take to say what it wants.
@@ -160,18 +161,22 @@ impl Worker {
                     "both nodes use the same Docker engine, so the volume is there already",
                 ));
             }
-            if *is_final {
-                self.check_unused(volume).await?;
-            }
+            self.check_unused(volume, &volume.name, !is_final).await?;
+            let store = VolumeStore::new(self, &self.work_directory(to)?, volume, &ProgressMeter::default());
             let displaced = self.jobs().begin_incoming(order.epoch, &volume.name)?;
-            Ok((place, order.epoch, replaces.contains(&volume.name), displaced))
+            Ok((place, order.epoch, replaces.contains(&volume.name), store, displaced))
         };
-        let (place, epoch, may_replace, mut displaced) = match prepared.await {
+        let (place, epoch, may_replace, mut store, mut displaced) = match prepared.await {
             Ok(prepared) => prepared,
             Err(error) => return link::run(connection, |_| Err(error)).await,
         };
+        let receive = move |link| {
+            mesita_volumes::receive(link, &place, epoch, may_replace, move |staging| {
+                store.install(staging, epoch)
+            })
+        };
         tokio::select! {
-            received = link::run(connection, move |link| mesita_volumes::receive(link, &place, epoch, may_replace)) => received,
+            received = link::run(connection, receive) => received,
             _ = displaced.changed() => Err(TransferError::passing("another order has ended the copy")),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::transfers::Volume;
-use mesita_api::volume_orders::{DataSize, OrderState, TransferError, VolumeOrder};
+use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
 use mesita_volumes::{ProgressMeter, Result, SentFiles};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -35,7 +35,7 @@ pub(super) struct Jobs {
 struct RunningOrder {
     order: VolumeOrder,
     meter: ProgressMeter,
-    outcome: watch::Receiver<Option<Result<DataSize>>>,
+    outcome: watch::Receiver<Option<OrderState>>,
     idle_ticks: u32,
     _task: JoinSet<()>,
 }
@@ -46,7 +46,8 @@ impl Drop for RunningOrder {
     }
 }
 
-/// Whether two orders mean the same work. The task for hooks, or the list of images, may change meanwhile.
+/// Whether two orders mean the same work. The task for hooks, or the list of images, may change meanwhile, and a node of an
+/// earlier version drops the stamps.
 fn is_same(one: &VolumeOrder, other: &VolumeOrder) -> bool {
     use mesita_api::volume_orders::Step::{Send, Snapshot};
 
@@ -54,8 +55,10 @@ fn is_same(one: &VolumeOrder, other: &VolumeOrder) -> bool {
         matches!(order.step, Send { is_final: true, .. } | Snapshot { is_final: true, .. })
     };
     let key = |order: &VolumeOrder| (order.epoch, std::mem::discriminant(&order.step), is_final(order));
+    let names =
+        |order: &VolumeOrder| order.volumes.iter().map(|volume| volume.name.clone()).collect::<Vec<_>>();
     key(one) == key(other)
-        && (&one.agent_id, &one.volumes, one.file()) == (&other.agent_id, &other.volumes, other.file())
+        && (&one.agent_id, names(one), one.file()) == (&other.agent_id, names(other), other.file())
 }
 
 impl Jobs {
@@ -123,17 +126,14 @@ impl Worker {
             return OrderState::Working(meter.read());
         };
         self.jobs().running.retain(|job| !job.outcome.same_channel(&outcome));
-        match ended.unwrap_or_else(|| Err(TransferError::passing("the work was given up"))) {
-            Ok(size) => OrderState::Done(size),
-            Err(error) => OrderState::Failed(error),
-        }
+        ended.unwrap_or_else(|| OrderState::Failed(TransferError::passing("the work was given up")))
     }
 
     fn join_job(
         &self,
         order: &VolumeOrder,
         login: Option<String>,
-    ) -> (watch::Receiver<Option<Result<DataSize>>>, ProgressMeter) {
+    ) -> (watch::Receiver<Option<OrderState>>, ProgressMeter) {
         let mut jobs = self.jobs();
         if let Some(job) = jobs.running.iter_mut().find(|job| is_same(&job.order, order)) {
             job.idle_ticks = 0;
@@ -143,7 +143,8 @@ impl Worker {
             (watch::channel(None), ProgressMeter::default(), JoinSet::new());
         let (worker, own_order, own_meter) = (self.clone(), order.clone(), meter.clone());
         task.spawn(async move {
-            report.send_replace(Some(Box::pin(worker.carry_out(&own_order, login, &own_meter)).await));
+            let outcome = Box::pin(worker.carry_out(&own_order, login, &own_meter)).await;
+            report.send_replace(Some(outcome.unwrap_or_else(OrderState::Failed)));
         });
         jobs.running.push(RunningOrder {
             order: order.clone(),

@@ -23,7 +23,15 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 impl Worker {
     async fn ask<T: DeserializeOwned>(&self, agent_id: &str, request: Request) -> Result<T> {
         let asking = async {
-            link::read_message(&mut self.connect(agent_id, &request).await?).await.map_err(link::broken)
+            link::read_message(&mut self.connect(agent_id, &request).await?).await.map_err(|error| {
+                match error.kind() {
+                    // A node hangs up if it cannot read a request.
+                    std::io::ErrorKind::UnexpectedEof => {
+                        TransferError::passing("a node has hung up; if it has an earlier version, upgrade it")
+                    }
+                    _ => link::broken(error),
+                }
+            })
         };
         tokio::time::timeout(ANSWER_TIMEOUT, asking)
             .await

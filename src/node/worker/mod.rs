@@ -2,15 +2,19 @@
 //!
 //! 1. The leader passes an order to `master`, which first tells the other node of a copy to expect it.
 //! 2. `connections` takes the order on the node of its agent, and `jobs` runs it in the background.
-//! 3. `steps` does the work with `mesita_volumes`, on the directories that `places` finds.
+//! 3. `steps` does the work with `mesita_volumes`, on the directories that `places` finds. `copies` keeps what a step replaces.
 //! 4. On the other node, `connections` accepts data only for an order that a master has announced.
 
 mod connections;
+mod copies;
 mod hooks;
 mod jobs;
 mod master;
 mod places;
 mod steps;
+#[cfg(test)]
+mod tests;
+mod users;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 

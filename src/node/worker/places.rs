@@ -1,5 +1,7 @@
 //! Where the volumes, snapshots and backups of an agent are on this machine.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use mesita_api::resources::volume_directory;
@@ -14,8 +16,10 @@ use super::Worker;
 /// Directories in the work directory of an agent.
 const TRANSFERS: &str = "transfers";
 const BACKUPS: &str = "backups";
+/// The directory of the persistent volumes, which may be a disk of its own. Their workspaces and old copies are there, too.
+const VOLUMES: &str = "volumes";
 
-fn checked(name: &str) -> Result<&str> {
+pub(super) fn checked(name: &str) -> Result<&str> {
     if is_file_name(name) {
         Ok(name)
     } else {
@@ -31,7 +35,7 @@ impl Worker {
         Ok(directory)
     }
 
-    fn work_directory(&self, agent_id: &str) -> Result<PathBuf> {
+    pub(super) fn work_directory(&self, agent_id: &str) -> Result<PathBuf> {
         self.0.node.work_directory(agent_id).ok_or_else(|| TransferError::passing("its agent does not run"))
     }
 
@@ -40,58 +44,28 @@ impl Worker {
         self.directory(agent_id, TRANSFERS)
     }
 
-    /// The place of a volume. `None` if the engine has no such volume, unless it `creates` one.
-    pub(super) async fn place(
-        &self,
-        agent_id: &str,
-        volume: &Volume,
-        creates: bool,
-    ) -> Result<Option<Place>> {
+    /// The place of the mounted copy of a volume. `None` if the engine has no such volume, unless it `creates` one.
+    pub(super) async fn place(&self, work: &Path, volume: &Volume, creates: bool) -> Result<Option<Place>> {
         let name = checked(&volume.name)?;
-        if let Some(role) = &volume.role {
-            let work = self.work_directory(agent_id)?;
-            let data = work.join(volume_directory(&Role::new(role), name));
-            let of_role = data.parent().unwrap_or(&work);
-            passable_directory(of_role).map_err(|error| failed("create", of_role, error))?;
-            // The directory of the volumes may be a disk of its own.
-            return Ok(Some(Place { workspace: work.join("volumes").join(TRANSFERS).join(name), data }));
-        }
-        #[cfg(feature = "docker")]
-        {
-            let engine = &self.0.engine;
-            let data = if creates {
-                Some(engine.create(name, &volume.labels).await?)
-            } else {
-                engine.find(name).await?
-            };
-            // The engine removes the directory above the data together with the volume.
-            Ok(data.map(|data| Place { workspace: data.with_file_name("mesita"), data }))
-        }
-        #[cfg(not(feature = "docker"))]
-        Err(TransferError::lasting(format!(
-            "a node without the feature `docker` cannot {} {name}",
-            if creates { "create" } else { "find" }
-        )))
+        let Some(role) = &volume.role else {
+            return Ok(self.engine_directory(volume, creates).await?.map(engine_place));
+        };
+        let data = work.join(volume_directory(&Role::new(role), name));
+        let of_role = data.parent().unwrap_or(work);
+        passable_directory(of_role).map_err(|error| failed("create", of_role, error))?;
+        Ok(Some(Place { workspace: work.join(VOLUMES).join(TRANSFERS).join(name), data }))
     }
 
     /// The place of a volume that must exist, or must be created.
     pub(super) async fn needed_place(&self, agent_id: &str, volume: &Volume, creates: bool) -> Result<Place> {
-        let name = &volume.name;
-        self.place(agent_id, volume, creates).await?.ok_or_else(|| {
-            TransferError::lasting(format!(
-                "the engine has no volume {name}; `mesita volume rm {name}` lets the cluster forget it"
-            ))
-        })
+        self.place(&self.work_directory(agent_id)?, volume, creates)
+            .await?
+            .ok_or_else(|| missing(&volume.name))
     }
 
-    /// Checks that no container runs with a volume of the engine.
-    pub(super) async fn check_unused(&self, volume: &Volume) -> Result<()> {
-        #[cfg(feature = "docker")]
-        if volume.role.is_none() {
-            return self.0.engine.check_unused(&volume.name).await;
-        }
-        let _ = volume;
-        Ok(())
+    /// The places of all volumes of the engine, or of those with a label (`NAME=VALUE`).
+    pub(super) async fn engine_places(&self, label: Option<String>) -> Result<Vec<Place>> {
+        Ok(self.engine_directories(label).await?.into_iter().map(engine_place).collect())
     }
 
     /// The place of the snapshot from which the archive of a backup is written.
@@ -107,6 +81,59 @@ impl Worker {
             _ => self.directory(agent_id, BACKUPS)?,
         };
         Ok(directory.join(checked(&file.name)?))
+    }
+}
+
+/// The error for a volume that the engine should have.
+pub(super) fn missing(name: &str) -> TransferError {
+    TransferError::lasting(format!(
+        "the engine has no volume {name}; `mesita volume rm {name}` lets the cluster forget it"
+    ))
+}
+
+/// The engine removes the directory above the data together with the volume.
+fn engine_place(data: PathBuf) -> Place {
+    Place { workspace: data.with_file_name("mesita"), data }
+}
+
+/// The directory with the copies of persistent volumes that are set aside.
+pub(super) fn set_aside_directory(work: &Path) -> PathBuf {
+    work.join(VOLUMES).join("copies")
+}
+
+/// The place of one of these copies.
+pub(super) fn set_aside_place(directory: &Path) -> Place {
+    Place { data: directory.join("data"), workspace: directory.to_owned() }
+}
+
+/// The places of all of them.
+pub(super) fn set_aside_places(work: &Path) -> Result<Vec<Place>> {
+    Ok(entries(&set_aside_directory(work))?.iter().map(|directory| set_aside_place(directory)).collect())
+}
+
+/// The names and roles of the volumes of which an agent or its engine may have copies with a stamp. Blocks.
+pub(super) fn stamped_volumes(
+    work: &Path,
+    of_engine: Vec<Place>,
+) -> Result<BTreeMap<String, Option<String>>> {
+    let mut places = [of_engine, set_aside_places(work)?].concat();
+    for workspace in entries(&work.join(VOLUMES).join(TRANSFERS))? {
+        // Only the metadata tells the role, and with it the directory of the data.
+        places.push(Place { data: workspace.clone(), workspace });
+    }
+    let found = places.iter().filter_map(|place| {
+        // If the cluster expects this copy, the survey of its claim reports the error.
+        place.metadata().inspect_err(|error| tracing::debug!(%error, "a volume is not surveyed")).ok()?
+    });
+    Ok(found.map(|copy| (copy.volume, copy.role)).collect())
+}
+
+/// The paths in a directory that may not exist.
+fn entries(directory: &Path) -> Result<Vec<PathBuf>> {
+    let listed = std::fs::read_dir(directory).and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
+    match listed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(|error| failed("read", directory, error)),
     }
 }
 

@@ -3,12 +3,15 @@
 use std::io::Read;
 use std::path::PathBuf;
 
+use mesita_agent::core::copies;
 use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::interfaces::volumes::Connection;
-use mesita_api::transfers::{BackupFile, BackupStore, Hooks, Volume};
-use mesita_api::volume_orders::{DataSize, Step, TransferError, VolumeOrder};
+use mesita_api::transfers::{
+    BackupFile, BackupStore, Hooks, OTHER_VOLUME_REMEDY, Volume, other_volume_problem,
+};
+use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
 use mesita_volumes::{
-    Place, ProgressMeter, Result, archive, blocking, copy_final, copy_live, files, link, measure, s3,
+    Place, ProgressMeter, Result, Staging, archive, blocking, copy_final, copy_live, files, link, measure, s3,
 };
 
 use super::Worker;
@@ -20,6 +23,7 @@ fn sum(one: DataSize, other: DataSize) -> DataSize {
         bytes: one.bytes + other.bytes,
         active_bytes: one.active_bytes + other.active_bytes,
         files: one.files + other.files,
+        ..one
     }
 }
 
@@ -36,7 +40,7 @@ impl Worker {
         order: &VolumeOrder,
         login: Option<String>,
         meter: &ProgressMeter,
-    ) -> Result<DataSize> {
+    ) -> Result<OrderState> {
         let (epoch, mut size) = (order.epoch, DataSize::default());
         match order.step {
             Step::Measure | Step::Delete(_) => {}
@@ -44,6 +48,10 @@ impl Worker {
             _ => self.jobs().end_before(epoch, &order.volumes),
         }
         match &order.step {
+            Step::Survey(claims) => {
+                return self.survey(&order.agent_id, claims, meter).await.map(OrderState::Surveyed);
+            }
+            Step::Install | Step::Activate => self.mount_all(order).await?,
             Step::Pull(images) => self.get_images(images, meter).await?,
             Step::Snapshot { hooks: Some((hooks, framework, task)), .. } => {
                 let task = SessionTask {
@@ -56,9 +64,12 @@ impl Worker {
             Step::Store(file) => {
                 size = self.store(order, self.archive_place(order, file, login).await?, meter).await?
             }
-            Step::Fetch { file, replaces } => {
-                size =
-                    self.fetch(order, self.archive_place(order, file, login).await?, replaces, meter).await?
+            Step::Fetch { file, replaces, refuses_other_volume } => {
+                self.check_all_unused(order).await?;
+                let from = self.archive_place(order, file, login).await?;
+                size = self.fetch(order, from, replaces, *refuses_other_volume, meter).await?;
+                // The services stop next, and the archive may have taken long.
+                self.check_all_unused(order).await?;
             }
             Step::Delete(file) => match self.archive_place(order, file, login).await? {
                 ArchivePlace::Here(path) => blocking(move || files::remove(&path)).await?,
@@ -69,7 +80,37 @@ impl Worker {
             },
             _ => size = self.for_each_volume(order, meter).await?,
         }
-        Ok(size)
+        Ok(OrderState::Done(size))
+    }
+
+    /// Checks that only tasks use the volumes of an order, so that the services do not stop in vain.
+    async fn check_all_unused(&self, order: &VolumeOrder) -> Result<()> {
+        for volume in &order.volumes {
+            self.check_unused(volume, &volume.name, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Mounts the new copies of an order. All checks come first, so that the volumes change together.
+    async fn mount_all(&self, order: &VolumeOrder) -> Result<()> {
+        let (epoch, mut places) = (order.epoch, Vec::new());
+        for volume in &order.volumes {
+            self.check_unused(volume, &volume.name, false).await?;
+            places.push(self.needed_place(&order.agent_id, volume, order.step == Step::Activate).await?);
+        }
+        let is_install = order.step == Step::Install;
+        for (volume, place) in order.volumes.iter().zip(places) {
+            self.with_copies(&order.agent_id, volume, move |store, volume| {
+                let mut staging = place.claim(epoch)?;
+                if is_install {
+                    store.install(&mut staging, epoch)
+                } else {
+                    copies::activate(store, volume, epoch)
+                }
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     async fn for_each_volume(&self, order: &VolumeOrder, meter: &ProgressMeter) -> Result<DataSize> {
@@ -91,38 +132,40 @@ impl Worker {
         if matches!(order.step, Step::Discard | Step::RemoveCopy) {
             return self.remove(order, volume).await.map(|()| DataSize::default());
         }
-        let place = self.needed_place(agent_id, volume, false).await?;
-        match &order.step {
+        let find_source = || self.with_copies(agent_id, volume, |store, _| store.source());
+        let (place, name) = find_source().await?;
+        let size = match &order.step {
             Step::Send { to, is_final, .. } => {
-                if *is_final {
-                    self.check_unused(volume).await?;
-                }
+                self.check_unused(volume, &name, !is_final).await?;
                 let connection =
                     self.connect(to, &Request::Volume(order.clone(), index, identity(&place.data))).await?;
-                self.copy(order, volume, place, connection, *is_final, meter).await
+                self.copy(order, volume, place, connection, *is_final, meter).await?
             }
             Step::Snapshot { is_final, hooks } => {
                 if *is_final && hooks.is_none() {
-                    self.check_unused(volume).await?;
+                    self.check_unused(volume, &name, false).await?;
                 }
                 let ((near, far), snapshot) = (link::pipe(), self.snapshot(agent_id, volume)?);
-                let receiving =
-                    link::run(far, move |link| mesita_volumes::receive(link, &snapshot, epoch, true));
-                // The sender learns the error of the receiver.
-                tokio::join!(self.copy(order, volume, place, near, *is_final, meter), receiving).0
-            }
-            Step::Install => {
-                let is_installed = blocking({
-                    let place = place.clone();
-                    move || Ok(place.claim(epoch)?.is_installed())
+                let receiving = link::run(far, move |link| {
+                    mesita_volumes::receive(link, &snapshot, epoch, true, Staging::install)
                 });
-                if !is_installed.await? {
-                    self.check_unused(volume).await?;
-                }
-                blocking(move || place.claim(epoch)?.install()).await.map(|()| DataSize::default())
+                // The sender learns the error of the receiver.
+                tokio::join!(self.copy(order, volume, place, near, *is_final, meter), receiving).0?
             }
-            _ => blocking(move || measure(&place.data, &meter)).await,
+            Step::CheckUsers => {
+                for name in [&volume.name, &name] {
+                    self.check_unused(volume, name, true).await?;
+                }
+                DataSize::default()
+            }
+            _ => blocking(move || measure(&place.data, &meter)).await?,
+        };
+        if volume.is_old_copy && find_source().await?.1 != name {
+            return Err(TransferError::lasting(format!(
+                "the copy of {name} was set aside meanwhile; try again"
+            )));
         }
+        Ok(size)
     }
 
     async fn copy(
@@ -178,20 +221,20 @@ impl Worker {
         let (epoch, is_copy) = (order.epoch, order.step == Step::RemoveCopy);
         let snapshot = self.snapshot(&order.agent_id, volume)?;
         blocking(move || snapshot.discard_with_data(epoch)).await?;
-        let place = match self.place(&order.agent_id, volume, false).await {
-            Ok(Some(place)) => place,
+        let place = match self.place(&self.work_directory(&order.agent_id)?, volume, false).await {
             // No transfer can have written there.
-            Err(error) if is_copy || !error.is_lasting => return Err(error),
-            Ok(None) | Err(_) => return Ok(()),
+            Err(error) if !is_copy && error.is_lasting => None,
+            found => found?,
         };
         if !is_copy {
-            return blocking(move || place.discard(epoch)).await;
+            return blocking(move || place.map_or(Ok(()), |place| place.discard(epoch))).await;
         }
-        // A late order is refused here, if the volume has moved back meanwhile.
-        let _claim = blocking(move || place.claim(epoch)).await?;
-        #[cfg(feature = "docker")]
-        self.0.engine.remove(&volume.name).await?;
-        Ok(())
+        self.with_copies(&order.agent_id, volume, move |store, volume| {
+            // A late order is refused here, if the volume has moved back meanwhile.
+            let _claim = place.map(|place| place.claim(epoch)).transpose()?;
+            copies::remove(store, volume)
+        })
+        .await
     }
 
     async fn get_images(&self, images: &[String], meter: &ProgressMeter) -> Result<()> {
@@ -233,7 +276,7 @@ impl Worker {
         let write = move |to: &mut dyn std::io::Write| {
             // No other order may change or remove the snapshots meanwhile.
             let locks = snapshots.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
-            if !locks.iter().all(mesita_volumes::Staging::is_installed) {
+            if !locks.iter().all(Staging::is_installed) {
                 return Err(TransferError::lasting("the snapshot for the backup is gone"));
             }
             archive::write(
@@ -256,6 +299,7 @@ impl Worker {
         order: &VolumeOrder,
         from: ArchivePlace,
         replaces: &[String],
+        refuses_other_volume: bool,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
         let (mut places, epoch, meter) = (Vec::new(), order.epoch, meter.clone());
@@ -270,15 +314,23 @@ impl Worker {
             let mut stagings =
                 places.iter().map(|(_, place, _)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
             // A late order must not undo what the next step counts on.
-            if stagings.iter().all(mesita_volumes::Staging::is_sealed) {
+            if stagings.iter().all(Staging::is_sealed) {
                 return Ok(DataSize::default());
             }
             let opened = places.iter().zip(&mut stagings).map(|((name, _, may_replace), staging)| {
                 Ok((name.clone(), staging.open(*may_replace, true)?))
             });
             let manifest = archive::read(from, &opened.collect::<Result<Vec<_>>>()?, &meter)?;
-            stagings.iter_mut().try_for_each(mesita_volumes::Staging::seal)?;
-            Ok(DataSize { bytes: manifest.bytes, ..DataSize::default() })
+            let problem = places.iter().find_map(|(name, ..)| other_volume_problem(name, &manifest.volumes));
+            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
+                return Err(TransferError::lasting(format!("{problem}; {OTHER_VOLUME_REMEDY}")));
+            }
+            stagings.iter_mut().try_for_each(Staging::seal)?;
+            Ok(DataSize {
+                bytes: manifest.bytes,
+                is_of_other_volume: problem.is_some(),
+                ..DataSize::default()
+            })
         };
         match from {
             ArchivePlace::Here(path) => blocking(move || unpack(&mut files::open(&path)?)).await,

@@ -52,6 +52,8 @@ pub const COMPLETES_SERVICES: u32 = 10;
 pub const RECORDS_PROJECTS: u32 = 11;
 /// The first version that records which project owns a secret, a volume, a network or a host name.
 pub const RECORDS_OWNERS: u32 = 12;
+/// The first version that records the stamps of the copies of volumes, and several schedules of backups for each.
+pub const RECORDS_COPIES: u32 = 12;
 /// The first version with [`DeactivationChange::MoveServices`].
 pub const MOVES_SERVICES: u32 = 11;
 /// The first version with quota, weights and maintenance schedules.

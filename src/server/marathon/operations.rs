@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::routing::{MethodRouter, delete, get, put};
+use mesita_api::copies::COPIES_PATH;
 use mesita_api::interfaces::MarathonApi;
 use mesita_api::marathon::{MarathonError, Request};
 use mesita_api::migration::{MIGRATION_PATH, REBALANCING_PATH};
@@ -13,7 +14,7 @@ use serde::de::DeserializeOwned;
 use super::Api;
 use super::call::{Answer, Call};
 
-pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 7] {
+pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 8] {
     let fixed = |request: OperationRequest| move |State(api): Api, call: Call| answer(api, call, request);
     [
         (TRANSFERS_PATH, get(fixed(OperationRequest::Transfers)).post(begin)),
@@ -21,6 +22,7 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 7
         (BACKUPS_PATH, get(fixed(OperationRequest::Backups))),
         ("/mesita/v1/backups/{number}", delete(remove_backup)),
         ("/mesita/v1/backup-schedules/{volume}", put(set_schedule).delete(remove_schedule)),
+        (COPIES_PATH, get(fixed(OperationRequest::Copies))),
         (MIGRATION_PATH, get(fixed(OperationRequest::Migration)).post(migrate)),
         (REBALANCING_PATH, get(fixed(OperationRequest::Rebalancing)).post(rebalance)),
     ]
@@ -58,12 +60,17 @@ async fn remove_backup(State(api): Api, Path(text): Path<String>, call: Call) ->
 }
 
 async fn set_schedule(State(api): Api, Path(volume): Path<String>, call: Call) -> Answer {
-    let request = OperationRequest::Schedule(volume, Some(body(&call)?));
+    let request = OperationRequest::Schedule(volume, body(&call)?);
     answer(api, call, request).await
 }
 
 async fn remove_schedule(State(api): Api, Path(volume): Path<String>, call: Call) -> Answer {
-    answer(api, call, OperationRequest::Schedule(volume, None)).await
+    let number = call.query.get("number").map(|text| {
+        text.parse()
+            .map_err(|_| MarathonError::BadRequest(format!("{text:?} is not the number of a schedule")))
+    });
+    let request = OperationRequest::RemoveSchedule(volume, number.transpose()?);
+    answer(api, call, request).await
 }
 
 async fn migrate(State(api): Api, call: Call) -> Answer {

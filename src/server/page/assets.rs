@@ -58,6 +58,7 @@ const ASSETS: &[Asset] = assets![
     "store.js": SCRIPT,
     "table.js": SCRIPT,
     "task.js": SCRIPT,
+    "volumes.js": SCRIPT,
 ];
 
 /// The routes of the page and its files.

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mesita_sim::{Failure, Options, Report, play, run, shrink};
+use mesita_sim::{Counts, Failure, Options, Report, play, run, run_data_world, shrink};
 
 /// Simulations in a short run.
 const SEEDS: u64 = 20;
@@ -129,6 +129,22 @@ fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
 }
 
 #[test]
+fn no_write_is_lost_unless_a_command_names_that() {
+    // These worlds take a fraction of the time of the others.
+    let (seeds, mut counts) = (seeds().into_iter().flat_map(|seed| [seed * 2, seed * 2 + 1]), Counts::new());
+    for seed in seeds {
+        let counted = run_data_world(seed)
+            .unwrap_or_else(|failure| panic!("{failure}MESITA_SEED={} repeats that", seed / 2));
+        counted.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);
+    }
+    eprintln!("{counts:?}");
+    assert!(
+        number("MESITA_SIM_SEEDS").is_some() || counts.len() == 12,
+        "something never happens: {counts:?}"
+    );
+}
+
+#[test]
 fn services_recover_from_changes_of_quota_and_maintenance() {
     let reports = run_all(&worlds("sharing", 4));
     assert!(reports.len() < 5 || sum(&reports, |it| it.emptied_machines) > 0);
@@ -238,7 +254,18 @@ fn planted_bugs_are_found() {
             choose(Some(bug));
             let kind = if matches!(bug, Bug::MoveWhileRunning) { "moves" } else { "faults" };
             let options = |seed| world(kind, seed, duration()).1;
-            let found = (1..=WITHIN).find_map(|seed| run(seed, &options(seed)).err());
+            let is_about_data = matches!(
+                bug,
+                Bug::StartOnAnyCopy
+                    | Bug::ReplaceCopy
+                    | Bug::ForgetOldCopies
+                    | Bug::TrustSnapshot
+                    | Bug::RestoreReadVolumes
+                    | Bug::ExpireAnyBackup
+            );
+            let found = (1..=WITHIN).find_map(|seed| {
+                if is_about_data { run_data_world(seed).err() } else { run(seed, &options(seed)).err() }
+            });
             match found {
                 Some(failure) => eprintln!("{bug:?}: seed {}: {}", failure.seed, failure.what),
                 None => missed.lock().expect("not poisoned").push(bug),

@@ -284,6 +284,7 @@ fn what_the_agent_lacks_is_marked_in_the_update() {
     for (failure, label) in [
         (LaunchFailure::Image("no image \"x\"".to_owned()), IMAGE_MISSING),
         (LaunchFailure::Engine("no Docker engine answers".to_owned()), ENGINE_ABSENT),
+        (LaunchFailure::Volume("the copy is outdated".to_owned()), mesita_api::copies::VOLUME_REFUSED),
     ] {
         let mut env = TestEnv::registered();
         let spec = env.launched(task_info("t"), &[]);

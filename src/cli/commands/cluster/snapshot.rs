@@ -108,6 +108,9 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
     let (command, others) =
         if contents.masters.is_empty() { ("dev", "") } else { ("node", " --peer-addr IP:PORT") };
     lines.push(format!("restored; start it with: mesita {command} --data-dir {}{others}", root.display()));
+    if !contents.masters.is_empty() {
+        lines.push("services with volumes wait until all nodes have joined again, because their data may have moved; `mesita explain` names the command that ends this wait".to_owned());
+    }
     if contents.secrets > 0 {
         lines.push(format!(
             "before the start, copy the file {KEY_FILE} from the data directory of an old master to {}: without it, the secrets cannot be decrypted, and you must set them again",

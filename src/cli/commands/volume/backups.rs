@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::transfers::{
-    Backup, BackupFile, BackupStore, Bucket, Hooks, Purpose, ScheduleRequest, TransferRequest,
+    Backup, BackupFile, BackupStore, Bucket, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
+    TransferRequest, other_volume_problem,
 };
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
@@ -34,7 +35,8 @@ pub(crate) struct BackupArgs {
     /// Run this shell command in the service after the copy, also after a failure.
     #[arg(long, value_name = "COMMAND", requires = "before")]
     after: Option<String>,
-    /// Make no backup now, but at the times of this cron expression, such as "30 3 * * *" or @daily.
+    /// Make no backup now, but at the times of this cron expression, such as "30 3 * * *" or @daily. This adds a
+    /// schedule, unless the volume has one with the same times and the same place.
     #[arg(long, value_name = "CRON", requires = "to", conflicts_with_all = ["detach", "dry_run"])]
     schedule: Option<String>,
     /// Number of scheduled backups that stay.
@@ -43,9 +45,12 @@ pub(crate) struct BackupArgs {
     /// Time zone of the schedule.
     #[arg(long, value_name = "ZONE", default_value = "UTC", requires = "schedule")]
     time_zone: String,
-    /// Remove the schedule. Its backups stay.
-    #[arg(long, conflicts_with_all = ["schedule", "to", "before", "detach", "dry_run"])]
-    no_schedule: bool,
+    /// Remove all schedules of the volume, or the one with this number. Their backups stay.
+    #[arg(long, value_name = "NUMBER", require_equals = true, conflicts_with_all = ["schedule", "to", "before", "detach", "dry_run"])]
+    no_schedule: Option<Option<u32>>,
+    /// Back up the old copy with this id, or on this node. No service stops.
+    #[arg(long, conflicts_with_all = ["schedule", "no_schedule", "before"])]
+    copy: Option<String>,
     #[command(flatten)]
     s3: S3Args,
     #[command(flatten)]
@@ -63,7 +68,10 @@ pub(crate) struct RestoreArgs {
     /// Name of the node that gets the data [default: that of the volume, or another one if it is down].
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// Do not ask for a confirmation.
+    /// Leave the other volumes alone to which the same services write.
+    #[arg(long)]
+    only: bool,
+    /// Do not ask for a confirmation, and accept the backup of a volume with another name.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -149,7 +157,8 @@ pub(super) async fn backup(
     target: &Target,
     printer: Printer,
 ) -> Result<Report, ClientError> {
-    let BackupArgs { name, to, before, after, schedule, keep, time_zone, no_schedule, s3, start } = arguments;
+    let BackupArgs { name, to, before, after, schedule, keep, time_zone, no_schedule, copy, s3, start } =
+        arguments;
     let store = to.as_deref().map(|typed| s3.store(typed)).transpose()?.flatten();
     let local = to.filter(|_| store.is_none()).map(PathBuf::from);
     if local.is_some() && (schedule.is_some() || start.detach) {
@@ -161,30 +170,40 @@ pub(super) async fn backup(
     let operations = OperationClient::new(target)?;
     let (volume, hooks) =
         (operations.volume_name(&name).await?, before.map(|before| Hooks { before, after }));
-    if no_schedule || schedule.is_some() {
-        let schedule =
-            schedule.zip(store).map(|(cron, store)| ScheduleRequest { cron, time_zone, keep, store, hooks });
-        operations.set_schedule(&volume, schedule.as_ref()).await?;
+    if no_schedule.is_some() || schedule.is_some() {
+        match schedule.zip(store) {
+            Some((cron, store)) => {
+                operations
+                    .set_schedule(&volume, &ScheduleRequest { cron, time_zone, keep, store, hooks })
+                    .await?;
+            }
+            None => operations.remove_schedule(&volume, no_schedule.flatten()).await?,
+        }
         let mut report = listing(&operations.backups().await?, Some(&volume))?;
         report.lines = schedule_lines(&report.json["schedules"]);
-        report
-            .lines
-            .extend(no_schedule.then(|| format!("{volume} has no schedule any more; its backups stay")));
+        if report.lines.is_empty() {
+            report.lines.push(format!("{volume} has no schedule any more; its backups stay"));
+        }
         return Ok(report);
     }
+    if copy.is_some() {
+        operations.check_has_copies().await?;
+    }
+    let request = |store| TransferRequest::Backup {
+        volume: volume.clone(),
+        store,
+        hooks: hooks.clone(),
+        copy: copy.clone(),
+    };
     match local.filter(|_| !start.dry_run) {
-        Some(path) => backup_to_file(volume, hooks, path, target, printer).await,
-        None => {
-            transfers::run(&TransferRequest::Backup { volume, store, hooks }, start, &operations, printer)
-                .await
-        }
+        Some(path) => backup_to_file(&request, path, target, printer).await,
+        None => transfers::run(&request(store), start, &[], &operations, printer).await,
     }
 }
 
 /// Makes a backup on the node of the volume, and fetches it from there.
 async fn backup_to_file(
-    volume: String,
-    hooks: Option<Hooks>,
+    request: &(dyn Fn(Option<BackupStore>) -> TransferRequest + Sync),
     path: PathBuf,
     target: &Target,
     printer: Printer,
@@ -194,7 +213,6 @@ async fn backup_to_file(
     tempfile::tempfile_in(if path.is_dir() { &path } else { directory })
         .map_err(|error| ClientError::unwritable(&path.display().to_string(), &error))?;
     let operations = OperationClient::new(target)?;
-    let request = |store| TransferRequest::Backup { volume: volume.clone(), store, hooks: hooks.clone() };
     let node = operations.begin(&request(None), true).await?.from;
     let begun = operations.begin(&request(Some(backup_files::upload_place(&node).store)), false).await?;
     let transfer = transfers::follow(begun.number, &operations, printer).await?;
@@ -203,7 +221,9 @@ async fn backup_to_file(
     let fetched = backup_files::download(target, path.clone(), &node, &file.name).await;
     fetched
         .map_err(|error| error.hint(format!("the backup stays on {} with the number {number}", node.name)))?;
-    operations.remove_backup(number).await?;
+    if let Err(error) = operations.remove_backup(number).await {
+        printer.warning(&format!("the file is complete, but {} keeps its own archive: {error}", node.name));
+    }
     let mut report = transfers::report(&transfer);
     report.json["path"] = json!(path.display().to_string());
     report.lines = vec![format!(
@@ -220,26 +240,49 @@ pub(super) async fn restore(
     target: &Target,
     printer: Printer,
 ) -> Result<Report, ClientError> {
-    let RestoreArgs { name, from, to, yes, s3, start } = arguments;
+    let RestoreArgs { name, from, to, only, yes, s3, start } = arguments;
     let backup: Option<u64> = from.as_deref().and_then(|typed| typed.parse().ok());
     let from = from.filter(|_| backup.is_none());
     let mut file = from.as_deref().map(|typed| s3.file(typed)).transpose()?.flatten();
     let local = from.filter(|_| file.is_none()).map(PathBuf::from);
     let operations = OperationClient::new(target)?;
     let volume = operations.volume_name(&name).await?;
-    let request = |file, to| TransferRequest::Restore { volume: volume.clone(), backup, file, to };
+    if only {
+        operations.check_has_copies().await?;
+    }
+    // A cluster of an earlier version refuses a request with this member.
+    let refuses_other_volume = !yes && operations.check_has_copies().await.is_ok();
+    let request = |file, to| TransferRequest::Restore {
+        volume: volume.clone(),
+        backup,
+        file,
+        to,
+        only,
+        refuses_other_volume,
+    };
     if let Some(path) = &local {
-        backup_files::check(path).await?;
+        if let Some(problem) =
+            other_volume_problem(&volume, &backup_files::check(path).await?).filter(|_| !yes)
+        {
+            return Err(ClientError::new(problem).hint(OTHER_VOLUME_REMEDY));
+        }
         // A store without a node means the one that gets the data, which the plan tells.
         file = Some(backup_files::upload_place(&Default::default()));
     }
     let plan = operations.begin(&request(file, to), true).await?;
-    let Purpose::Restore { file } = &plan.purpose else { return Ok(transfers::report(&plan)) };
+    let Purpose::Restore { file, .. } = &plan.purpose else { return Ok(transfers::report(&plan)) };
+    plan.warnings.iter().for_each(|warning| printer.warning(warning));
     if !start.dry_run {
         let source = local.as_ref().map_or_else(|| file.to_string(), |path| path.display().to_string());
+        let names = plan.names().join(", ");
+        if plan.volumes.len() > 1 {
+            printer.warning(&format!(
+                "one service writes to {names}, so they go back together; --only restores {volume} alone"
+            ));
+        }
         if !yes {
             data_loss::ask(
-                &format!("this replaces all data of {} by that in {source}", plan.names().join(", ")),
+                &format!("this replaces all data of {names} by that in {source}"),
                 &name,
                 printer,
             )?;
@@ -249,8 +292,8 @@ pub(super) async fn restore(
             backup_files::upload(target, path, &plan.to, &file.name).await?;
         }
     }
-    transfers::run(&request(Some(file.clone()), Some(plan.to.agent_id.clone())), start, &operations, printer)
-        .await
+    let request = request(Some(file.clone()), Some(plan.to.agent_id.clone()));
+    transfers::run(&request, start, &plan.warnings, &operations, printer).await
 }
 
 pub(super) async fn list(
@@ -262,9 +305,11 @@ pub(super) async fn list(
         if !arguments.yes {
             data_loss::ask(&format!("this destroys the backup {number}"), &number.to_string(), printer)?;
         }
-        operations.remove_backup(number).await?;
+        let warning = operations.remove_backup(number).await?;
+        warning.iter().for_each(|warning| printer.warning(warning));
+        let verb = if warning.is_some() { "forgot" } else { "removed" };
         let (json, lines) =
-            (json!({ "schema": 1, "removed": number }), vec![format!("removed the backup {number}")]);
+            (json!({ "schema": 1, "removed": number }), vec![format!("{verb} the backup {number}")]);
         return Ok(Report { json, items: None, lines, ids: vec![number.to_string()] });
     }
     let volume = match &arguments.name {
@@ -280,10 +325,15 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
     let (mut table, now) =
         (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE"]), SystemClock::new().now().wall);
-    for Backup { number, volumes, time, bytes, file, .. } in &backups {
+    for Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in &backups {
+        let origin = match (is_of_old_copy, is_of_earlier_volume) {
+            (true, _) => " (old copy)",
+            (false, true) => " (given up)",
+            (false, false) => "",
+        };
         table.row(vec![
             number.to_string(),
-            volumes.join(", "),
+            volumes.join(", ") + origin,
             ago(&String::from(*time), now),
             HumanBytes(*bytes).to_string(),
             file.to_string(),
@@ -296,6 +346,13 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError
     report.json["schedules"] =
         schedules.filter(|one| volume.is_none_or(|volume| one["volume"] == volume)).cloned().collect();
     report.lines.extend(schedule_lines(&report.json["schedules"]));
+    report.lines.extend(backups.iter().filter_map(|backup| {
+        Some(format!(
+            "warning: the backup {} could not be removed: {}",
+            backup.number,
+            backup.removal_failure.as_ref()?
+        ))
+    }));
     Ok(report)
 }
 
@@ -305,8 +362,9 @@ fn schedule_lines(schedules: &Value) -> Vec<String> {
             serde_json::from_value(one["schedule"].clone()).ok()?;
         let (volume, next) = (one["volume"].as_str()?, one["next"].as_str().unwrap_or("never"));
         let store = store.to_string();
+        let number = one["number"].as_u64().map(|number| format!(" (schedule {number})")).unwrap_or_default();
         let first = format!(
-            "{volume} is backed up at \"{cron}\" ({time_zone}) to {}, next at {next}; the last {keep} stay",
+            "{volume} is backed up at \"{cron}\" ({time_zone}) to {}, next at {next}; the last {keep} stay{number}",
             store.trim_end_matches(':')
         );
         let failure = one["failure"]

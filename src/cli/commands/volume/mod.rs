@@ -1,11 +1,11 @@
 //! `mesita volume`: lists the volumes that bind services to machines, and removes them with their data. Its other subcommands
-//! are in `transfers` and `backups`.
+//! are in `transfers`, `backups` and `copies`.
 
 mod backups;
+mod copies;
 pub(crate) mod transfers;
 
 use clap::Subcommand;
-use mesita_api::transfers::TransferRequest;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::services::agent_names::NamesOfAgents;
 use mesita_deploy::services::client::MarathonClient;
@@ -16,6 +16,7 @@ use mesita_deploy::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use self::backups::{BackupArgs, BackupsArgs, RestoreArgs};
+use self::copies::UseArgs;
 use self::transfers::MoveArgs;
 use crate::interaction::data_loss;
 use crate::output::{Printer, Report, Table};
@@ -33,7 +34,7 @@ pub(crate) enum VolumeCommand {
     Move(MoveArgs),
     /// Make a backup of a volume, now or on a schedule.
     ///
-    /// The backup has all volumes of the same instances, at one moment. The services stop for the last part of a local copy,
+    /// The backup has all volumes to which the same services write, at one moment. The services stop for the last part of a local copy,
     /// unless `--before` names a command that makes their data consistent.
     Backup(Box<BackupArgs>),
     /// List the backups and their schedules, or remove a backup.
@@ -41,8 +42,19 @@ pub(crate) enum VolumeCommand {
     /// Replace the data of a volume by that of a backup.
     ///
     /// If the node of the volume is down, the service starts on another one. The backup is unpacked and checked before
-    /// anything is replaced.
+    /// anything is replaced, and the replaced data stays as an old copy. Other volumes to which the same services write go
+    /// back in time, too.
     Restore(Box<RestoreArgs>),
+    /// List the current and the old copies of volumes, with their nodes, sizes and times.
+    Copies {
+        /// List only the copies of this volume.
+        name: Option<String>,
+    },
+    /// Make a copy of a volume the current one, and start its services on it.
+    ///
+    /// The copy that was current stays as an old one. If you name the current copy, nothing stops: the cluster only ends its
+    /// warnings and its wait for a decision.
+    Use(UseArgs),
     /// List the last moves, backups and restores, or wait for one of them.
     Transfers {
         /// Number of the transfer to wait for.
@@ -56,14 +68,17 @@ pub(crate) enum VolumeCommand {
     /// Remove volumes with their data, so that their services can start on another machine.
     ///
     /// The machine of a compose project's volume removes it at once. If that machine does not answer, the volume stays
-    /// there, as do other volumes of the Docker engine. On a terminal, you confirm each volume by typing its name.
+    /// there, as do other volumes of the Docker engine. Old copies and backups stay, too. On a terminal, you confirm each volume by typing its name.
     Rm {
         /// Names of the volumes.
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Remove only the old copies that moves have left on this node.
+        /// Remove only the old copy on this node.
         #[arg(long)]
         node: Option<String>,
+        /// Remove only the old copy with this id, as shown by `mesita volume copies`.
+        #[arg(long, value_name = "ID", conflicts_with = "node")]
+        copy: Option<String>,
         /// Do not ask for a confirmation.
         #[arg(short, long)]
         yes: bool,
@@ -90,13 +105,26 @@ pub(crate) async fn volume(
             operations.cancel(number).await?;
             transfers::report(&operations.follow(number, |_| {}).await?)
         }
-        VolumeCommand::Rm { names, node: Some(node), yes } => {
-            remove_copies(names, &node, yes, &operations, printer).await?
+        VolumeCommand::Copies { name } => copies::list(name, &operations).await?,
+        VolumeCommand::Use(arguments) => copies::choose(arguments, &operations, printer).await?,
+        VolumeCommand::Rm { names, node: Some(copy), yes, .. }
+        | VolumeCommand::Rm { names, copy: Some(copy), yes, .. } => {
+            copies::remove(names, &copy, yes, &operations, printer).await?
         }
         VolumeCommand::Ls => {
-            list(&services.get(VOLUMES_PATH).await?, services.project(), &NamesOfAgents::read(target).await)
+            let mut report = list(
+                &services.get(VOLUMES_PATH).await?,
+                services.project(),
+                &NamesOfAgents::read(target).await,
+            );
+            let removed = operations.copies().await?.into_iter().map(|volume| volume.name);
+            let removed: Vec<String> = removed.filter(|name| !report.ids.contains(name)).collect();
+            if !removed.is_empty() {
+                report.lines.extend(operations.staying_copies(&removed).await?);
+            }
+            report
         }
-        VolumeCommand::Rm { names, node: None, yes } => {
+        VolumeCommand::Rm { names, yes, .. } => {
             if !yes && data_loss::can_ask() {
                 confirm(&names, &services.get(VOLUMES_PATH).await?, printer)?;
             }
@@ -104,39 +132,12 @@ pub(crate) async fn volume(
             for name in &names {
                 remove(&services, &listed, name, printer).await?;
             }
+            operations.staying_copies(&names).await?.iter().for_each(|warning| printer.warning(warning));
             let lines = names.iter().map(|name| format!("gave up the data in {name}")).collect();
             Report { json: json!({ "schema": 1, "removed": names }), items: None, lines, ids: names }
         }
     };
     printer.report(&report).map(|()| Exit::Ok)
-}
-
-async fn remove_copies(
-    names: Vec<String>,
-    node: &str,
-    yes: bool,
-    operations: &OperationClient,
-    printer: Printer,
-) -> Result<Report, ClientError> {
-    let mut lines = Vec::new();
-    for name in &names {
-        let request = TransferRequest::RemoveCopy {
-            volume: operations.volume_name(name).await?,
-            node: node.to_owned(),
-        };
-        if !yes && data_loss::can_ask() {
-            operations.begin(&request, true).await?;
-            data_loss::ask(&format!("this destroys the old copy of {name} on {node}"), name, printer)?;
-        }
-        let number = operations.begin(&request, false).await?.number;
-        lines.extend(transfers::report(&transfers::follow(number, operations, printer).await?).lines);
-    }
-    Ok(Report {
-        json: json!({ "schema": 1, "removed": names, "node": node }),
-        items: None,
-        lines,
-        ids: names,
-    })
 }
 
 /// Asks for all volumes before the first one is removed. The cluster refuses those that it does not list.
@@ -165,7 +166,7 @@ async fn remove(
     give_up(services, name).await?;
     if let Some((host, problem)) = problem {
         printer.warning(&format!(
-            "the volume {name} stays on {host}: {problem}; `docker volume rm {name}` removes it there"
+            "the volume {name} stays on {host}: {problem}; no service starts on that copy, and `mesita volume rm {name} --node {host}` removes it"
         ));
     }
     Ok(())
@@ -175,6 +176,14 @@ fn list(volumes: &Value, project: Option<&str>, agents: &NamesOfAgents) -> Repor
     let copies = |volume: &Value| -> Vec<String> {
         let machines = volume["copies"].as_array().into_iter().flatten();
         machines.filter_map(|machine| machine["name"].as_str().map(str::to_owned)).collect()
+    };
+    let shown_copies = |volume: &Value| -> Vec<String> {
+        let all = volume["copies"].as_array().into_iter().flatten().zip(copies(volume));
+        let shown = all.map(|(copy, node)| match copy["state"].as_str() {
+            Some(state @ ("diverged" | "competing")) => format!("{node} ({state})"),
+            _ => node,
+        });
+        shown.collect()
     };
     let has_copies =
         volumes["volumes"].as_array().into_iter().flatten().any(|volume| !copies(volume).is_empty());
@@ -187,13 +196,13 @@ fn list(volumes: &Value, project: Option<&str>, agents: &NamesOfAgents) -> Repor
             text("name").to_owned(),
             agents.node(text("slaveId")).unwrap_or_else(|| text("host")).to_owned(),
             with_short_names(text("taskId"), project),
-            copies(volume).join(", "),
+            shown_copies(volume).join(", "),
         ];
         table.row(row[..columns].to_vec());
         names.push(text("name").to_owned());
         rows.push(json!({
             "name": volume["name"], "host": volume["host"], "agent": volume["slaveId"],
-            "task": volume["taskId"], "copies": copies(volume),
+            "task": volume["taskId"], "copies": copies(volume), "oldCopies": volume["copies"],
         }));
     }
     Report::table("volumes", rows, &table, names)

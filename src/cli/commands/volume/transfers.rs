@@ -51,17 +51,24 @@ pub(super) async fn move_volume(
         to,
         leaves_host_paths: leave_host_paths,
     };
-    run(&request, start, operations, printer).await
+    run(&request, start, &[], operations, printer).await
 }
 
-/// Begins a transfer, and waits for its success unless the user does not want that.
+/// Begins a transfer, and waits for its success unless the user does not want that. Prints its warnings, except for the
+/// `known` ones.
 pub(super) async fn run(
     request: &TransferRequest,
     start: StartArgs,
+    known: &[String],
     operations: &OperationClient,
     printer: Printer,
 ) -> Result<Report, ClientError> {
     let transfer = operations.begin(request, start.dry_run).await?;
+    let warn = |transfer: &Transfer, earlier: &[String]| {
+        let new = transfer.warnings.iter().filter(|text| !known.contains(text) && !earlier.contains(text));
+        new.for_each(|text| printer.warning(text));
+    };
+    warn(&transfer, &[]);
     if start.dry_run {
         let services =
             if transfer.services.is_empty() { "no service".to_owned() } else { transfer.services.join(", ") };
@@ -70,7 +77,12 @@ pub(super) async fn run(
             ..report(&transfer)
         });
     }
-    Ok(report(&if start.detach { transfer } else { follow(transfer.number, operations, printer).await? }))
+    if start.detach {
+        return Ok(report(&transfer));
+    }
+    let ended = follow(transfer.number, operations, printer).await?;
+    warn(&ended, &transfer.warnings);
+    Ok(report(&ended))
 }
 
 /// Shows the progress of a transfer until it has succeeded.
@@ -156,13 +168,25 @@ pub(crate) fn report(transfer: &Transfer) -> Report {
             format!("backup {number} of {volumes} is in {file}{pause}")
         }
         (Phase::Done, Purpose::Restore { .. }) => format!("restored {volumes} on {}{pause}", to.name),
+        (Phase::Done, Purpose::UseCopy) => {
+            format!("the copy of {volumes} on {} is the current one{pause}", to.name)
+        }
         (Phase::Done, Purpose::RemoveCopy) => format!("removed the old copy of {volumes} on {}", to.name),
         (Phase::Cancelled | Phase::Failed, _) => {
             format!("{transfer} has ended: {}", phase_name(transfer.phase))
         }
         _ => format!("{transfer} goes on; `mesita volume transfers {number}` waits for it"),
     }];
-    if transfer.phase == Phase::Done && from.agent_id != to.agent_id {
+    let first =
+        transfer.volumes.first().filter(|_| transfer.phase == Phase::Done && transfer.replaces_data());
+    if let Some(volume) =
+        first.filter(|volume| volume.stamp.is_some() && (volume.source.is_some() || transfer.is_source_lost))
+    {
+        let name = &volume.name;
+        lines.push(format!(
+            "the replaced data stays as an old copy; `mesita volume copies {name}` lists it, and `mesita volume use {name} COPY` returns to it"
+        ));
+    } else if transfer.phase == Phase::Done && from.agent_id != to.agent_id {
         // The agents of `mesita dev` have one name.
         let node = if from.name == to.name { &from.agent_id } else { &from.name };
         lines.push(format!(

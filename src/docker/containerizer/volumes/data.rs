@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use bollard::models::{Volume, VolumeCreateRequest};
-use bollard::query_parameters::ListContainersOptionsBuilder;
+use bollard::query_parameters::{ListContainersOptionsBuilder, ListVolumesOptionsBuilder};
 use mesita_api::docker::is_name;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::volume_orders::TransferError;
 
 use super::creation::remove_with_stopped_users;
 use crate::containerizer::archives::load_kept_image;
+use crate::containerizer::labels;
 use crate::engine::volumes::VolumeSettings;
 use crate::engine::{Engine, RegistryLogins, explain, find_image, is_absent, pull_for};
 
@@ -65,21 +66,36 @@ impl EngineVolumes {
         directory_of(self.client().await?.create_volume(request).await.map_err(|error| no_answer(&error))?)
     }
 
-    /// Checks that no running container uses a volume. Containers that mesita has not started count, too.
+    /// The directories of all volumes whose files this process sees, or of those with a label (`NAME=VALUE`).
     ///
     /// # Errors
-    /// One does, or the engine does not answer.
-    pub async fn check_unused(&self, name: &str) -> Result<(), TransferError> {
+    /// The engine does not answer.
+    pub async fn directories(&self, label: Option<&str>) -> Result<Vec<PathBuf>, TransferError> {
+        let filters: HashMap<&str, Vec<&str>> =
+            label.map(|label| ("label", vec![label])).into_iter().collect();
+        let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
+        let listed =
+            self.client().await?.list_volumes(Some(options)).await.map_err(|error| no_answer(&error))?;
+        Ok(listed.volumes.into_iter().flatten().filter_map(|volume| directory_of(volume).ok()).collect())
+    }
+
+    /// The names of the running containers with a volume, each with the id of the agent that has started it.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn users(&self, name: &str) -> Result<Vec<(String, Option<String>)>, TransferError> {
         let filters = HashMap::from([("volume", vec![name])]);
         let options = ListContainersOptionsBuilder::new().filters(&filters).build();
         let running =
             self.client().await?.list_containers(Some(options)).await.map_err(|error| no_answer(&error))?;
-        let Some(user) = running.into_iter().next() else { return Ok(()) };
-        let user = user.names.into_iter().flatten().next().or(user.id).unwrap_or_default();
-        Err(TransferError::passing(format!(
-            "the container {} still uses {name}",
-            user.trim_start_matches('/')
-        )))
+        let described = running.into_iter().map(|user| {
+            let name = user.names.into_iter().flatten().next().or(user.id).unwrap_or_default();
+            (
+                name.trim_start_matches('/').to_owned(),
+                user.labels.and_then(|mut all| all.remove(labels::AGENT)),
+            )
+        });
+        Ok(described.collect())
     }
 
     /// Removes a volume, and the stopped containers that ended tasks have left with it.

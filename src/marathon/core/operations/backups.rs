@@ -1,49 +1,57 @@
-//! The records of backups, their schedules and their retention, and the removal of what transfers leave on the nodes.
+//! The records of backups, the removal of their archives, and the removal of what transfers leave on the nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mesita_api::cron::Timetable;
-use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
-use mesita_api::transfers::{
-    Backup, BackupFile, BackupStore, MAX_BACKUPS, Phase, Purpose, ScheduleRequest, Transfer,
-};
-use mesita_api::volume_orders::{OrderState, Step, VolumeOrder};
+use mesita_api::transfers::{Backup, BackupFile, BackupStore, Phase, Purpose, Transfer};
+use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
+use mesita_api::volume_record::FIRST_SCHEDULE;
 use mesita_base::time::{Mono, Now, Timestamp};
+use serde_json::{Value, json};
 
-use super::records::RecordsDraft;
+use super::records::{Cleanup, RecordsDraft};
+use super::schedules::expired;
 use crate::core::{Effect, Services};
 
-/// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
-const MAX_SLEEP: Duration = Duration::from_secs(15);
 /// Time from a failed clean-up until its next attempt.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(20);
 /// A clean-up that has not succeeded for so long is given up.
 const CLEANUP_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The same two for the removal of a backup, for which a user may wait.
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+const REMOVAL_LIFETIME: Duration = Duration::from_secs(30);
 
 /// The attempts of clean-ups, by their names.
 #[derive(Debug, Default)]
 pub(super) struct CleanupProgress(BTreeMap<String, CleanupAttempt>);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum CleanupAttempt {
     Ordered(u64),
-    DueAt(Mono),
+    Failed(TransferError, Mono),
     Done,
 }
 
 impl CleanupProgress {
-    pub(super) fn on_answer(&mut self, round: u64, state: &OrderState, now: Mono) {
-        if let Some(attempt) = self.0.values_mut().find(|attempt| **attempt == CleanupAttempt::Ordered(round))
-        {
-            *attempt = match state {
-                OrderState::Working(_) => CleanupAttempt::DueAt(now),
-                OrderState::Done(_) => CleanupAttempt::Done,
-                OrderState::Failed(_) => CleanupAttempt::DueAt(now.after(CLEANUP_RETRY_DELAY)),
-            };
-        }
+    pub(super) fn on_answer(&mut self, round: u64, state: OrderState, now: Mono) {
+        let ordered = self.0.iter().find(|(_, attempt)| **attempt == CleanupAttempt::Ordered(round));
+        let Some(name) = ordered.map(|(name, _)| name.clone()) else { return };
+        match state {
+            OrderState::Working(_) => self.0.remove(&name),
+            OrderState::Done(_) | OrderState::Surveyed(_) => self.0.insert(name, CleanupAttempt::Done),
+            OrderState::Failed(error) => self.0.insert(name, CleanupAttempt::Failed(error, now)),
+        };
     }
+}
+
+fn deletion(file: &BackupFile) -> VolumeOrder {
+    VolumeOrder { epoch: 0, agent_id: String::new(), volumes: Vec::new(), step: Step::Delete(file.clone()) }
+}
+
+/// The volume whose record has a backup.
+fn owner(backup: &Backup) -> &str {
+    backup.volumes.first().map_or("", String::as_str)
 }
 
 impl Services {
@@ -55,11 +63,11 @@ impl Services {
         all
     }
 
-    /// The backup with a number, or else the last one that has a volume.
+    /// The backup with a number, or else the last one that was made of a volume while it was current.
     pub(super) fn find_backup(&self, volume: &str, number: Option<u64>) -> Result<&Backup, MarathonError> {
         let is_meant = |backup: &&Backup| {
             number.map_or_else(
-                || backup.volumes.iter().any(|name| name == volume),
+                || !backup.is_of_old_copy && backup.volumes.iter().any(|name| name == volume),
                 |number| backup.number == number,
             )
         };
@@ -74,133 +82,105 @@ impl Services {
 
     /// Records the outcome of a backup that has ended, and removes those that its schedule no longer keeps.
     pub(super) fn note_backup(&self, transfer: &Transfer, draft: &mut RecordsDraft, now: Timestamp) {
-        let (Purpose::Backup { file, is_scheduled, .. }, Some(volume)) =
+        let (Purpose::Backup { file, is_scheduled, schedule, .. }, Some(volume)) =
             (&transfer.purpose, transfer.volumes.first())
         else {
             return;
         };
-        let mut record = self.operations.records.volume(&volume.name);
-        if *is_scheduled {
-            record.failure.clone_from(&transfer.problem);
+        let record = draft.volume(&self.operations.records, &volume.name);
+        let number = is_scheduled.then(|| schedule.unwrap_or(FIRST_SCHEDULE));
+        let own = record.schedules.iter().position(|one| Some(one.number) == number);
+        if let Some(at) = own.filter(|_| transfer.phase != Phase::Cancelled) {
+            record.schedules[at].failure.clone_from(&transfer.problem);
         }
-        if transfer.phase == Phase::Done {
-            record.backups.push(Backup {
-                number: transfer.number,
-                time: transfer.released.unwrap_or(transfer.started),
-                volumes: transfer.names(),
-                bytes: transfer.bytes.unwrap_or(0),
-                file: file.clone(),
-                is_scheduled: *is_scheduled,
-            });
-            let keep = record
-                .schedule
+        if transfer.phase != Phase::Done {
+            return;
+        }
+        // A volume may be given up while the archive is written.
+        let is_of_earlier_volume = transfer.volumes.iter().any(|volume| {
+            let current = self.current_copy(&volume.name).and_then(|current| current.stamp);
+            volume
+                .source
                 .as_ref()
-                .filter(|_| *is_scheduled)
-                .map_or(usize::MAX, |schedule| schedule.keep);
-            let scheduled = record.backups.iter().rev().filter(|backup| backup.is_scheduled);
-            let expired: Vec<Backup> =
-                scheduled.skip(keep).filter(|backup| !self.is_restored(backup)).cloned().collect();
-            expired.iter().for_each(|backup| self.delete_file(&backup.file, draft, now));
-            record.backups.retain(|backup| !expired.contains(backup));
+                .is_some_and(|source| current.is_none_or(|own| own.identity != source.identity))
+        });
+        record.backups.push(Backup {
+            number: transfer.number,
+            time: transfer.released.unwrap_or(transfer.started),
+            volumes: transfer.names(),
+            bytes: transfer.bytes.unwrap_or(0),
+            file: file.clone(),
+            is_scheduled: *is_scheduled,
+            schedule: *schedule,
+            is_of_earlier_volume,
+            is_of_old_copy: volume.is_old_copy,
+            removal_failure: None,
+        });
+        let unneeded = own.map(|at| expired(record, &record.schedules[at])).unwrap_or_default();
+        let unneeded: Vec<Backup> =
+            unneeded.into_iter().filter(|backup| !self.is_restored(backup)).cloned().collect();
+        unneeded.into_iter().for_each(|backup| self.delete_backup(backup, draft, now));
+    }
+
+    /// Keeps all schedules from removing the backups that a volume has now, because its data is given up.
+    pub(super) fn retain_backups(&self, volume: &str, draft: &mut RecordsDraft) {
+        let is_due = |backup: &Backup| {
+            !backup.is_of_earlier_volume && backup.volumes.iter().any(|name| name == volume)
+        };
+        let records = &self.operations.records;
+        for (name, _) in records.volumes.iter().filter(|(_, record)| record.backups.iter().any(is_due)) {
+            let backups = draft.volume(records, name).backups.iter_mut();
+            backups.filter(|backup| is_due(backup)).for_each(|backup| backup.is_of_earlier_volume = true);
         }
-        draft.put_volume(&volume.name, &record);
     }
 
     fn is_restored(&self, backup: &Backup) -> bool {
         let mut open = self.operations.records.open_transfers();
-        open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file } if file.name == backup.file.name))
+        open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } if file.name == backup.file.name))
     }
 
     pub(super) fn delete_file(&self, file: &BackupFile, draft: &mut RecordsDraft, now: Timestamp) {
-        let order = VolumeOrder {
-            epoch: 0,
-            agent_id: String::new(),
-            volumes: Vec::new(),
-            step: Step::Delete(file.clone()),
-        };
-        draft.add_cleanup(order, now);
+        draft.add_cleanup(deletion(file), None, now);
     }
 
-    pub(super) fn remove_backup(&self, number: u64, now: Timestamp) -> Result<RecordsDraft, MarathonError> {
+    fn delete_backup(&self, backup: Backup, draft: &mut RecordsDraft, now: Timestamp) {
+        draft
+            .volume(&self.operations.records, owner(&backup))
+            .backups
+            .retain(|other| other.number != backup.number);
+        draft.add_cleanup(deletion(&backup.file), Some(backup), now);
+    }
+
+    /// Begins the removal of a backup. The answer has a `warning` if no node can reach its archive.
+    pub(super) fn remove_backup(
+        &self,
+        number: u64,
+        now: Timestamp,
+    ) -> Result<(Value, RecordsDraft), MarathonError> {
         let (backup, mut draft) = (self.find_backup("", Some(number))?, RecordsDraft::new(&self.state));
         if self.is_restored(backup) {
             return Err(MarathonError::Exists(format!(
                 "a restore reads the backup {number}; wait for its end"
             )));
         }
-        let name = backup.volumes.first().map_or("", String::as_str);
-        let mut record = self.operations.records.volume(name);
-        record.backups.retain(|other| other.number != number);
-        draft.put_volume(name, &record);
-        self.delete_file(&backup.file, &mut draft, now);
-        Ok(draft)
-    }
-
-    pub(super) fn set_schedule(
-        &self,
-        volume: &str,
-        schedule: Option<&ScheduleRequest>,
-        now: Timestamp,
-    ) -> Result<RecordsDraft, MarathonError> {
-        let (mut record, mut draft) =
-            (self.operations.records.volume(volume), RecordsDraft::new(&self.state));
-        record.schedule = match schedule {
-            None if record.schedule.is_none() => {
-                return Err(MarathonError::NotFound(format!(
-                    "{volume} has no schedule; `mesita volume backups` lists them"
-                )));
-            }
-            None => None,
-            Some(schedule) => {
-                let problem = self
-                    .group_problem(&self.volume_group(volume)?)
-                    .or_else(|| Timetable::new(&schedule.cron, &schedule.time_zone).err());
-                let is_kept = (1..=MAX_BACKUPS).contains(&schedule.keep);
-                if let Some(problem) = problem.or_else(|| {
-                    (!is_kept).then(|| format!("a schedule keeps from 1 to {MAX_BACKUPS} backups"))
-                }) {
-                    return Err(MarathonError::BadRequest(problem));
-                }
-                Some(ScheduleRequest { store: self.checked_store(&schedule.store)?, ..schedule.clone() })
+        self.delete_backup(backup.clone(), &mut draft, now);
+        let answer = match self.cleaning_agent(&deletion(&backup.file)) {
+            Some(_) => json!({}),
+            None => {
+                json!({ "warning": format!("no node of the cluster reaches {} any more, so that archive stays", backup.file) })
             }
         };
-        (record.done_until, record.failure) = (Time(now), None);
-        draft.put_volume(volume, &record);
-        Ok(draft)
+        Ok((answer, draft))
     }
 
-    /// When the next backup of a volume is due.
-    pub(super) fn next_backup(&self, volume: &str) -> Option<Timestamp> {
-        let record = self.operations.records.volumes.get(volume)?;
-        let schedule = record.schedule.as_ref()?;
-        Timetable::new(&schedule.cron, &schedule.time_zone).ok()?.next_after(record.done_until.0)
-    }
-
-    /// Begins the first backup that is due. All times that have passed meanwhile lead to this one.
-    pub(super) fn advance_schedules(&mut self, now: Now, _effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        let names = self.operations.records.volumes.keys();
-        let times: Vec<(String, Timestamp)> =
-            names.filter_map(|name| Some((name.clone(), self.next_backup(name)?))).collect();
-        for (name, due) in times {
-            if due > now.wall {
-                self.operations.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
-                continue;
-            }
-            let mut record = self.operations.records.volume(&name);
-            let mut draft = match self.plan_backup(&name, None, None, true, now.wall) {
-                Ok(transfer) => self.begin_transfer(&transfer),
-                // The end of the other transfer wakes the schedule.
-                Err(MarathonError::Exists(_)) => continue,
-                Err(refusal) => {
-                    record.failure = Some(refusal.to_string());
-                    RecordsDraft::new(&self.state)
-                }
-            };
-            record.done_until = Time(now.wall);
-            draft.put_volume(&name, &record);
-            return Some(draft);
-        }
-        None
+    /// The numbers of the backups whose archives are being removed.
+    pub(super) fn open_removals(&self) -> Vec<u64> {
+        self.operations
+            .records
+            .cleanups
+            .values()
+            .filter_map(|cleanup| Some(cleanup.backup.as_ref()?.number))
+            .collect()
     }
 
     pub(super) fn advance_cleanups(&mut self, now: Now, effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
@@ -208,14 +188,26 @@ impl Services {
         self.operations.cleanups.0.retain(|name, _| cleanups.contains_key(name));
         let mut draft = RecordsDraft::new(&self.state);
         for (name, cleanup) in cleanups {
-            let agent_id = self.cleaning_agent(&cleanup.order);
-            let attempt =
-                self.operations.cleanups.0.get(&name).copied().unwrap_or(CleanupAttempt::DueAt(now.mono));
-            match (attempt, agent_id) {
-                (CleanupAttempt::Done, _) | (_, None) => draft.remove_cleanup(&name),
-                _ if now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME => draft.remove_cleanup(&name),
-                (CleanupAttempt::DueAt(at), _) if at > now.mono => self.operations.wake_at(at),
-                (CleanupAttempt::DueAt(_), Some(agent_id)) if self.is_reachable(&agent_id) => {
+            let (attempt, agent_id) =
+                (self.operations.cleanups.0.get(&name).cloned(), self.cleaning_agent(&cleanup.order));
+            let is_over = attempt == Some(CleanupAttempt::Done)
+                || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
+            let Some(agent_id) = agent_id.filter(|_| !is_over) else {
+                draft.remove_cleanup(&name);
+                continue;
+            };
+            if let Some(backup) = self.unremoved(&cleanup, attempt.as_ref(), &agent_id, now.wall) {
+                draft.remove_cleanup(&name);
+                let backups = &mut draft.volume(&self.operations.records, owner(&backup)).backups;
+                backups.insert(backups.partition_point(|other| other.number < backup.number), backup);
+                continue;
+            }
+            let delay = if cleanup.backup.is_some() { REMOVAL_RETRY_DELAY } else { CLEANUP_RETRY_DELAY };
+            match attempt {
+                Some(CleanupAttempt::Failed(_, at)) if at.after(delay) > now.mono => {
+                    self.operations.wake_at(at.after(delay))
+                }
+                Some(CleanupAttempt::Failed(..)) | None if self.is_reachable(&agent_id) => {
                     let round = self.operations.next_round();
                     self.operations.cleanups.0.insert(name, CleanupAttempt::Ordered(round));
                     effects.push(Effect::OrderVolumes {
@@ -226,7 +218,29 @@ impl Services {
                 _ => {}
             }
         }
-        (!draft.update.records.is_empty()).then_some(draft)
+        draft.has_changes().then_some(draft)
+    }
+
+    /// The backup of a clean-up with the reason, if its archive stays.
+    fn unremoved(
+        &self,
+        cleanup: &Cleanup,
+        attempt: Option<&CleanupAttempt>,
+        agent_id: &str,
+        now: Timestamp,
+    ) -> Option<Backup> {
+        let failure = match attempt {
+            Some(CleanupAttempt::Failed(error, _))
+                if error.is_lasting || now.since(cleanup.since.0) >= REMOVAL_LIFETIME =>
+            {
+                error.reason.clone()
+            }
+            Some(CleanupAttempt::Failed(..)) | None if !self.is_reachable(agent_id) => {
+                format!("{} is down", self.nodes.name_of(agent_id, agent_id))
+            }
+            _ => return None,
+        };
+        Some(Backup { removal_failure: Some(failure), ..cleanup.backup.clone()? })
     }
 
     /// The agent that can carry out a clean-up. `None` if it has left the cluster.

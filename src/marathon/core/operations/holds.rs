@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::task_labels::ONE_OFF;
-use mesita_api::transfers::{Machine, Phase, Transfer};
+use mesita_api::transfers::{Phase, Transfer};
 use mesita_definitions::{AppSpec, Instance, Reservation};
 
 use super::volume_groups::{has_volume, uses_any};
@@ -62,8 +62,8 @@ impl Services {
 
     /// Why no instance may start with a volume now.
     pub(in crate::core) fn volume_hold(&self, volume: &str) -> Option<String> {
-        let transfer = self.holding_transfers().find(|transfer| transfer.has_volume(volume))?;
-        Some(format!("it waits for {transfer}"))
+        let transfer = self.holding_transfers().find(|transfer| transfer.has_volume(volume));
+        transfer.map(|transfer| format!("it waits for {transfer}")).or_else(|| self.copy_hold(volume))
     }
 
     /// The instances of an app that must end for a transfer. Those on a lost machine would only be forgotten, not ended.
@@ -95,23 +95,6 @@ impl Services {
             _ => None,
         };
         open.filter_map(reason).collect()
-    }
-
-    /// The machines that have old copies of a volume.
-    #[must_use]
-    pub fn old_copies(&self, volume: &str) -> Vec<Machine> {
-        let home = self.state.volumes().get(volume).map(|location| &location.host);
-        let recorded =
-            self.operations.records.volumes.get(volume).into_iter().flat_map(|record| &record.copies);
-        let is_filled = |machine: &Machine| {
-            self.transfer_of(volume)
-                .is_some_and(|transfer| transfer.to == *machine && transfer.from != *machine)
-        };
-        let of_engine =
-            recorded.filter(|machine| Some(&machine.host) != home && !is_filled(machine)).cloned();
-        let persistent =
-            self.left_reservations(volume).map(|one| self.machine_at(&one.agent_id, &one.host, false));
-        of_engine.chain(persistent).collect()
     }
 
     /// The reservation with the data of a persistent volume that its instance uses.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesita_api::agent_names::machine_name;
+use mesita_api::agent_names::{machine_name, node_name};
 use mesita_api::marathon::MarathonError;
 use mesita_api::resources::Resources;
 use mesita_api::transfers::Machine;
@@ -58,6 +58,11 @@ impl KnownAgent {
             host: self.info.hostname.clone(),
             name: machine_name(&self.info).to_owned(),
         }
+    }
+
+    /// Whether it belongs to a `mesita node`.
+    pub(in crate::core) fn has_node_name(&self) -> bool {
+        node_name(&self.info.attributes).is_some()
     }
 
     pub(super) fn id(&self) -> &str {

@@ -120,7 +120,7 @@ impl Services {
                 others.iter().any(|one| !has_data_on_machine(&self.state, one)).then(|| app.id().to_owned()),
             );
         }
-        for group in self.volume_groups() {
+        for group in self.volume_groups(true) {
             if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
                 && !group.volumes.iter().any(|volume| self.is_outdated(volume))
             {
@@ -198,6 +198,7 @@ impl Services {
     ) -> MigrationStep {
         let problem = self
             .group_problem(&group)
+            .or_else(|| group.volumes.iter().find_map(|volume| self.copy_hold(&volume.name)))
             .or_else(|| self.readable_machine(&group).err().map(|error| error.to_string()))
             .or_else(|| self.host_path_problem(&group.services).filter(|_| !route.leaves_host_paths));
         let target = problem.map_or_else(|| self.place_group_among(&group, to, loads), Err);

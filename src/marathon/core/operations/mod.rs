@@ -8,12 +8,20 @@
 //! 4. One update (`transfer_updates`) records the new place and ends that hold. So the services have exactly one copy, also
 //!    if the leader changes.
 //!
+//! `copies` records which copy of a volume is the current one, and `surveys` compares that with what the nodes have.
+//!
 //! The core waits for each of its updates before it decides on the next one.
 
 mod autoscaling;
 #[cfg(test)]
 mod autoscaling_tests;
 mod backups;
+#[cfg(test)]
+mod backups_tests;
+mod copies;
+#[cfg(test)]
+mod copies_tests;
+mod copy_plan;
 mod holds;
 mod machines;
 mod migration;
@@ -21,6 +29,8 @@ mod migration_plan;
 mod rebalancing;
 mod records;
 mod requests;
+mod schedules;
+mod surveys;
 #[cfg(test)]
 mod tests;
 mod transfer_orders;
@@ -31,16 +41,20 @@ mod volume_groups;
 
 use std::collections::BTreeMap;
 
+use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::time::{Mono, Now};
 use mesita_definitions::{Command, State};
 
 use self::autoscaling::Autoscaler;
 pub(super) use self::autoscaling::Scale;
 use self::backups::CleanupProgress;
+use self::copies::CopyProgress;
+pub use self::copies::after_snapshot_restore;
 use self::holds::Eviction;
 use self::migration::MigrationProgress;
 use self::rebalancing::Rebalancer;
 use self::records::{Records, RecordsDraft};
+use self::surveys::Surveys;
 use self::transfers::TransferWork;
 use super::{Effect, Services};
 
@@ -54,6 +68,8 @@ pub(super) struct OperationProgress {
     /// By the numbers of the open transfers.
     transfers: BTreeMap<u64, TransferWork>,
     cleanups: CleanupProgress,
+    copies: CopyProgress,
+    surveys: Surveys,
     migration: MigrationProgress,
     rebalancer: Rebalancer,
     autoscaler: Autoscaler,
@@ -89,6 +105,16 @@ impl OperationProgress {
         self.rebalancer.is_wanted |= has_room;
     }
 
+    /// Notes that the agent of a node has joined or returned.
+    pub(super) fn note_node(&mut self, agent_id: &str) {
+        self.surveys.request(agent_id);
+    }
+
+    /// The records of all volumes that have one.
+    pub(super) fn volume_records(&self) -> &BTreeMap<String, VolumeRecord> {
+        &self.records.volumes
+    }
+
     /// Asks for the next look at this time at the latest.
     fn wake_at(&mut self, time: Mono) {
         self.next_check = Some(self.next_check.map_or(time, |earlier| earlier.min(time)));
@@ -110,7 +136,14 @@ impl Services {
         let mut has_new_scale = false;
         for (key, _, value) in old.operations().records().changes(new.operations().records()) {
             has_new_scale |= Records::is_scale(key);
+            let before = key.strip_prefix(KEY_PREFIX).map(|name| (name, self.launch_conditions(name)));
             self.operations.records.take_over(key, value.map(|text| text.as_str()));
+            self.operations.records.volumes_of(key).iter().for_each(|name| self.note_volume(name));
+            if let Some((name, _)) = before.filter(|(name, before)| *before != self.launch_conditions(name)) {
+                let users = self.references.volume_users(name).cloned().chain(self.demand.apps());
+                users.collect::<Vec<_>>().iter().for_each(|id| self.mark_dirty(id));
+                self.demand.on_relaxed_requirements();
+            }
         }
         let now_held = self.held_services();
         held.symmetric_difference(&now_held).for_each(|id| self.mark_dirty(id));
@@ -136,13 +169,16 @@ impl Services {
             return;
         }
         (self.operations.is_due, self.operations.next_check) = (false, None);
-        let parts: [Part; 6] = [
+        let parts: [Part; 9] = [
+            Self::advance_copies,
+            Self::apply_surveys,
             Self::advance_transfers,
             Self::advance_migration,
             Self::advance_autoscaling,
             Self::advance_rebalancing,
             Self::advance_schedules,
             Self::advance_cleanups,
+            Self::order_surveys,
         ];
         if let Some(draft) = parts.into_iter().find_map(|advance| advance(self, now, effects)) {
             self.operations.proposal = self.propose(Command::Operations(Box::new(draft.finish())), effects);

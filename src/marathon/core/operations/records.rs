@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use mesita_api::jobs::Time;
 use mesita_api::migration::{Migration, Rebalancing};
-use mesita_api::transfers::{Transfer, VolumeRecord};
+use mesita_api::transfers::{Backup, Transfer};
 use mesita_api::volume_orders::VolumeOrder;
+use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{OperationRecord, OperationsUpdate, State};
 use serde::de::DeserializeOwned;
@@ -15,7 +16,6 @@ use super::Scale;
 
 /// The kinds of records. A key is one of these, a slash, and a name.
 const TRANSFER: &str = "transfer";
-const VOLUME: &str = "volume";
 const CLEANUP: &str = "cleanup";
 const SCALE: &str = "scale";
 const MIGRATION: &str = "migration";
@@ -26,6 +26,9 @@ const REBALANCING: &str = "rebalancing";
 pub(super) struct Cleanup {
     pub(super) order: VolumeOrder,
     pub(super) since: Time,
+    /// The backup whose archive it removes. That is listed again if the removal fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) backup: Option<Backup>,
 }
 
 #[derive(Debug, Default)]
@@ -51,9 +54,12 @@ impl Records {
                 None => all.remove(&key),
             };
         }
+        if let Some(name) = key.strip_prefix(KEY_PREFIX) {
+            self.volumes.remove(name);
+            self.volumes.extend(text.and_then(VolumeRecord::parse).map(|record| (name.to_owned(), record)));
+        }
         match key.split_once('/') {
             Some((TRANSFER, number)) => set(&mut self.transfers, number.parse().unwrap_or(0), text),
-            Some((VOLUME, name)) => set(&mut self.volumes, name.to_owned(), text),
             Some((CLEANUP, name)) => set(&mut self.cleanups, name.to_owned(), text),
             Some((SCALE, id)) => set(&mut self.scales, id.to_owned(), text),
             Some((MIGRATION, _)) => self.migration = parse(text),
@@ -67,11 +73,21 @@ impl Records {
         key.split_once('/').is_some_and(|(kind, _)| kind == SCALE)
     }
 
+    /// The volumes that the record with this key concerns.
+    pub(super) fn volumes_of(&self, key: &str) -> Vec<String> {
+        let number = key
+            .split_once('/')
+            .filter(|(kind, _)| *kind == TRANSFER)
+            .and_then(|(_, number)| number.parse().ok());
+        let of_transfer = number.and_then(|number| self.transfers.get(&number)).map(Transfer::names);
+        of_transfer.unwrap_or_else(|| Vec::from_iter(key.strip_prefix(KEY_PREFIX).map(str::to_owned)))
+    }
+
     pub(super) fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
         self.transfers.values().filter(|transfer| transfer.phase.is_open())
     }
 
-    /// A copy of the record of a volume, for a change.
+    /// The record of a volume, which may be empty.
     pub(super) fn volume(&self, name: &str) -> VolumeRecord {
         self.volumes.get(name).cloned().unwrap_or_default()
     }
@@ -92,16 +108,38 @@ impl Records {
 #[derive(Debug)]
 pub(super) struct RecordsDraft {
     pub(super) update: OperationsUpdate,
+    /// The records of volumes as they were, and as they become.
+    volumes: BTreeMap<String, (VolumeRecord, VolumeRecord)>,
 }
 
 impl RecordsDraft {
     pub(super) fn new(state: &State) -> Self {
         let (revision, standby_agent_ids) =
             (state.operations().revision(), state.operations().standby_agent_ids().to_vec());
-        Self { update: OperationsUpdate { revision, standby_agent_ids, ..OperationsUpdate::default() } }
+        let update = OperationsUpdate { revision, standby_agent_ids, ..OperationsUpdate::default() };
+        Self { update, volumes: BTreeMap::new() }
     }
 
-    pub(super) fn finish(self) -> OperationsUpdate {
+    pub(super) fn has_changes(&self) -> bool {
+        !self.update.records.is_empty()
+            || !self.update.volumes.is_empty()
+            || self.changed_volumes().next().is_some()
+    }
+
+    fn changed_volumes(&self) -> impl Iterator<Item = (&String, &VolumeRecord)> {
+        let changed =
+            self.volumes.iter().filter(|(_, (old, new))| old != new && !(old.is_empty() && new.is_empty()));
+        changed.map(|(name, (_, new))| (name, new))
+    }
+
+    /// The update. It removes the record of a volume that has nothing left.
+    pub(super) fn finish(mut self) -> OperationsUpdate {
+        let stored = self.changed_volumes().map(|(name, record)| OperationRecord {
+            key: format!("{KEY_PREFIX}{name}"),
+            value: (!record.is_empty()).then(|| record.to_stored().to_string()),
+        });
+        let stored: Vec<OperationRecord> = stored.collect();
+        self.update.records.extend(stored);
         self.update
     }
 
@@ -118,15 +156,18 @@ impl RecordsDraft {
         self.set(TRANSFER, &number.to_string(), None::<&Transfer>);
     }
 
-    /// Removes a record that has nothing left.
-    pub(super) fn put_volume(&mut self, name: &str, record: &VolumeRecord) {
-        let is_needed = !record.copies.is_empty() || !record.backups.is_empty() || record.schedule.is_some();
-        self.set(VOLUME, name, is_needed.then_some(record));
+    /// The record of a volume with the changes of this draft, for further ones.
+    pub(super) fn volume(&mut self, records: &Records, name: &str) -> &mut VolumeRecord {
+        &mut self
+            .volumes
+            .entry(name.to_owned())
+            .or_insert_with(|| (records.volume(name), records.volume(name)))
+            .1
     }
 
-    pub(super) fn add_cleanup(&mut self, order: VolumeOrder, now: Timestamp) {
+    pub(super) fn add_cleanup(&mut self, order: VolumeOrder, backup: Option<Backup>, now: Timestamp) {
         let name = format!("{}.{}", self.update.revision, self.update.records.len());
-        self.set(CLEANUP, &name, Some(&Cleanup { order, since: Time(now) }));
+        self.set(CLEANUP, &name, Some(&Cleanup { order, since: Time(now), backup }));
     }
 
     pub(super) fn remove_cleanup(&mut self, name: &str) {

@@ -1,6 +1,5 @@
 //! Answers the requests about operations.
 
-use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{OperationRequest, Purpose, Transfer, TransferRequest};
 use mesita_base::time::Now;
@@ -43,14 +42,19 @@ impl Services {
             OperationRequest::Cancel(number) => {
                 (json!({}), Some(self.cancel_transfer(self.transfer(*number)?, now.wall)?))
             }
-            OperationRequest::Backups => {
-                (json!({ "backups": self.backups(), "schedules": self.shown_schedules() }), None)
-            }
+            OperationRequest::Backups => (
+                json!({ "backups": self.backups(), "schedules": self.shown_schedules(), "removals": self.open_removals() }),
+                None,
+            ),
+            OperationRequest::Copies => (json!({ "volumes": self.all_copies() }), None),
             OperationRequest::RemoveBackup(number) => {
-                (json!({}), Some(self.remove_backup(*number, now.wall)?))
+                self.remove_backup(*number, now.wall).map(|(document, draft)| (document, Some(draft)))?
             }
             OperationRequest::Schedule(volume, schedule) => {
-                (json!({}), Some(self.set_schedule(volume, schedule.as_deref(), now.wall)?))
+                (json!({}), Some(self.set_schedule(volume, schedule, now.wall)?))
+            }
+            OperationRequest::RemoveSchedule(volume, number) => {
+                (json!({}), Some(self.remove_schedule(volume, *number)?))
             }
             OperationRequest::Migration => {
                 let migration = records
@@ -88,15 +92,5 @@ impl Services {
             ))
         };
         self.operations.records.transfers.get(&number).ok_or_else(missing)
-    }
-
-    fn shown_schedules(&self) -> Vec<Value> {
-        let shown = |(name, record): (&String, &mesita_api::transfers::VolumeRecord)| {
-            let next = self.next_backup(name).map(Time);
-            Some(
-                json!({ "volume": name, "schedule": record.schedule.as_ref()?, "next": next, "failure": record.failure }),
-            )
-        };
-        self.operations.records.volumes.iter().filter_map(shown).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! Transfers, backups, migrations and rebalancing on three nodes: `a` and `b` in the zone `x`, and `c` in the zone `y`.
+//! Transfers, backups, migrations and rebalancing on three nodes: `a` and `b` in the zone `x`, and `c` in the zone `y`. The
+//! masters give no stamps here, as during an upgrade; `copies_tests` has those.
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::migration::{MachineSet, MigrationRequest, RebalanceRequest, Route};
@@ -12,7 +13,8 @@ use crate::core::departures_tests::{Nodes, database};
 use crate::core::script_tests::{app, seconds};
 use crate::core::{AgentAvailability, Effect, Input};
 
-const DONE: OrderState = OrderState::Done(DataSize { bytes: 7, active_bytes: 0, files: 1 });
+pub(super) const DONE: OrderState =
+    OrderState::Done(DataSize { bytes: 7, active_bytes: 0, files: 1, is_of_other_volume: false });
 
 pub(super) fn cluster(apps: &[Value]) -> Nodes {
     let mut nodes = Nodes::running(apps);
@@ -28,11 +30,11 @@ fn with_database() -> Nodes {
     nodes
 }
 
-fn move_to(node: &str) -> TransferRequest {
+pub(super) fn move_to(node: &str) -> TransferRequest {
     TransferRequest::Move { volume: "data".to_owned(), to: node.to_owned(), leaves_host_paths: false }
 }
 
-fn store() -> BackupStore {
+pub(super) fn store() -> BackupStore {
     BackupStore::Node { node: "node-c".to_owned(), agent_id: String::new(), directory: None }
 }
 
@@ -42,18 +44,18 @@ fn east_to_west() -> Route {
 }
 
 impl Nodes {
-    fn ask(&mut self, request: &OperationRequest) -> Result<Value, MarathonError> {
+    pub(super) fn ask(&mut self, request: &OperationRequest) -> Result<Value, MarathonError> {
         let (document, update) = self.script.core.answer_operation(request, self.script.now)?;
         update.into_iter().for_each(|update| self.script.apply(Command::Operations(Box::new(update))));
         self.script.commit();
         Ok(document)
     }
 
-    fn begin(&mut self, request: TransferRequest) -> Result<Value, MarathonError> {
+    pub(super) fn begin(&mut self, request: TransferRequest) -> Result<Value, MarathonError> {
         self.ask(&OperationRequest::Begin { request: Box::new(request), is_dry_run: false })
     }
 
-    fn transfer(&mut self, number: u64) -> Value {
+    pub(super) fn transfer(&mut self, number: u64) -> Value {
         self.ask(&OperationRequest::Transfer(number)).expect("a transfer")
     }
 
@@ -116,7 +118,8 @@ fn a_service_stops_only_for_the_last_copy_and_starts_on_the_target() {
     assert_eq!(nodes.transfer(1)["phase"], "starting");
     nodes.start_all();
     assert_eq!((nodes.hosts("/db"), &nodes.transfer(1)["phase"]), ("b".to_owned(), &json!("done")));
-    let copies: Vec<String> = nodes.script.core.old_copies("data").into_iter().map(|one| one.name).collect();
+    let copies: Vec<String> =
+        nodes.script.core.old_copies("data").into_iter().map(|one| one.machine.name).collect();
     assert_eq!(copies, ["node-a"]);
 }
 
@@ -183,12 +186,12 @@ fn a_move_that_cannot_succeed_is_refused_before_anything_stops() {
 fn a_schedule_keeps_its_last_backups_and_those_of_users() {
     let mut nodes = with_database();
     nodes
-        .begin(TransferRequest::Backup { volume: "data".to_owned(), store: None, hooks: None })
+        .begin(TransferRequest::Backup { volume: "data".to_owned(), store: None, hooks: None, copy: None })
         .expect("begun");
     nodes.obey(5);
     let (cron, time_zone) = ("* * * * *".to_owned(), "UTC".to_owned());
     let schedule = ScheduleRequest { cron, time_zone, keep: 2, store: store(), hooks: None };
-    nodes.ask(&OperationRequest::Schedule("data".to_owned(), Some(Box::new(schedule)))).expect("set");
+    nodes.ask(&OperationRequest::Schedule("data".to_owned(), Box::new(schedule))).expect("set");
     let mut orders = Vec::new();
     while nodes.ask(&OperationRequest::Transfer(5)).is_err() && orders.len() < 100 {
         orders.extend(nodes.obey(61));
@@ -203,11 +206,19 @@ fn a_schedule_keeps_its_last_backups_and_those_of_users() {
 #[test]
 fn a_service_of_a_lost_machine_starts_from_its_last_backup() {
     let mut nodes = with_database();
-    let backup = TransferRequest::Backup { volume: "data".to_owned(), store: Some(store()), hooks: None };
+    let backup =
+        TransferRequest::Backup { volume: "data".to_owned(), store: Some(store()), hooks: None, copy: None };
     nodes.begin(backup).expect("begun");
     nodes.obey(8);
     let lost = nodes.script.tasks_of("/db");
-    let restore = TransferRequest::Restore { volume: "data".to_owned(), backup: None, file: None, to: None };
+    let restore = TransferRequest::Restore {
+        volume: "data".to_owned(),
+        backup: None,
+        file: None,
+        to: None,
+        only: false,
+        refuses_other_volume: false,
+    };
     nodes.begin(restore.clone()).expect("begun before the loss is known");
     nodes.change("a", |agent| agent.is_reachable = false);
     nodes.report(&lost, TaskUnreachable);

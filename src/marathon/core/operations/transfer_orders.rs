@@ -1,7 +1,7 @@
 //! The orders that nodes get in each phase of a transfer.
 
 use mesita_api::docker::Parameter;
-use mesita_api::transfers::{Machine, Phase, Purpose, Transfer};
+use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, Volume};
 use mesita_api::volume_orders::{Step, VolumeOrder};
 use mesita_definitions::AppSpec;
 
@@ -12,13 +12,13 @@ impl Services {
     /// The orders of the present phase.
     pub(super) fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
         let Transfer { from, to, .. } = transfer;
-        let is_final = transfer.phase == Phase::Finishing;
+        let (is_final, volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
         let may_replace = |name: &str| {
             self.operations
                 .records
                 .volumes
                 .get(name)
-                .is_some_and(|record| record.copies.iter().any(|one| one.host == to.host))
+                .is_some_and(|record| record.copies.iter().any(|one| one.machine.host == to.host))
         };
         let is_home =
             |name: &str| self.state.volumes().get(name).is_some_and(|location| location.host == to.host);
@@ -40,29 +40,55 @@ impl Services {
                 vec![(from, Step::Store(file.clone()))]
             }
             (Purpose::Backup { hooks, .. }, _) => {
-                let task = self.hook_task(transfer).unwrap_or_default();
+                let (task, has_hooks) = (self.hook_task(transfer).unwrap_or_default(), hooks.is_some());
                 let hooks = hooks.clone().filter(|_| is_final && transfer.stopped.is_none());
                 let hooks = hooks
                     .map(|hooks| (hooks, self.state.framework_id().unwrap_or_default().to_owned(), task));
-                vec![(from, Step::Snapshot { is_final, hooks })]
+                let snapshot = (from, Step::Snapshot { is_final, hooks });
+                // Only a node that stamps its copies knows that step.
+                let stamps = volumes.iter().all(|volume| volume.source.is_some());
+                match !is_final && !has_hooks && stamps && volumes.iter().any(|volume| volume.role.is_none())
+                {
+                    true => vec![(from, Step::CheckUsers), snapshot],
+                    false => vec![snapshot],
+                }
             }
-            (Purpose::Restore { file }, false) if is_in_place(transfer) => {
-                vec![(to, Step::Fetch { file: file.clone(), replaces })]
-            }
-            (Purpose::Restore { file }, false) => {
-                vec![(to, images), (to, Step::Fetch { file: file.clone(), replaces })]
+            (Purpose::Restore { file, refuses_other_volume }, false) => {
+                let fetch =
+                    Step::Fetch { file: file.clone(), replaces, refuses_other_volume: *refuses_other_volume };
+                (!is_in_place(transfer)).then_some((to, images)).into_iter().chain([(to, fetch)]).collect()
             }
             (Purpose::Restore { .. }, true) => vec![(to, Step::Install)],
+            (Purpose::UseCopy, false) => (!is_in_place(transfer))
+                .then_some((to, images))
+                .into_iter()
+                .chain([(to, Step::CheckUsers)])
+                .collect(),
+            (Purpose::UseCopy, true) => vec![(to, Step::Activate)],
             // The agent of a persistent volume removes it with its reservation, and a node that has left keeps what it has.
             (Purpose::RemoveCopy, _)
-                if transfer.volumes.iter().any(|volume| volume.role.is_some())
+                if transfer.volumes.iter().any(|volume| volume.role.is_some() && volume.source.is_none())
                     || self.nodes.get(&to.agent_id).is_none() =>
             {
                 Vec::new()
             }
             (Purpose::RemoveCopy, _) => vec![(to, Step::RemoveCopy)],
         };
-        steps.into_iter().map(|(machine, step)| order(transfer, machine, step)).collect()
+        let with_sources =
+            |(machine, step)| VolumeOrder { volumes: volumes.clone(), ..order(transfer, machine, step) };
+        steps.into_iter().map(with_sources).collect()
+    }
+
+    /// The volumes of a transfer. Unless it names their sources, these are their current copies.
+    pub(super) fn with_sources(&self, transfer: &Transfer) -> Vec<Volume> {
+        let with_source = |volume: &Volume| match volume.is_old_copy || volume.source.is_some() {
+            true => volume.clone(),
+            false => Volume {
+                source: self.current_copy(&volume.name).and_then(|current| current.stamp),
+                ..volume.clone()
+            },
+        };
+        transfer.volumes.iter().map(with_source).collect()
     }
 
     /// The task in which the hooks of a backup run.

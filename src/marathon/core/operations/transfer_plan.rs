@@ -1,12 +1,13 @@
 //! Checks the request for a transfer, and makes its record. Whatever can be known is refused here, before a service stops.
 
+use mesita_api::copies::CopyState;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{
-    BackupFile, BackupStore, Hooks, MAX_BACKUPS, Machine, Phase, Purpose, Transfer, TransferRequest,
-    is_file_name,
+    BackupFile, BackupStore, Hooks, MAX_BACKUPS, Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer,
+    TransferRequest, is_file_name, other_volume_problem,
 };
-use mesita_base::time::Timestamp;
+use mesita_base::time::{Timestamp, rough_duration};
 
 use super::records::RecordsDraft;
 use super::volume_groups::VolumeGroup;
@@ -19,7 +20,7 @@ const MAX_ENDED_TRANSFERS: usize = 50;
 /// Most characters of a volume's name in that of its backup.
 const MAX_NAME_CHARACTERS: usize = 120;
 
-fn refused<T>(problem: String) -> Result<T, MarathonError> {
+pub(super) fn refused<T>(problem: String) -> Result<T, MarathonError> {
     Err(MarathonError::BadRequest(problem))
 }
 
@@ -32,8 +33,10 @@ impl Services {
     ) -> Result<Transfer, MarathonError> {
         match request {
             TransferRequest::Move { volume, to, leaves_host_paths } => {
-                let group = self.free_group(volume)?;
-                if let Some(problem) = self.host_path_problem(&group.services).filter(|_| !leaves_host_paths)
+                let group = self.free_group(volume, true)?;
+                let problem = self.host_path_problem(&group.services).filter(|_| !leaves_host_paths);
+                if let Some(problem) =
+                    problem.or_else(|| group.volumes.iter().find_map(|one| self.undecided(&one.name)))
                 {
                     return refused(problem);
                 }
@@ -46,11 +49,31 @@ impl Services {
                 self.check_target(&group, to)?;
                 Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))
             }
-            TransferRequest::Backup { volume, store, hooks } => {
-                self.plan_backup(volume, store.as_ref(), hooks.as_ref(), false, now)
+            TransferRequest::Backup { volume, store, hooks, copy } => {
+                let group = match copy {
+                    Some(copy) => self.old_copy_group(volume, copy)?,
+                    None => self.free_group(volume, false)?,
+                };
+                let record = self.operations.records.volume(volume);
+                if record.backups.len() >= MAX_BACKUPS {
+                    return refused(format!(
+                        "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
+                    ));
+                }
+                let schedule =
+                    record.schedules.first().map(|first| &first.schedule).filter(|_| store.is_none());
+                let hooks = hooks.as_ref().or_else(|| schedule?.hooks.as_ref()).filter(|_| copy.is_none());
+                self.plan_backup(
+                    group,
+                    store.as_ref().or_else(|| schedule.map(|schedule| &schedule.store)),
+                    hooks,
+                    None,
+                    now,
+                )
             }
-            TransferRequest::Restore { volume, backup, file, to } => {
-                let group = self.free_group(volume)?;
+            TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
+                let group =
+                    self.narrowed(self.free_group(volume, false)?, |one| !only || one.name == *volume);
                 let file = match file {
                     Some(file) if !is_file_name(&file.name) => {
                         return refused(format!("{:?} is not the name of a file", file.name));
@@ -58,45 +81,119 @@ impl Services {
                     Some(file) => file.clone(),
                     None => self.find_backup(volume, *backup)?.file.clone(),
                 };
-                let to = self.restore_target(&group, to.as_deref())?;
-                let store = match file.store {
-                    BackupStore::Node { node, directory, .. } if node.is_empty() => {
-                        BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
-                    }
-                    store => store,
-                };
-                let file = BackupFile { store: self.usable_store(&store)?, name: file.name };
-                let from = group.machine.clone().unwrap_or_else(|| to.clone());
-                Ok(self.new_transfer(Purpose::Restore { file }, group, from, to, now))
+                self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)
             }
+            TransferRequest::UseCopy { volume, copy, only } => self.plan_choice(volume, copy, *only, now),
             TransferRequest::RemoveCopy { volume, node } => self.plan_removal(volume, node, now),
         }
     }
 
-    pub(super) fn plan_backup(
+    /// Why the operator must first choose among the copies of a volume.
+    pub(super) fn undecided(&self, name: &str) -> Option<String> {
+        self.copy_hold(name)
+            .map(|problem| format!("{problem}; `mesita volume copies {name}` lists the copies"))
+    }
+
+    /// Why the machine of a volume has nothing that a backup could read.
+    pub(super) fn unreadable(&self, name: &str) -> Option<String> {
+        let record = self.operations.records.volumes.get(name)?;
+        match record.current.as_ref().map(|current| current.state) {
+            Some(CopyState::Missing | CopyState::Outdated) => self.undecided(name),
+            None if self.operations.copies.is_supported && !record.copies.is_empty() => {
+                Some(format!("{name} has only old copies; `--copy` names one of them"))
+            }
+            _ => None,
+        }
+    }
+
+    fn plan_restore(
         &self,
-        volume: &str,
-        store: Option<&BackupStore>,
-        hooks: Option<&Hooks>,
-        is_scheduled: bool,
+        group: VolumeGroup,
+        file: BackupFile,
+        to: Option<&str>,
+        refuses_other_volume: bool,
         now: Timestamp,
     ) -> Result<Transfer, MarathonError> {
-        let (group, record) = (self.free_group(volume)?, self.operations.records.volume(volume));
-        let machine = self.readable_machine(&group)?;
-        if record.backups.len() >= MAX_BACKUPS && !is_scheduled {
-            return refused(format!(
-                "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
+        let (to, mut warnings) = (self.replacement_target(&group, to)?, Vec::new());
+        let name = group.volumes.first().map_or("", |volume| &volume.name);
+        let known = self
+            .backups()
+            .into_iter()
+            .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store));
+        if let Some(backup) = known {
+            let problem = other_volume_problem(name, &backup.volumes);
+            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
+                return refused(format!("{problem}; {OTHER_VOLUME_REMEDY}"));
+            }
+            warnings.extend(problem);
+            let is_lost = group.machine.as_ref().is_some_and(|from| !self.is_reachable(&from.agent_id));
+            let (number, age) = (backup.number, rough_duration(now.since(backup.time.0)));
+            warnings.extend(
+                is_lost.then(|| format!("the backup {number} is {age} old, and lacks all later writes")),
+            );
+        }
+        let store = match file.store {
+            BackupStore::Node { node, directory, .. } if node.is_empty() => {
+                BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
+            }
+            store => store,
+        };
+        let file = BackupFile { store: self.usable_store(&store)?, name: file.name };
+        let mut transfer =
+            self.new_replacement(Purpose::Restore { file, refuses_other_volume }, group, to, now);
+        transfer.warnings.splice(..0, warnings);
+        Ok(transfer)
+    }
+
+    /// The transfer that gives the services of a group other data, with the warnings about that.
+    pub(super) fn new_replacement(
+        &self,
+        purpose: Purpose,
+        group: VolumeGroup,
+        to: Machine,
+        now: Timestamp,
+    ) -> Transfer {
+        let from = group.machine.clone().unwrap_or_else(|| to.clone());
+        let (is_source_lost, mut warnings) = (!self.is_reachable(&from.agent_id), Vec::new());
+        if is_source_lost {
+            warnings.push(format!(
+                "{} does not answer. If it is only cut off, its services still take writes, which stay in a diverged copy there",
+                from.name
             ));
         }
-        let schedule = record.schedule.as_ref().filter(|_| store.is_none());
+        for id in &group.services {
+            let left = self.other_volumes(id, &group.volumes).find(|(_, machine)| machine.host != to.host);
+            warnings.extend(left.map(|(name, machine)| {
+                format!(
+                    "{id} also needs {name}, which is on {}; it starts when that volume is on {}, too",
+                    machine.name, to.name
+                )
+            }));
+        }
+        Transfer { warnings, is_source_lost, ..self.new_transfer(purpose, group, from, to, now) }
+    }
+
+    /// Plans the backup of a group. Without a store, it goes to the machine of the data.
+    pub(super) fn plan_backup(
+        &self,
+        group: VolumeGroup,
+        store: Option<&BackupStore>,
+        hooks: Option<&Hooks>,
+        schedule: Option<u32>,
+        now: Timestamp,
+    ) -> Result<Transfer, MarathonError> {
+        let machine = self.readable_machine(&group)?;
+        let mut current = group.volumes.iter().filter(|volume| !volume.is_old_copy);
+        if let Some(problem) = current.find_map(|volume| self.unreadable(&volume.name)) {
+            return refused(problem);
+        }
+        let volume = group.volumes.first().map_or("", |volume| &volume.name);
         let own = BackupStore::Node {
             node: machine.name.clone(),
             agent_id: machine.agent_id.clone(),
             directory: None,
         };
-        let store =
-            self.usable_store(store.or_else(|| schedule.map(|schedule| &schedule.store)).unwrap_or(&own))?;
-        let hooks = hooks.or_else(|| schedule?.hooks.as_ref()).cloned();
+        let store = self.usable_store(store.unwrap_or(&own))?;
         let plain = volume
             .chars()
             .take(MAX_NAME_CHARACTERS)
@@ -108,41 +205,20 @@ impl Services {
             .filter(char::is_ascii_alphanumeric)
             .collect();
         let name = format!("{}-{time}Z-{}.tar", plain.collect::<String>(), self.next_transfer_number());
-        let purpose = Purpose::Backup { file: BackupFile { store, name }, hooks, is_scheduled };
+        let purpose = Purpose::Backup {
+            file: BackupFile { store, name },
+            hooks: hooks.cloned(),
+            is_scheduled: schedule.is_some(),
+            schedule,
+        };
         Ok(self.new_transfer(purpose, group, machine.clone(), machine, now))
-    }
-
-    fn plan_removal(&self, volume: &str, node: &str, now: Timestamp) -> Result<Transfer, MarathonError> {
-        self.check_free(volume)?;
-        let copies = self.old_copies(volume);
-        let is_named = |one: &&Machine| {
-            one.name.eq_ignore_ascii_case(node)
-                || [&one.agent_id, &one.host].into_iter().any(|text| text == node)
-        };
-        let Some(machine) = copies.iter().find(is_named) else {
-            return Err(MarathonError::NotFound(format!(
-                "the cluster knows no old copy of {volume} on {node}; `mesita volume ls` lists them"
-            )));
-        };
-        let role = self.reservation_of(volume).map(|one| one.local_volumes.role.clone());
-        let machine = self.machine_at(&machine.agent_id, &machine.host, role.is_none());
-        let volumes =
-            vec![mesita_api::transfers::Volume { name: volume.to_owned(), role, ..Default::default() }];
-        let transfer = self.new_transfer(
-            Purpose::RemoveCopy,
-            VolumeGroup { volumes, ..Default::default() },
-            machine.clone(),
-            machine,
-            now,
-        );
-        Ok(Transfer { phase: Phase::Finishing, ..transfer })
     }
 
     fn next_transfer_number(&self) -> u64 {
         self.operations.records.transfers.last_key_value().map_or(1, |(number, _)| number + 1)
     }
 
-    fn new_transfer(
+    pub(super) fn new_transfer(
         &self,
         purpose: Purpose,
         group: VolumeGroup,
@@ -167,6 +243,8 @@ impl Services {
             bytes: None,
             problem: None,
             progress: None,
+            warnings: Vec::new(),
+            is_source_lost: false,
         }
     }
 
@@ -174,6 +252,9 @@ impl Services {
     pub(super) fn begin_transfer(&self, transfer: &Transfer) -> RecordsDraft {
         let (mut draft, records) = (RecordsDraft::new(&self.state), &self.operations.records);
         draft.put_transfer(transfer);
+        if transfer.phase == Phase::Done {
+            self.keep_current_copies(transfer, &mut draft);
+        }
         let awaited = records.migration.as_ref().and_then(|migration| migration.transfer);
         let ended = records
             .transfers
@@ -184,7 +265,7 @@ impl Services {
         draft
     }
 
-    fn check_free(&self, volume: &str) -> Result<(), MarathonError> {
+    pub(super) fn check_free(&self, volume: &str) -> Result<(), MarathonError> {
         if let Some(open) = self.transfer_of(volume) {
             let number = open.number;
             return Err(MarathonError::Exists(format!(
@@ -200,8 +281,8 @@ impl Services {
     }
 
     /// The group of a volume, if a transfer of it can begin.
-    fn free_group(&self, volume: &str) -> Result<VolumeGroup, MarathonError> {
-        let group = self.volume_group(volume)?;
+    pub(super) fn free_group(&self, volume: &str, has_readers: bool) -> Result<VolumeGroup, MarathonError> {
+        let group = self.volume_group(volume, has_readers)?;
         group.volumes.iter().try_for_each(|volume| self.check_free(&volume.name))?;
         self.group_problem(&group).map_or(Ok(group), refused)
     }
@@ -212,8 +293,9 @@ impl Services {
         match &group.machine {
             Some(machine) if self.is_reachable(&machine.agent_id) => Ok(machine.clone()),
             Some(machine) => refused(format!(
-                "{name} is on {}, which is down; start it, or use a backup with `mesita volume restore {name}`",
-                machine.name
+                "{name} is on {}, which is down; start it. If it is lost, {}",
+                machine.name,
+                self.loss_advice(name)
             )),
             None => refused(format!("{name} has no data yet, because no instance has used it")),
         }
@@ -251,26 +333,44 @@ impl Services {
             .or_else(|problem| refused(format!("{name} cannot go to {}, because {problem}", to.name)))
     }
 
-    fn restore_target(&self, group: &VolumeGroup, typed: Option<&str>) -> Result<Machine, MarathonError> {
+    /// The machine on which a group gets other data.
+    pub(super) fn replacement_target(
+        &self,
+        group: &VolumeGroup,
+        typed: Option<&str>,
+    ) -> Result<Machine, MarathonError> {
         let home = group.machine.as_ref().filter(|machine| self.is_reachable(&machine.agent_id));
-        let agent = match (typed, home) {
-            (None, Some(home)) => return Ok(home.clone()),
-            (Some(typed), _) => self.agent_named(typed)?,
-            (None, None) => {
-                let placed = self.place_group_among(
-                    group,
-                    &self.nodes.active().collect::<Vec<_>>(),
-                    &mut self.loads(),
-                );
-                self.agent_named(
-                    &placed
-                        .or_else(|problem| refused(format!("no node can take the data: {problem}")))?
-                        .agent_id,
-                )?
-            }
-        };
+        // An earlier restore may have brought another volume of these services to a new machine.
+        let mut others = group.services.iter().flat_map(|id| self.other_volumes(id, &group.volumes));
+        let joined = others.find(|(_, machine)| home.is_none() && self.is_reachable(&machine.agent_id));
+        let agent =
+            match (typed.or_else(|| joined.as_ref().map(|(_, machine)| machine.agent_id.as_str())), home) {
+                (None, Some(home)) => return Ok(home.clone()),
+                (Some(typed), _) => self.agent_named(typed)?,
+                (None, None) => {
+                    let placed = self.place_group_among(
+                        group,
+                        &self.nodes.active().collect::<Vec<_>>(),
+                        &mut self.loads(),
+                    );
+                    self.agent_named(
+                        &placed
+                            .or_else(|problem| refused(format!("no node can take the data: {problem}")))?
+                            .agent_id,
+                    )?
+                }
+            };
         if home.is_none_or(|home| home.agent_id != agent.id()) {
             self.check_target(group, agent)?;
+            let reserved = group.volumes.iter().filter_map(|volume| self.reservation_of(&volume.name));
+            let mut all = reserved
+                .flat_map(|reservation| &reservation.local_volumes.volumes)
+                .map(|one| &one.persistence_id);
+            if let Some(left) = all.find(|name| group.volumes.iter().all(|volume| volume.name != **name)) {
+                return refused(format!(
+                    "{left} would stay behind, and the persistent volumes of an instance cannot part"
+                ));
+            }
         }
         Ok(agent.machine())
     }

@@ -1,23 +1,23 @@
 //! Carries transfers through their phases.
 //!
-//! | phase | move | backup | restore |
-//! |---|---|---|---|
-//! | `Copying` | get the images, copy | copy to a snapshot | get the images, unpack and check |
-//! | `Finishing` | copy the rest, install | copy the rest | install |
-//! | `Storing` | | write the archive | |
-//! | `Starting` | the services start | | the services start |
+//! | phase | move | backup | restore | choice of a copy |
+//! |---|---|---|---|---|
+//! | `Copying` | get the images, copy | copy to a snapshot | get the images, unpack and check | get the images |
+//! | `Finishing` | copy the rest, mount | copy the rest | mount | mount |
+//! | `Storing` | | write the archive | | |
+//! | `Starting` | the services start | | the services start | the services start |
 //!
-//! Each phase can be repeated from its first step. If `Finishing` is interrupted, the services start again on the old data,
-//! and another attempt begins with a new epoch.
+//! `Copying` begins with a survey of the machines. Each phase can be repeated from its first step. If `Finishing` is
+//! interrupted, the services start again on the old data, and another attempt begins with a new epoch.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_api::transfers::{Phase, Progress, Purpose, Transfer};
+use mesita_api::transfers::{OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume};
 use mesita_api::volume_orders::{OrderState, TransferError};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
-use mesita_base::time::{Mono, Now};
+use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
 use mesita_definitions::{Instance, ids};
 
 use super::records::RecordsDraft;
@@ -38,6 +38,8 @@ const STOPPED_FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_INTERRUPTIONS: u32 = 3;
 /// It also fails when so many attempts of a phase have made progress and then failed.
 const MAX_BROKEN_ATTEMPTS: u32 = 20;
+/// How long a transfer waits for a one-off task or the run of a job, before it stops any service.
+const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long the services may take to become healthy with their new data.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -57,6 +59,10 @@ pub(super) struct TransferWork {
     failure: Option<TransferError>,
     broken_attempts: u32,
     bytes: Option<u64>,
+    is_of_other_volume: bool,
+    /// The last round before the surveys for which the work waits.
+    awaits_surveys: Option<u64>,
+    awaits_user_since: Option<Mono>,
 }
 
 impl TransferWork {
@@ -73,6 +79,9 @@ impl TransferWork {
             failure: None,
             broken_attempts: 0,
             bytes: None,
+            is_of_other_volume: false,
+            awaits_surveys: None,
+            awaits_user_since: None,
         }
     }
 
@@ -85,11 +94,13 @@ impl TransferWork {
         match state {
             OrderState::Working(progress)
                 if self.progress.as_ref() == Some(&progress) || progress == Progress::default() => {}
+            OrderState::Surveyed(_) => {}
             OrderState::Working(progress) => {
                 (self.progress, self.failure, self.advanced_at) = (Some(progress), None, now)
             }
             OrderState::Done(size) => {
                 (self.done, self.bytes) = (self.done + 1, Some(size.bytes));
+                self.is_of_other_volume |= size.is_of_other_volume;
                 (self.progress, self.failure, self.advanced_at) = (None, None, now);
             }
             OrderState::Failed(error) => {
@@ -100,9 +111,9 @@ impl TransferWork {
     }
 }
 
-/// Whether a transfer replaces the data that the services use. Its last step cannot be taken back.
+/// Whether a transfer gives the services other data on the machine that they have.
 pub(super) fn is_in_place(transfer: &Transfer) -> bool {
-    matches!(transfer.purpose, Purpose::Restore { .. }) && transfer.from.agent_id == transfer.to.agent_id
+    transfer.replaces_data() && transfer.from.agent_id == transfer.to.agent_id
 }
 
 impl Services {
@@ -111,7 +122,8 @@ impl Services {
         self.operations.is_due = true;
         match self.operations.transfers.values_mut().find(|work| work.round == Some(round)) {
             Some(work) => work.on_answer(state, now.mono),
-            None => self.operations.cleanups.on_answer(round, &state, now.mono),
+            None if self.operations.surveys.on_answer(round, &state) => {}
+            None => self.operations.cleanups.on_answer(round, state, now.mono),
         }
     }
 
@@ -127,11 +139,22 @@ impl Services {
                 .operations
                 .transfers
                 .remove(&transfer.number)
-                .unwrap_or_else(|| TransferWork::new(transfer, now.mono));
+                .unwrap_or_else(|| self.begin_work(transfer, now.mono));
             let draft = self.advance_transfer(transfer, &mut work, now, effects);
             self.operations.transfers.insert(transfer.number, work);
             draft
         })
+    }
+
+    fn begin_work(&mut self, transfer: &Transfer, now: Mono) -> TransferWork {
+        let surveys = transfer.phase == Phase::Copying && self.operations.copies.is_supported;
+        if surveys {
+            self.request_surveys(transfer);
+        }
+        TransferWork {
+            awaits_surveys: surveys.then_some(self.operations.round),
+            ..TransferWork::new(transfer, now)
+        }
     }
 
     fn advance_transfer(
@@ -147,19 +170,37 @@ impl Services {
         if let Some(draft) = self.give_up(transfer, work, now) {
             return Some(draft);
         }
+        if let Some(round) = work.awaits_surveys {
+            let surveyed = self.is_surveyed(transfer, round);
+            work.failure = surveyed.clone().err();
+            work.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
+        }
         let mut orders = self.orders(transfer);
-        if self.awaited_user(transfer, work.done >= orders.len()).is_some() {
+        if let Some(task) = self.awaited_user(transfer, work.done >= orders.len()) {
             work.advanced_at = now.mono;
-            return None;
+            let (limit, problem) = match transfer.phase {
+                Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
+                _ => (self.stop_timeout(transfer), "does not stop"),
+            };
+            let problem = format!("{task} uses the data, and {problem} after {}", rough_duration(limit));
+            let is_late = now.mono.since(*work.awaits_user_since.get_or_insert(now.mono)) >= limit;
+            return is_late
+                .then(|| self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall));
         }
         if work.done >= orders.len() {
-            return Some(self.next_phase(
-                Transfer {
-                    bytes: work.bytes.filter(|bytes| *bytes > 0).or(transfer.bytes),
-                    ..transfer.clone()
-                },
-                now.wall,
-            ));
+            let mut transfer = Transfer {
+                bytes: work.bytes.filter(|bytes| *bytes > 0).or(transfer.bytes),
+                ..transfer.clone()
+            };
+            if work.is_of_other_volume
+                && !transfer.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING))
+            {
+                transfer.warnings.push(format!(
+                    "{OTHER_VOLUME_WARNING} another volume than {}",
+                    transfer.names().join(", ")
+                ));
+            }
+            return Some(self.next_phase(transfer, now.wall));
         }
         work.retry_at.take_if(|at| *at <= now.mono);
         match work.retry_at {
@@ -173,6 +214,13 @@ impl Services {
         None
     }
 
+    /// How long the services of a transfer may take to stop. Each may need its grace period, one after another.
+    fn stop_timeout(&self, transfer: &Transfer) -> Duration {
+        let periods =
+            transfer.services.iter().filter_map(|id| self.app(id)?.definition.task_kill_grace_period_seconds);
+        seconds_capped(periods.sum(), ONE_OFF_TIMEOUT) + STOPPED_STALL_TIMEOUT
+    }
+
     /// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.
     fn awaited_user(&self, transfer: &Transfer, is_copied: bool) -> Option<String> {
         #[cfg(planted)]
@@ -183,7 +231,12 @@ impl Services {
         if transfer.phase == Phase::Copying {
             return self
                 .users_of(transfer)
-                .find(|status| is_copied && status.is_one_off() && status.unreachable.is_none())
+                .find(|status| {
+                    is_copied
+                        && !transfer.backs_up_old_copy()
+                        && status.is_one_off()
+                        && status.unreachable.is_none()
+                })
                 .map(task_of);
         }
         if !transfer.holds_services() {
@@ -191,9 +244,7 @@ impl Services {
         }
         // A restore on another machine does not wait for one that is lost.
         let counts = |status: &&InstanceStatus| {
-            status.unreachable.is_none()
-                || !matches!(transfer.purpose, Purpose::Restore { .. })
-                || is_in_place(transfer)
+            status.unreachable.is_none() || !transfer.replaces_data() || is_in_place(transfer)
         };
         let launching = self
             .launching()
@@ -226,7 +277,9 @@ impl Services {
     fn lasting_problem(&self, transfer: &Transfer, work: &TransferWork) -> Option<String> {
         let is_move = transfer.purpose == Purpose::Move;
         let needs_volumes = (is_move || transfer.volumes.iter().any(|volume| volume.role.is_some()))
-            && transfer.phase != Phase::Storing;
+            && transfer.phase != Phase::Storing
+            && transfer.purpose != Purpose::RemoveCopy
+            && !transfer.backs_up_old_copy();
         let is_removed =
             |name: &String| !self.state.volumes().contains_key(name) && self.reservation_of(name).is_none();
         if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
@@ -234,6 +287,16 @@ impl Services {
         }
         if is_move && transfer.volumes.iter().any(|volume| self.is_outdated(volume)) {
             return Some(format!("the data on {} was given up meanwhile", transfer.from.name));
+        }
+        let unfit = |volume: &Volume| match transfer.purpose {
+            Purpose::Move => self.undecided(&volume.name),
+            Purpose::Backup { .. } if !volume.is_old_copy => self.unreadable(&volume.name),
+            _ => None,
+        };
+        if let Some(problem) =
+            transfer.volumes.iter().filter(|_| transfer.phase == Phase::Copying).find_map(unfit)
+        {
+            return Some(problem);
         }
         let is_final =
             |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
@@ -243,7 +306,10 @@ impl Services {
         // The cluster may notice the loss only after a user has asked for the restore.
         let lost =
             self.loss(transfer).filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))?;
-        Some(format!("{lost}; restore again, and another node gets the data"))
+        Some(match transfer.purpose {
+            Purpose::UseCopy => lost,
+            _ => format!("{lost}; restore again, and another node gets the data"),
+        })
     }
 
     /// Ends the transfer or its attempt, if it cannot go on.
@@ -259,8 +325,11 @@ impl Services {
         let problem =
             lost.or_else(|| work.failure_reason()).unwrap_or_else(|| "the copy makes no progress".to_owned());
         match transfer.phase {
-            Phase::Finishing if is_in_place(transfer) && self.nodes.get(&transfer.to.agent_id).is_some() => {
-                None
+            // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
+            Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
+                let is_late =
+                    stalled >= STOPPED_STALL_TIMEOUT || self.nodes.get(&transfer.to.agent_id).is_none();
+                is_late.then(|| fail(format!("the services keep their data, because {problem}")))
             }
             Phase::Finishing if transfer.holds_services() && is_interrupted => {
                 Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
@@ -309,7 +378,12 @@ impl Services {
             let is_missing = self.missing_ignoring_delay(id) > 0
                 || self.unrecorded(id).next().is_some()
                 || self.instances_of(id).any(|(_, status)| status.removal_proposed);
-            is_missing && (is_shared || self.users_of(transfer).all(|status| status.instance.app_id != **id))
+            let mut others = self.other_volumes(id, &transfer.volumes);
+            let is_blocked = others
+                .any(|(name, machine)| machine.host != transfer.to.host || self.copy_hold(name).is_some());
+            is_missing
+                && !is_blocked
+                && (is_shared || self.users_of(transfer).all(|status| status.instance.app_id != **id))
         };
         users
             .filter(|status| !status.is_ready())

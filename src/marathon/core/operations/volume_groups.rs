@@ -1,5 +1,5 @@
-//! Volumes that belong together. An instance needs all its volumes on one machine, so they move together, and a backup has
-//! them all at the same moment.
+//! Volumes that belong together. An instance needs all its volumes on one machine, so they move together. Those to which it
+//! writes must be of the same moment, so they share their backups and restores.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,8 +8,11 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::resources::DiskKind;
 use mesita_api::transfers::{Machine, Volume};
 use mesita_base::nearest::similar;
-use mesita_definitions::{AppSpec, Instance, Reservation, written_host_path};
+#[cfg(planted)]
+use mesita_base::planted::{self, Bug};
+use mesita_definitions::{Instance, Reservation, written_host_path};
 
+use super::copies::instance_volumes;
 use super::machines::Loads;
 use crate::core::{KnownAgent, Services};
 
@@ -28,9 +31,7 @@ type Cluster = (BTreeSet<String>, BTreeSet<String>);
 
 /// Whether an instance mounts one of these volumes.
 pub(super) fn uses_any(instance: &Instance, volumes: &[Volume]) -> bool {
-    let persistent =
-        instance.local_volumes.iter().flat_map(|local| &local.volumes).map(|volume| &volume.persistence_id);
-    instance.volumes.iter().chain(persistent).any(|name| volumes.iter().any(|volume| volume.name == *name))
+    instance_volumes(instance).any(|name| volumes.iter().any(|volume| volume.name == *name))
 }
 
 /// Whether a reservation has the volume with this name.
@@ -51,11 +52,12 @@ impl Services {
         named.collect()
     }
 
-    /// All groups, in the order of their first names.
-    pub(super) fn volume_groups(&self) -> Vec<VolumeGroup> {
+    /// All groups, in the order of their first names. Without `has_readers`, a volume that an instance only reads does not
+    /// join the others of that instance.
+    pub(super) fn volume_groups(&self, has_readers: bool) -> Vec<VolumeGroup> {
         let reservations = self.reservations_by_volume();
         let mut groups = Vec::new();
-        for (names, apps) in self.volume_clusters(&reservations) {
+        for (names, apps) in self.volume_clusters(&reservations, has_readers) {
             let mut by_host: BTreeMap<Option<String>, VolumeGroup> = BTreeMap::new();
             for name in names {
                 let (reservation, location) =
@@ -74,6 +76,7 @@ impl Services {
                     name,
                     labels,
                     role: reservation.map(|one| one.local_volumes.role.clone()),
+                    ..Volume::default()
                 });
             }
             groups.extend(
@@ -85,7 +88,13 @@ impl Services {
         groups
     }
 
-    fn volume_clusters(&self, reservations: &BTreeMap<&str, &Arc<Reservation>>) -> Vec<Cluster> {
+    fn volume_clusters(
+        &self,
+        reservations: &BTreeMap<&str, &Arc<Reservation>>,
+        has_readers: bool,
+    ) -> Vec<Cluster> {
+        #[cfg(planted)]
+        let has_readers = has_readers || planted::has(Bug::RestoreReadVolumes);
         let mut sets: Vec<(Option<&str>, Vec<String>)> =
             self.state.volumes().keys().map(|name| (None, vec![name.clone()])).collect();
         for app in self.apps.keys().filter_map(|id| self.app(id)).filter(|app| !app.is_global) {
@@ -95,11 +104,25 @@ impl Services {
             };
             let numbers = (1..u32::MAX)
                 .take_while(|number| *number <= self.highest_volume_number(app) || exists(number));
-            sets.extend(numbers.map(|number| (Some(app.id()), app.volumes_of_instance(number).collect())));
+            for number in numbers {
+                let written: Vec<String> = app.written_volumes_of_instance(number).collect();
+                let (together, read): (Vec<String>, Vec<String>) =
+                    app.volumes_of_instance(number).partition(|name| has_readers || written.contains(name));
+                sets.extend(
+                    read.into_iter()
+                        .map(|name| vec![name])
+                        .chain([together])
+                        .map(|names| (Some(app.id()), names)),
+                );
+            }
         }
         for reservation in reservations.values() {
-            let named =
-                self.app(&reservation.app_id).into_iter().flat_map(AppSpec::named_volumes).map(str::to_owned);
+            let named = self.app(&reservation.app_id).into_iter().flat_map(|app| {
+                let is_joined = move |name: &&str| {
+                    has_readers || app.written_volumes_of_instance(1).any(|one| one == *name)
+                };
+                app.named_volumes().filter(is_joined).map(str::to_owned)
+            });
             let own = reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.clone());
             sets.push((Some(&reservation.app_id), own.chain(named).collect()));
         }
@@ -121,8 +144,8 @@ impl Services {
     }
 
     /// The group of a volume, which is its first one.
-    pub(super) fn volume_group(&self, name: &str) -> Result<VolumeGroup, MarathonError> {
-        let mut groups = self.volume_groups();
+    pub(super) fn volume_group(&self, name: &str, has_readers: bool) -> Result<VolumeGroup, MarathonError> {
+        let mut groups = self.volume_groups(has_readers);
         let Some(at) = groups.iter().position(|group| group.volumes.iter().any(|volume| volume.name == name))
         else {
             let nearest = similar(
@@ -140,6 +163,30 @@ impl Services {
         let mut group = groups.swap_remove(at);
         group.volumes.sort_by_key(|volume| volume.name != name);
         Ok(group)
+    }
+
+    /// A group with only some of its volumes, and the services that use these.
+    pub(super) fn narrowed(&self, mut group: VolumeGroup, keeps: impl Fn(&Volume) -> bool) -> VolumeGroup {
+        group.volumes.retain(keeps);
+        let uses = |id: &str, volume: &Volume| match self.reservation_of(&volume.name) {
+            Some(reservation) => reservation.app_id == id,
+            None => self.app(id).is_some_and(|app| app.volume_labels(&volume.name).is_some()),
+        };
+        group.services.retain(|id| group.volumes.iter().any(|volume| uses(id, volume)));
+        group
+    }
+
+    /// The other named volumes that a service needs on the machine of these, each with its machine.
+    pub(super) fn other_volumes<'a>(
+        &'a self,
+        id: &str,
+        volumes: &'a [Volume],
+    ) -> impl Iterator<Item = (&'a str, Machine)> {
+        let named = self.app(id).into_iter().flat_map(|app| app.named_volumes());
+        named.filter(|name| volumes.iter().all(|volume| volume.name != *name)).filter_map(|name| {
+            let place = self.state.volumes().get(name)?;
+            Some((name, self.machine_at(&place.agent_id, &place.host, true)))
+        })
     }
 
     /// Why the data of a group cannot be copied at all.

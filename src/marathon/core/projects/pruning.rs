@@ -133,12 +133,15 @@ impl Services {
         let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
         let (group, networks, leftovers) = (round.group.clone(), round.networks, round.leftovers.clone());
         for agent_id in due {
+            let (spared, mut leftovers) = (self.spared_volumes(&agent_id), leftovers.clone());
+            leftovers.volumes.retain(|name| !spared.contains(&name));
+            leftovers.all_volumes &= spared.is_empty();
             let request = Prune {
                 project: self.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
                 framework_id: self.state.framework_id().unwrap_or_default().to_owned(),
                 kept: self.kept_containers(&group),
                 networks,
-                leftovers: leftovers.clone(),
+                leftovers,
             };
             effects.push(Effect::Prune { round: number, agent_id, request: Box::new(request) });
         }

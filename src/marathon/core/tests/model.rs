@@ -189,6 +189,7 @@ impl Model {
                     panic!("no operation asks for {effect:?}")
                 }
                 Effect::ReportDamage { app_id, problem } => panic!("{app_id} is damaged: {problem}"),
+                Effect::WarnOperator { text } => panic!("no volume here has a second copy: {text}"),
                 Effect::Publish(event) => {
                     self.has_news |= matches!(
                         *event,

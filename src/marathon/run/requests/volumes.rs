@@ -64,6 +64,8 @@ pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Prop
     } else if context.state.volumes().contains_key(name) {
         let user = context.core.volume_users().get(name).copied();
         (Command::ForgetVolume { name: name.to_owned() }, user, "stop its app first")
+    } else if let Some(update) = context.core.give_up_unplaced(name) {
+        (Command::Operations(Box::new(update)), None, "")
     } else {
         return Err(MarathonError::NotFound(format!("Volume '{name}' does not exist")));
     };

@@ -10,8 +10,9 @@ import { overview } from "./overview.js";
 import { service } from "./service.js";
 import { connect, onChange, store } from "./store.js";
 import { task } from "./task.js";
+import { volumes } from "./volumes.js";
 
-const PAGES = [["#/", "Overview"], ["#/machines", "Machines"], ["#/frameworks", "Frameworks"], ["#/cluster", "Cluster"]];
+const PAGES = [["#/", "Overview"], ["#/machines", "Machines"], ["#/volumes", "Volumes"], ["#/frameworks", "Frameworks"], ["#/cluster", "Cluster"]];
 /** Interval in milliseconds after which texts such as `3 min ago` are written again. */
 const CLOCK_INTERVAL = 10_000;
 const main = document.getElementById("main");
@@ -25,6 +26,7 @@ function createView() {
   if (path.startsWith("/service/")) return service(path.slice("/service".length), part ?? "instances", draw);
   if (path.startsWith("/task/")) return task(decodeURIComponent(path.slice("/task/".length)), draw);
   if (path === "/machines") return machines(draw);
+  if (path === "/volumes") return volumes(draw);
   if (path === "/frameworks") return frameworks(draw);
   if (path === "/cluster") return cluster(draw);
   return overview(draw);

@@ -1,0 +1,229 @@
+//! What the registry records of a volume beside its place, and which of that an operator must hear of.
+
+use mesita_base::time::{Timestamp, rough_duration};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::copies::{CopyState, KnownCopy};
+use crate::jobs::Time;
+use crate::transfers::{Backup, Machine, ScheduleRequest};
+
+/// The beginning of the keys of these records among those of operations. The name of the volume follows.
+pub const KEY_PREFIX: &str = "volume/";
+/// The number of the only schedule that version 11 of the registry has. Its scheduled backups name none.
+pub const FIRST_SCHEDULE: u32 = 1;
+/// The members of the record in which version 11 has that schedule.
+const FIRST_SCHEDULE_KEYS: [&str; 3] = ["schedule", "doneUntil", "failure"];
+
+/// The copies, backups and schedules of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VolumeRecord {
+    /// The role of a persistent volume.
+    pub role: Option<String>,
+    /// The copy on which services start.
+    pub current: Option<KnownCopy>,
+    /// All other copies.
+    pub copies: Vec<KnownCopy>,
+    /// The epoch of the last attempt that has stopped the services in vain.
+    pub fence: u64,
+    /// After the restore of a snapshot: the machines that have not said yet whether they have a newer copy.
+    pub awaited: Vec<Machine>,
+    /// Its backups, the newest last.
+    pub backups: Vec<Backup>,
+    /// The schedules of its backups.
+    pub schedules: Vec<Schedule>,
+}
+
+/// A schedule of backups, and how far it has come.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Schedule {
+    /// Tells it from the other schedules of the volume.
+    pub number: u32,
+    /// What the user has asked for.
+    pub schedule: ScheduleRequest,
+    /// No time up to this one leads to a backup any more.
+    pub done_until: Time,
+    /// Why its last backup has failed, if it has.
+    pub failure: Option<String>,
+}
+
+impl Schedule {
+    /// Whether this schedule has made a backup. In version 11, an earlier schedule with another store had the same number.
+    #[must_use]
+    pub fn has_made(&self, backup: &Backup) -> bool {
+        backup.schedule_number() == Some(self.number) && backup.file.store.is_same(&self.schedule.store)
+    }
+}
+
+impl VolumeRecord {
+    /// Reads the stored form. `None` if only a later version can read it.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut stored: Value = serde_json::from_str(text).ok()?;
+        let mut record = Self::deserialize(&stored).ok()?;
+        if stored.get("schedule").is_some_and(|schedule| !schedule.is_null()) {
+            stored["number"] = json!(FIRST_SCHEDULE);
+            record.schedules.insert(0, Schedule::deserialize(&stored).ok()?);
+        }
+        Some(record)
+    }
+
+    /// The stored form. Masters of version 11 find the first schedule in it.
+    #[must_use]
+    pub fn to_stored(&self) -> Value {
+        let (first, others): (Vec<&Schedule>, Vec<&Schedule>) =
+            self.schedules.iter().partition(|one| one.number == FIRST_SCHEDULE);
+        let mut stored = json!(self);
+        stored["schedules"] = json!(others);
+        for mut first in first.into_iter().map(|one| json!(one)) {
+            FIRST_SCHEDULE_KEYS.into_iter().for_each(|key| stored[key] = first[key].take());
+        }
+        stored
+    }
+
+    /// Whether the registry can forget the record.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.all_copies().next().is_none()
+            && self.awaited.is_empty()
+            && self.backups.is_empty()
+            && self.schedules.is_empty()
+    }
+
+    /// The current copy, and then the others.
+    pub fn all_copies(&self) -> impl Iterator<Item = &KnownCopy> {
+        self.current.iter().chain(&self.copies)
+    }
+
+    /// A generation above those of all copies.
+    #[must_use]
+    pub fn next_generation(&self) -> u64 {
+        self.all_copies().filter_map(|copy| Some(copy.stamp.as_ref()?.generation)).max().unwrap_or(0) + 1
+    }
+
+    /// Whether a copy has this state.
+    #[must_use]
+    pub fn has(&self, state: CopyState) -> bool {
+        self.all_copies().any(|copy| copy.state == state)
+    }
+
+    /// When a schedule has last made a backup.
+    #[must_use]
+    pub fn last_success(&self, schedule: &Schedule) -> Option<Time> {
+        self.backups.iter().rfind(|backup| schedule.has_made(backup)).map(|backup| backup.time)
+    }
+
+    /// Why the volume `name` has no copy on which a service may start, until the operator decides.
+    #[must_use]
+    pub fn conflict(&self, name: &str) -> Option<String> {
+        let machine = self.current.as_ref().map_or("", |current| &current.machine.name);
+        if self.has(CopyState::Missing) {
+            Some(format!("{machine} does not have the current copy of the volume {name} any more"))
+        } else if self.has(CopyState::Outdated) {
+            Some(format!("the copy of the volume {name} on {machine} is outdated"))
+        } else {
+            let rival = self.copies.iter().find(|copy| copy.state == CopyState::Competing)?;
+            Some(format!("{} has a copy of the volume {name} that may be the newest", rival.machine.name))
+        }
+    }
+
+    /// What the operator should act on, each as a sentence. Without `now`, they have no ages and so do not change.
+    #[must_use]
+    pub fn warnings(&self, name: &str, now: Option<Timestamp>) -> Vec<String> {
+        let conflict = self.conflict(name).map(|conflict| {
+            format!(
+                "{conflict}, so its services do not start; `mesita volume copies {name}` lists the copies"
+            )
+        });
+        let diverged = self.copies.iter().filter(|copy| copy.state == CopyState::Diverged).map(|copy| {
+            let (node, id) = (&copy.machine.name, copy.label());
+            let keeping = self.current.as_ref().map_or_else(String::new, |current| {
+                format!("`mesita volume use {name} {}` stays with the current one, ", current.label())
+            });
+            format!(
+                "the copy of {name} on {node} has diverged: it may have writes that no other copy has; \
+                 {keeping}`mesita volume use {name} {id}` returns to it, and `mesita volume rm {name} --copy {id}` removes it"
+            )
+        });
+        let failed = self.schedules.iter().filter_map(|schedule| {
+            let last = match (self.last_success(schedule), now) {
+                (None, _) => "it has no good backup".to_owned(),
+                (Some(time), Some(now)) => {
+                    format!("its last good backup is {} old", rough_duration(now.since(time.0)))
+                }
+                (Some(time), None) => format!("its last good backup is of {}", time.0),
+            };
+            let (store, failure) = (schedule.schedule.store.to_string(), schedule.failure.as_ref()?);
+            Some(format!(
+                "the scheduled backup of {name} to {} has failed, and {last}: {failure}",
+                store.trim_end_matches(':')
+            ))
+        });
+        let stuck = self.backups.iter().rev().find_map(|backup| {
+            let failure = backup.removal_failure.as_ref()?;
+            Some(format!("the backup {} of {name} could not be removed: {failure}", backup.number))
+        });
+        conflict.into_iter().chain(diverged).chain(failed).chain(stuck).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As version 11 stores a volume that has moved, and whose schedule has had another store before.
+    fn released() -> Value {
+        let store = |node: &str| json!({ "node": { "node": node, "agentId": "S1", "directory": null } });
+        let backup = |number: u64, node: &str| {
+            json!({
+                "number": number, "time": "2026-01-01T00:00:00.000Z", "volumes": ["data"], "bytes": 7,
+                "file": { "store": store(node), "name": "a.tar" }, "isScheduled": true,
+            })
+        };
+        json!({
+            "copies": [{ "agentId": "S0", "host": "10.0.0.1", "name": "one" }],
+            "backups": [backup(1, "far"), backup(2, "near")],
+            "schedule": { "cron": "@daily", "timeZone": "UTC", "keep": 1, "store": store("near"), "hooks": null },
+            "doneUntil": "2026-01-02T00:00:00.000Z",
+            "failure": "the disk is full",
+        })
+    }
+
+    #[test]
+    fn a_record_of_version_11_is_read_whole_and_stays_readable_for_that_version() {
+        let mut record = VolumeRecord::parse(&released().to_string()).expect("a record");
+        assert_eq!(
+            (record.copies[0].machine.name.as_str(), record.copies[0].state),
+            ("one", CopyState::Replaced)
+        );
+        let made: Vec<bool> = record.backups.iter().map(|one| record.schedules[0].has_made(one)).collect();
+        assert_eq!(made, [false, true], "the archives at the earlier store are not its own");
+
+        record.schedules.push(Schedule { number: 2, failure: None, ..record.schedules[0].clone() });
+        let stored = record.to_stored();
+        FIRST_SCHEDULE_KEYS.into_iter().for_each(|key| assert_eq!(stored[key], released()[key], "{key}"));
+        assert_eq!(stored["copies"][0]["host"], "10.0.0.1");
+        assert_eq!(VolumeRecord::parse(&stored.to_string()), Some(record));
+        assert_eq!(VolumeRecord::parse("[1]"), None);
+    }
+
+    #[test]
+    fn a_failed_schedule_is_a_warning_with_the_age_of_its_last_good_backup() {
+        let mut record = VolumeRecord::parse(&released().to_string()).expect("a record");
+        let now = Timestamp::parse_rfc3339("2026-01-04T01:00:00Z").ok();
+        let failed = "the scheduled backup of data to node:near has failed, and";
+        assert_eq!(
+            record.warnings("data", now),
+            [format!("{failed} its last good backup is 3d old: the disk is full")]
+        );
+        record.backups.pop();
+        assert_eq!(
+            record.warnings("data", now),
+            [format!("{failed} it has no good backup: the disk is full")]
+        );
+        record.schedules[0].failure = None;
+        assert_eq!(record.warnings("data", now), [""; 0]);
+    }
+}

@@ -1,0 +1,115 @@
+//! `mesita volume copies`, `use`, and `rm` for old copies.
+
+use clap::Args;
+use indicatif::HumanBytes;
+use mesita_api::copies::{KnownCopy, VolumeCopies};
+use mesita_api::transfers::TransferRequest;
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use mesita_deploy::services::operations::OperationClient;
+use mesita_deploy::{ClientError, Exit};
+use serde_json::json;
+
+use super::transfers::{self, StartArgs};
+use crate::interaction::data_loss;
+use crate::output::{Printer, Report, Table, ago};
+
+/// Arguments of `volume use`.
+#[derive(Debug, Args)]
+pub(crate) struct UseArgs {
+    /// Name of the volume.
+    name: String,
+    /// Id of the copy, as shown by `mesita volume copies`, or the name of its node.
+    copy: String,
+    /// Leave the other volumes alone to which the same services write.
+    #[arg(long)]
+    only: bool,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
+pub(super) async fn choose(
+    arguments: UseArgs,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let UseArgs { name, copy, only, start } = arguments;
+    let request = TransferRequest::UseCopy { volume: operations.volume_name(&name).await?, copy, only };
+    operations.check_has_copies().await?;
+    transfers::run(&request, start, &[], operations, printer).await
+}
+
+pub(super) async fn list(name: Option<String>, operations: &OperationClient) -> Result<Report, ClientError> {
+    operations.check_has_copies().await?;
+    let mut volumes = operations.copies().await?;
+    if let Some(typed) = name {
+        let name = operations.volume_name(&typed).await?;
+        volumes.retain(|volume| volume.name == name);
+        if volumes.is_empty() {
+            return Err(ClientError::with(Exit::NotFound, format!("the cluster knows no copy of {name}"))
+                .hint("`mesita volume copies` lists all"));
+        }
+    }
+    Ok(listing(&volumes))
+}
+
+fn listing(volumes: &[VolumeCopies]) -> Report {
+    let mut table =
+        Table::new(&["VOLUME", "COPY", "NODE", "STATE", "GENERATION", "SINCE", "SIZE", "LAST WRITE"]);
+    let (now, mut rows, mut ids) = (SystemClock::new().now().wall, Vec::new(), Vec::new());
+    for (name, copy) in
+        volumes.iter().flat_map(|volume| volume.copies.iter().map(|copy| (&volume.name, copy)))
+    {
+        let KnownCopy { machine, stamp, state, since, contents, .. } = copy;
+        let cells = [
+            Some(name.clone()),
+            copy.id().map(str::to_owned),
+            Some(machine.name.clone()),
+            Some(state.to_string()),
+            stamp.as_ref().map(|stamp| stamp.generation.to_string()),
+            since.map(|time| ago(&String::from(time), now)),
+            contents.map(|contents| HumanBytes(contents.bytes).to_string()),
+            contents.map(|contents| ago(&String::from(contents.changed), now)),
+        ];
+        table.row(cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect());
+        let mut row = json!(copy);
+        (row["volume"], row["id"]) = (json!(name), json!(copy.id()));
+        rows.push(row);
+        ids.push(copy.label().to_owned());
+    }
+    Report::table("copies", rows, &table, ids)
+}
+
+/// Removes the old copy of each volume that `copy` names: an id, or a node.
+pub(super) async fn remove(
+    names: Vec<String>,
+    copy: &str,
+    yes: bool,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let mut lines = Vec::new();
+    for name in &names {
+        let request = TransferRequest::RemoveCopy {
+            volume: operations.volume_name(name).await?,
+            node: copy.to_owned(),
+        };
+        let plan = operations.begin(&request, true).await?;
+        plan.warnings.iter().for_each(|warning| printer.warning(warning));
+        if !yes {
+            data_loss::ask(
+                &format!("this destroys the old copy of {name} on {}", plan.to.name),
+                name,
+                printer,
+            )?;
+        }
+        let number = operations.begin(&request, false).await?.number;
+        lines.extend(transfers::report(&transfers::follow(number, operations, printer).await?).lines);
+    }
+    Ok(Report {
+        json: json!({ "schema": 1, "removed": names, "node": copy }),
+        items: None,
+        lines,
+        ids: names,
+    })
+}

@@ -1,0 +1,242 @@
+//! The copies of volumes on the disks of this machine. `mesita_agent::core::copies` decides what becomes of them.
+//!
+//! A copy of a Docker volume that is set aside is a volume of its own, so no removal of the first takes it along, and a user can
+//! mount it. One of a persistent volume is in the agent's directory `volumes/copies`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+use async_trait::async_trait;
+use mesita_agent::core::copies::{self, CopyStore, LocalCopies, Mounted, Position};
+use mesita_api::copies::{CopyContents, CopyMetadata, Survey, VolumeClaim, set_aside_name};
+use mesita_api::interfaces::volumes::LaunchGuard;
+use mesita_api::transfers::Volume;
+use mesita_api::volume_orders::TransferError;
+use mesita_volumes::{Place, ProgressMeter, Result, Staging, blocking, failed, remove_tree};
+use tokio::runtime::Handle;
+
+use super::Worker;
+use super::places::{self, checked, set_aside_directory};
+
+/// Label of a volume of the engine that is a copy which was set aside. Its value is the name of the volume.
+const COPY_OF: &str = "mesita/copy-of";
+
+/// The copies of one volume. All methods block, also for the requests to the engine.
+pub(super) struct VolumeStore {
+    worker: Worker,
+    work_dir: PathBuf,
+    volume: Volume,
+    meter: ProgressMeter,
+    runtime: Handle,
+    lock: Option<File>,
+}
+
+impl VolumeStore {
+    pub(super) fn new(worker: &Worker, work_dir: &Path, volume: &Volume, meter: &ProgressMeter) -> Self {
+        let (worker, work_dir, volume, meter) =
+            (worker.clone(), work_dir.to_owned(), volume.clone(), meter.clone());
+        Self { worker, work_dir, volume, meter, runtime: Handle::current(), lock: None }
+    }
+
+    fn of_claim(worker: &Worker, work_dir: &Path, claim: &VolumeClaim, meter: &ProgressMeter) -> Self {
+        let volume = Volume { name: claim.volume.clone(), role: claim.role.clone(), ..Volume::default() };
+        Self::new(worker, work_dir, &volume, meter)
+    }
+
+    /// The place of the copy that the transfer of this volume reads, and the name of that copy.
+    pub(super) fn source(&mut self) -> Result<(Place, String)> {
+        let copies = self.read()?;
+        let position = copies.source(&self.volume)?;
+        Ok((self.needed_place(position, false)?, self.name(position)))
+    }
+
+    /// Mounts the complete copy of an order, and sets the mounted one aside.
+    pub(super) fn install(&mut self, staging: &mut Staging, epoch: u64) -> Result<()> {
+        if staging.is_sealed() && !staging.is_installed() {
+            let volume = self.volume.clone();
+            let metadata = copies::make_room(self, &volume, epoch)?;
+            self.needed_place(Position::Mounted, true)?.prepare_for(metadata.as_ref())?;
+        }
+        staging.install()
+    }
+
+    fn name(&self, position: Position<'_>) -> String {
+        match position {
+            Position::Mounted => self.volume.name.clone(),
+            Position::SetAside(id) => set_aside_name(&self.volume.name, id),
+        }
+    }
+
+    fn place(&self, position: Position<'_>, creates: bool) -> Result<Option<Place>> {
+        if position == Position::Mounted {
+            return self.runtime.block_on(self.worker.place(&self.work_dir, &self.volume, creates));
+        }
+        let name = self.name(position);
+        if self.volume.role.is_some() {
+            return Ok(Some(places::set_aside_place(
+                &set_aside_directory(&self.work_dir).join(checked(&name)?),
+            )));
+        }
+        let labels = BTreeMap::from([(COPY_OF.to_owned(), self.volume.name.clone())]);
+        self.runtime.block_on(self.worker.place(
+            &self.work_dir,
+            &Volume { name, labels, ..Volume::default() },
+            creates,
+        ))
+    }
+
+    fn needed_place(&self, position: Position<'_>, creates: bool) -> Result<Place> {
+        self.place(position, creates)?.ok_or_else(|| places::missing(&self.name(position)))
+    }
+
+    fn mounted(&mut self) -> Result<Mounted> {
+        let place = match self.place(Position::Mounted, false) {
+            Err(error) if error.is_lasting && self.volume.role.is_none() => return Ok(Mounted::Unmanaged),
+            found => found?,
+        };
+        let Some(place) = place else { return Ok(Mounted::Absent) };
+        if self.lock.is_none() {
+            let Some(lock) = place.lock_copies()? else { return Ok(Mounted::Unmanaged) };
+            self.lock = Some(lock);
+        }
+        place.repair(self.volume.role.is_none())?;
+        Ok(match place.metadata()? {
+            Some(metadata) => Mounted::Stamped(Box::new(metadata)),
+            None if !place.exists()? => Mounted::Absent,
+            None if place.is_empty()? => Mounted::Empty,
+            None => Mounted::Unstamped,
+        })
+    }
+}
+
+impl CopyStore for VolumeStore {
+    fn read(&mut self) -> Result<LocalCopies> {
+        let mounted = self.mounted()?;
+        let places = match self.volume.role {
+            Some(_) => places::set_aside_places(&self.work_dir)?,
+            None if mounted == Mounted::Unmanaged => Vec::new(),
+            None => self
+                .runtime
+                .block_on(self.worker.engine_places(Some(format!("{COPY_OF}={}", self.volume.name))))?,
+        };
+        let mut set_aside = Vec::new();
+        for place in places {
+            set_aside.extend(place.metadata()?.filter(|copy| copy.volume == self.volume.name));
+        }
+        Ok(LocalCopies { mounted, set_aside })
+    }
+
+    fn unlock(&mut self) {
+        self.lock = None;
+    }
+
+    fn is_in_use(&mut self, position: Position<'_>) -> Result<bool> {
+        match self.volume.role {
+            Some(_) if position != Position::Mounted => Ok(false),
+            Some(_) => self.runtime.block_on(self.worker.has_task_with(&self.volume.name)),
+            None => Ok(!self.runtime.block_on(self.worker.containers_with(&self.name(position)))?.is_empty()),
+        }
+    }
+
+    fn write(&mut self, position: Position<'_>, metadata: &CopyMetadata) -> Result<()> {
+        self.needed_place(position, false)?.write_metadata(metadata)
+    }
+
+    fn set_aside(&mut self, metadata: &CopyMetadata) -> Result<()> {
+        let mounted = self.needed_place(Position::Mounted, false)?;
+        mounted.move_copy(&self.needed_place(Position::SetAside(&metadata.stamp.id), true)?, metadata)?;
+        tracing::info!(volume = %self.volume.name, copy = %metadata.stamp.id, "a copy of a volume is set aside");
+        mounted.repair(true)
+    }
+
+    fn mount(&mut self, id: &str, metadata: &CopyMetadata) -> Result<()> {
+        let position = Position::SetAside(id);
+        self.needed_place(position, false)?
+            .move_copy(&self.needed_place(Position::Mounted, true)?, metadata)?;
+        if let Err(error) = self.remove(position) {
+            tracing::warn!(%error, "the empty place of a copy stays");
+        }
+        Ok(())
+    }
+
+    fn measure(&mut self, position: Position<'_>) -> Result<CopyContents> {
+        self.needed_place(position, false)?.contents(&self.meter)
+    }
+
+    fn remove(&mut self, position: Position<'_>) -> Result<()> {
+        if self.volume.role.is_none() {
+            return self.runtime.block_on(self.worker.remove_from_engine(&self.name(position)));
+        }
+        let data = self.needed_place(position, false)?.data;
+        let directory = data.parent().filter(|_| position != Position::Mounted).unwrap_or(&data);
+        remove_tree(directory).map_err(|error| failed("remove", directory, error))
+    }
+
+    fn random(&mut self) -> u64 {
+        rand::random()
+    }
+}
+
+impl Worker {
+    /// Runs blocking work on the copies of a volume.
+    pub(super) async fn with_copies<T: Send + 'static>(
+        &self,
+        agent_id: &str,
+        volume: &Volume,
+        work: impl FnOnce(&mut VolumeStore, &Volume) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let mut store =
+            VolumeStore::new(self, &self.work_directory(agent_id)?, volume, &ProgressMeter::default());
+        let volume = volume.clone();
+        blocking(move || work(&mut store, &volume)).await
+    }
+
+    /// Brings the copies of an agent in line with the claims, and reports them together with all others that have a stamp.
+    pub(super) async fn survey(
+        &self,
+        agent_id: &str,
+        claims: &[VolumeClaim],
+        meter: &ProgressMeter,
+    ) -> Result<Survey> {
+        let (work_dir, mut survey) = (self.work_directory(agent_id)?, Survey::default());
+        let of_engine = self.engine_places(None).await.unwrap_or_else(|error| {
+            // Many machines have no engine. A claim for one of its volumes fails below.
+            tracing::debug!(%error, "the volumes of the engine are not surveyed");
+            Vec::new()
+        });
+        let own_dir = work_dir.clone();
+        let mut others = blocking(move || places::stamped_volumes(&own_dir, of_engine)).await?;
+        others.retain(|name, _| claims.iter().all(|claim| claim.volume != *name));
+        let others =
+            others.into_iter().map(|(volume, role)| VolumeClaim { volume, role, ..VolumeClaim::default() });
+        for claim in claims.iter().cloned().chain(others) {
+            let (mut store, name) =
+                (VolumeStore::of_claim(self, &work_dir, &claim, meter), claim.volume.clone());
+            match blocking(move || copies::survey(&mut store, &claim)).await {
+                Ok(found) if found.mounted == Mounted::Unmanaged => survey.unmanaged.push(name),
+                Ok(found) => survey.copies.extend(copies::reported(&found)),
+                Err(error) => {
+                    tracing::warn!(volume = %name, %error, "the copies of a volume cannot be checked");
+                    survey.unreadable.push(name);
+                }
+            }
+        }
+        Ok(survey)
+    }
+}
+
+#[async_trait]
+impl LaunchGuard for Worker {
+    async fn admit(&self, work_dir: &Path, claims: &[VolumeClaim]) -> std::result::Result<(), String> {
+        for claim in claims.iter().cloned() {
+            let mut store = VolumeStore::of_claim(self, work_dir, &claim, &ProgressMeter::default());
+            let name = claim.volume.clone();
+            blocking(move || copies::admit(&mut store, &claim)).await.map_err(|error| match error {
+                TransferError { reason, is_lasting: true } => reason,
+                TransferError { reason, .. } => format!("the volume {name} cannot be checked: {reason}"),
+            })?;
+        }
+        Ok(())
+    }
+}
