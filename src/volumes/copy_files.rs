@@ -133,7 +133,7 @@ impl Place {
             meter.advance(found.bytes)?;
             bytes += found.bytes;
             // JSON keeps milliseconds.
-            let millis = i64::from(found.entry.modified_nanos / 1_000_000);
+            let millis = found.entry.modified_nanos / 1_000_000;
             newest = newest.max(found.entry.modified_seconds.saturating_mul(1_000).saturating_add(millis));
         }
         let nanos = newest.min(i64::MAX / 1_000_000) * 1_000_000;

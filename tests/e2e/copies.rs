@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::browser::Browser;
 use crate::docker_engine::request_at;
 use crate::engine::Image;
-use crate::nodes::{Node, command, token};
+use crate::nodes::{Node, command};
 use crate::several_machines::Cluster;
 use crate::support::{Dev, output_of, program, wait_for};
 
@@ -189,7 +189,7 @@ fn a_container_outside_of_the_cluster_ends_a_transfer_before_the_service_stops()
         0,
         "POST",
         "/containers/create?name=reader",
-        &json!({ "Image": image, "Cmd": ["sleep", "1000"], "HostConfig": host }),
+        &json!({ "Image": image, "Cmd": ["sh", "-c", "sleep 1000"], "HostConfig": host }),
     );
     shop.engine(0, "POST", "/containers/reader/start", &Value::Null);
     for arguments in [&["restore", "data"][..], &["backup", "data"], &["move", "data", "--to", "node-1"]] {
@@ -223,9 +223,14 @@ fn a_cluster_from_a_snapshot_before_a_move_waits_for_the_choice_of_a_copy() {
         output_of(program().args(["cluster", "restore", "--yes", "--data-dir"]).arg(data(0)).arg(&snapshot));
     assert!(restored.status.success(), "{restored:?}");
     let first = shop.cluster.node(0, &data(0), &[]);
-    let (peer, token) = (first.peer(), token(&first.data, "master"));
-    wait_for("the join token", || Path::new(&token).exists().then_some(()));
-    let join = ["--join", &peer, "--token-file", &token];
+    let token = wait_for("a join token", || {
+        let (has_succeeded, token) =
+            crate::nodes::cli(&first, &["cluster", "join-token", "--role", "master"]);
+        has_succeeded.then_some(token)
+    });
+    let (peer, token_file) = (first.peer(), shop.project.join("token"));
+    fs::write(&token_file, token).expect("written");
+    let join = ["--join", &peer, "--token-file", token_file.to_str().expect("a path")];
     let others = [1, 2].map(|number| shop.cluster.node(number, &data(number), &join));
     shop.cluster.nodes.extend([first].into_iter().chain(others));
 

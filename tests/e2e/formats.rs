@@ -103,6 +103,43 @@ fn a_directory_of_the_tenth_version_has_its_project_pod_secret_and_volume() {
 }
 
 #[test]
+fn a_directory_of_the_eleventh_version_has_its_moved_volume_backups_and_schedule() {
+    const VOLUME: &str = "db#data#3a49d7ea-264e-428f-a45a-5e01f1e181b0";
+    let folder = unpacked("11-volumes");
+    let dev = Dev::start(&["--data-dir", folder.path().to_str().expect("a path"), "--agents", "2"]);
+    let run = |arguments: &[&str]| {
+        let output = dev.cli(arguments);
+        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()
+    };
+    let has_rows = |expected: &str| {
+        wait_for(expected, || {
+            let read = dev.cli(&["exec", "/db", "sh", "-c", "echo $(grep -v start data/rows)"]);
+            (read.stdout == format!("{expected}\n").as_bytes()).then_some(())
+        });
+    };
+    has_rows("before-the-move after-the-move after-the-backups");
+    let listed = run(&["volume", "backups", "--json"]);
+    assert_eq!(listed["schedules"][0]["schedule"]["cron"], "0 0 29 2 *", "{listed}");
+    assert_eq!(listed["backups"][0]["number"], 3, "{listed}");
+    let copies = wait_for("the stamps of both copies", || {
+        let copies = dev.get("/mesita/v1/volume-copies").1["volumes"][0]["copies"].clone();
+        (copies[0]["stamp"].is_object() && copies[1]["stamp"].is_object()).then_some(copies)
+    });
+    let id = |number: usize| copies[number]["stamp"]["id"].as_str().expect("an id");
+    run(&["volume", "restore", VOLUME, "--yes"]);
+    has_rows("before-the-move after-the-move");
+    run(&["volume", "use", VOLUME, id(1)]);
+    has_rows("before-the-move");
+    let archive = file("testdata/formats/volume-archive-1.tar");
+    run(&["volume", "restore", VOLUME, "--yes", "--from", archive.to_str().expect("a path")]);
+    has_rows("before-the-move after-the-move");
+    assert_eq!(dev.cli(&["exec", "/db", "readlink", "data/link"]).stdout, b"rows\n");
+    run(&["volume", "use", VOLUME, id(0)]);
+    has_rows("before-the-move after-the-move after-the-backups");
+}
+
+#[test]
 fn a_directory_of_three_masters_goes_on() {
     goes_on("3-three-masters", "3", "634297a0-04fc-4f4e-9aad-22f314ee6de5-0000");
 }

@@ -24,7 +24,7 @@ use super::inbox::{Inbox, LoopEvent, LoopRequest, drain_requested, grace_is_over
 use super::operator_calls::OperatorCalls;
 use super::outbox::Outbox;
 use super::sandboxes::{Collector, record_ends};
-use super::{secrets, token_key, volumes};
+use super::{cancellation, secrets, token_key, volumes};
 use crate::containerizer::Containerizer;
 use crate::core::container::{ContainerEvent, Kind, LaunchFailure, LaunchSpec, Probe, Survivor};
 use crate::core::{Agent, Config, Effect, Input};
@@ -33,8 +33,6 @@ use crate::core::{Agent, Config, Effect, Input};
 const MAX_LAUNCHES: usize = 64;
 /// First and longest delay between attempts to connect to a master.
 const RECONNECT_DELAYS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(2));
-/// First and longest delay between attempts to cancel a launch.
-const CANCEL_RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 /// Interval between checks of the free space on the disk. Metrics that have changed are renewed at the same time.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the containerizers may take to end all tasks when the agent stops.
@@ -490,15 +488,7 @@ impl AgentLoop {
             };
             let outcome = tokio::select! {
                 outcome = launch => outcome,
-                Ok(()) = cancelled => {
-                    // The core reports the task as killed after this, so its container must be gone.
-                    let mut backoff = Backoff::new(CANCEL_RETRY_DELAYS.0, 2.0, CANCEL_RETRY_DELAYS.1);
-                    while let Err(problem) = containerizer.cancel_launch(container_id.clone()).await {
-                        tracing::warn!(%problem, container = %container_id, "cannot cancel a launch yet");
-                        tokio::time::sleep(backoff.next_delay()).await;
-                    }
-                    Err(LaunchFailure::Prepare("the launch was cancelled".to_owned()))
-                }
+                Ok(()) = cancelled => Err(cancellation::undo_launch(containerizer.as_ref(), &container_id).await),
             };
             let input = match outcome {
                 Ok(started) => Input::Started { container_id, started },

@@ -4,6 +4,7 @@
 //! The callers of the operator API read copies of the state (`state_reads`) and use containers (`containers`). The loop
 //! never waits for their streams: it only says which container a call means.
 
+mod cancellation;
 mod containers;
 mod disk;
 mod event_loop;

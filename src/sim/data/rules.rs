@@ -189,7 +189,9 @@ impl DataWorld {
                 self.record_of(&name).current.and_then(|current| current.stamp).map(|stamp| stamp.id);
             self.decide(&name, |host, directory| {
                 let is_live = directory.metadata.as_ref().is_none_or(|metadata| !metadata.is_outdated);
-                chosen.as_deref().map_or(Some(host) == target && is_live, |id| directory.id() == Some(id))
+                chosen
+                    .as_deref()
+                    .map_or_else(|| Some(host) == target && is_live, |id| directory.id() == Some(id))
             });
         }
     }

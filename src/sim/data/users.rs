@@ -91,8 +91,11 @@ impl DataWorld {
             places.get(*name).is_some_and(|place| self.standing(&place.agent_id) != Some(Standing::Admitted))
         };
         let lost = VOLUMES.into_iter().find(is_lost).filter(|_| (draw >> 40).is_multiple_of(2));
-        let (host, volume, only) =
-            (pick(draw, 3), lost.unwrap_or(VOLUMES[pick(draw >> 8, 3)]), (draw >> 16).is_multiple_of(4));
+        let (host, volume, only) = (
+            pick(draw, 3),
+            lost.unwrap_or_else(|| VOLUMES[pick(draw >> 8, 3)]),
+            (draw >> 16).is_multiple_of(4),
+        );
         let (node, name) = (format!("node-{host}"), volume.to_owned());
         let copies: Vec<String> =
             self.record_of(volume).all_copies().map(|copy| copy.label().to_owned()).collect();

@@ -190,6 +190,9 @@ impl Services {
             Some(home) => {
                 // Version 11 may list the machine of the volume among those of its old copies.
                 record.copies.retain(|copy| copy.stamp.is_some() || !is_home(copy));
+                // It knows the old copies of a persistent volume only by their reservations.
+                let unrecorded = self.unrecorded_copies(name, &record.copies);
+                record.copies.extend(unrecorded);
                 let (machine, since) = (home.machine.clone(), Some(Time(now)));
                 record.current =
                     Some(KnownCopy { machine, since, state: CopyState::Current, ..KnownCopy::default() });
@@ -382,15 +385,19 @@ impl Services {
         };
         let mut copies: Vec<KnownCopy> =
             record.into_iter().flat_map(|record| &record.copies).filter(is_listed).cloned().collect();
-        for left in self.left_reservations(volume) {
-            if copies.iter().all(|copy| copy.machine.agent_id != left.agent_id) {
-                copies.push(KnownCopy {
-                    machine: self.machine_at(&left.agent_id, &left.host, false),
-                    ..KnownCopy::default()
-                });
-            }
-        }
+        copies.extend(self.unrecorded_copies(volume, &copies));
         copies
+    }
+
+    /// The old copies of a persistent volume that have a reservation, and are not among `known`.
+    fn unrecorded_copies(&self, volume: &str, known: &[KnownCopy]) -> Vec<KnownCopy> {
+        let left = self.left_reservations(volume);
+        left.filter(|left| known.iter().all(|copy| copy.machine.agent_id != left.agent_id))
+            .map(|left| KnownCopy {
+                machine: self.machine_at(&left.agent_id, &left.host, false),
+                ..KnownCopy::default()
+            })
+            .collect()
     }
 
     /// The current copy of a volume, also if only its place is recorded.
