@@ -290,9 +290,10 @@ impl State {
         &self.operations
     }
 
-    /// Forgets the reservations on an agent that never returns, so that their apps start elsewhere.
-    pub fn forget_agent(&mut self, agent_id: &str) {
-        Arc::make_mut(&mut self.reservations).forget_agent(agent_id);
+    /// Forgets the reservations on an agent that never returns, so that their apps start elsewhere. With `keeps_current`,
+    /// those stay whose data an app still needs.
+    pub fn forget_agent(&mut self, agent_id: &str, keeps_current: bool) {
+        Arc::make_mut(&mut self.reservations).forget_agent(agent_id, keeps_current);
         self.projects.forget_agent(agent_id);
     }
 

@@ -131,8 +131,11 @@ impl Reservations {
     }
 
     /// Forgets the reservations on an agent that never returns.
-    pub(super) fn forget_agent(&mut self, agent_id: &str) {
-        let lost = self.iter().filter(|reservation| reservation.agent_id == agent_id);
+    pub(super) fn forget_agent(&mut self, agent_id: &str, keeps_current: bool) {
+        let is_kept =
+            |one: &Reservation| keeps_current && one.has_run && !one.is_released && !one.is_abandoned;
+        let lost =
+            self.iter().filter(|reservation| reservation.agent_id == agent_id && !is_kept(reservation));
         let lost: Vec<String> = lost.map(|reservation| reservation.instance_id.clone()).collect();
         lost.iter().for_each(|instance_id| self.remove(instance_id));
     }
@@ -287,9 +290,17 @@ mod tests {
         assert_eq!(State::decode(&state.encode()).as_ref(), Ok(&state));
         apply(&mut state, Command::Reservations(ReservationChange::Forget { instance_id: instance_id(1) }));
         assert_eq!(ids(&state), [instance_id(2)]);
-        state.forget_agent("S1");
+        state.forget_agent("S1", false);
         assert_eq!(ids(&state), [instance_id(2)], "another agent");
-        state.forget_agent("S2");
-        assert_eq!(ids(&state), Vec::<String>::new());
+        state.forget_agent("S2", true);
+        assert_eq!(ids(&state), Vec::<String>::new(), "no app waits for it");
+    }
+
+    #[test]
+    fn the_current_volume_of_an_agent_that_is_gone_can_stay() {
+        let mut state = state();
+        state.forget_agent("S1", true);
+        state.forget_agent("S2", false);
+        assert_eq!(Vec::from_iter(state.reservations().by_instance().keys()), [&instance_id(1)]);
     }
 }

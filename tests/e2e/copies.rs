@@ -183,13 +183,15 @@ fn the_writes_of_a_machine_that_was_cut_off_outlive_a_restore_and_a_move_back() 
 fn a_container_outside_of_the_cluster_ends_a_transfer_before_the_service_stops() {
     let Some(shop) = Shop::start() else { return };
     shop.run(&["volume", "backup", "data"]);
-    let image = shop.engine(0, "GET", "/containers/json", &Value::Null)[0]["ImageID"].clone();
+    let image = wait_for("the database", || {
+        shop.engine(0, "GET", "/containers/json", &Value::Null)[0].get("ImageID").cloned()
+    });
     let host = json!({ "Binds": ["shop_data:/data:ro"], "NetworkMode": "none" });
     shop.engine(
         0,
         "POST",
         "/containers/create?name=reader",
-        &json!({ "Image": image, "Cmd": ["sh", "-c", "sleep 1000"], "HostConfig": host }),
+        &json!({ "Image": image, "Cmd": ["/bin/sleep", "1000"], "HostConfig": host }),
     );
     shop.engine(0, "POST", "/containers/reader/start", &Value::Null);
     for arguments in [&["restore", "data"][..], &["backup", "data"], &["move", "data", "--to", "node-1"]] {
@@ -205,9 +207,9 @@ fn a_container_outside_of_the_cluster_ends_a_transfer_before_the_service_stops()
     shop.engine(0, "DELETE", "/containers/reader?force=true", &Value::Null);
 }
 
-#[test]
-fn a_cluster_from_a_snapshot_before_a_move_waits_for_the_choice_of_a_copy() {
-    let Some(mut shop) = Shop::start() else { return };
+/// Moves the database to the second machine, and restores the cluster from an earlier snapshot. Returns the ids of both copies, and
+/// how often the database has started on the first one.
+fn restore_cluster_after_a_move(shop: &mut Shop) -> (Vec<String>, usize) {
     let snapshot = shop.project.join("snapshot");
     shop.wait_for_copies(&["node-0 current"]);
     shop.run(&["cluster", "snapshot", "save", snapshot.to_str().expect("a path")]);
@@ -222,19 +224,31 @@ fn a_cluster_from_a_snapshot_before_a_move_waits_for_the_choice_of_a_copy() {
     let restored =
         output_of(program().args(["cluster", "restore", "--yes", "--data-dir"]).arg(data(0)).arg(&snapshot));
     assert!(restored.status.success(), "{restored:?}");
-    let first = shop.cluster.node(0, &data(0), &[]);
+    shop.cluster.nodes.push(shop.cluster.node(0, &data(0), &[]));
     let token = wait_for("a join token", || {
-        let (has_succeeded, token) =
-            crate::nodes::cli(&first, &["cluster", "join-token", "--role", "master"]);
-        has_succeeded.then_some(token)
+        shop.cluster.run(0, &shop.project, &["cluster", "join-token", "--role", "master"]).ok()
     });
-    let (peer, token_file) = (first.peer(), shop.project.join("token"));
+    let (peer, token_file) = (shop.cluster.nodes[0].peer(), shop.project.join("token"));
     fs::write(&token_file, token).expect("written");
     let join = ["--join", &peer, "--token-file", token_file.to_str().expect("a path")];
     let others = [1, 2].map(|number| shop.cluster.node(number, &data(number), &join));
-    shop.cluster.nodes.extend([first].into_iter().chain(others));
+    shop.cluster.nodes.extend(others);
 
-    let ids = shop.wait_for_copies(&["node-0 outdated", "node-1 competing"]);
+    (shop.wait_for_copies(&["node-0 outdated", "node-1 competing"]), starts)
+}
+
+#[test]
+fn down_on_the_machine_of_a_copy_with_writes_of_its_own_leaves_that() {
+    let Some(mut shop) = Shop::start() else { return };
+    restore_cluster_after_a_move(&mut shop);
+    shop.cluster.run(1, &shop.project, &["down", "--volumes"]).expect("the project ends");
+    assert_eq!(shop.rows(1), ["after the snapshot"]);
+}
+
+#[test]
+fn a_cluster_from_a_snapshot_before_a_move_waits_for_the_choice_of_a_copy() {
+    let Some(mut shop) = Shop::start() else { return };
+    let (ids, starts) = restore_cluster_after_a_move(&mut shop);
     shop.wait_for_text(&["explain", "db"], &format!("{} on node-1 (competing, generation 2", ids[1]));
     shop.run(&["volume", "use", "data", &ids[1]]);
     assert_eq!((shop.rows(1), shop.rows(0).len()), (vec!["after the snapshot".to_owned()], 2));

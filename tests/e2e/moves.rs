@@ -293,6 +293,38 @@ fn a_backup_is_restored_unless_it_is_damaged() {
 }
 
 #[test]
+fn the_service_of_a_removed_node_waits_for_a_restore_or_until_its_volume_is_given_up() {
+    let mut cluster = CountingCluster::start();
+    let volume = cluster.volume.clone();
+    let remove_first = |cluster: &mut CountingCluster, name: &str| {
+        cluster.run(&["cluster", "remove", name, "--yes"]);
+        drop(cluster.nodes.remove(0));
+        wait_for("the advice", || {
+            cli(cluster.desk(), &["explain", "/db"])
+                .1
+                .contains("if that machine is lost, `mesita volume restore")
+                .then_some(())
+        });
+        assert_eq!(cluster.run(&["volume", "ls", "--quiet"]), volume, "no empty volume takes its place");
+    };
+    fs::write(cluster.copy_on(0).join("note"), "saved").expect("written");
+    cluster.run(&["volume", "backup", &volume, "--to", "node:three"]);
+    remove_first(&mut cluster, "one");
+    cluster.run(&["volume", "restore", &volume, "--to", "two", "--yes"]);
+    assert_eq!(fs::read_to_string(cluster.copy_on(1).join("note")).expect("restored"), "saved");
+    wait_for("no copy on the removed node", || {
+        (cluster.json(&["volume", "ls"])["volumes"][0]["copies"] == json!([])).then_some(())
+    });
+
+    remove_first(&mut cluster, "two");
+    cluster.run(&["volume", "rm", &volume, "--yes"]);
+    wait_for("a task on a new volume", || {
+        let listed = cluster.json(&["volume", "ls"])["volumes"][0].clone();
+        (listed["name"] != volume && listed["task"].is_string()).then_some(())
+    });
+}
+
+#[test]
 fn a_backup_goes_to_an_s3_store_and_comes_back() {
     let Some(store) = Seaweed::start() else { return };
     let cluster = CountingCluster::start();

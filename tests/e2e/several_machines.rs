@@ -15,7 +15,7 @@ use crate::harness::needs::{Need, is_root};
 use crate::machines::{Machine, Machines};
 use crate::nodes::{Node, command, token};
 use crate::reaping::ContainerCleanup;
-use crate::support::{TOKEN, end, program, wait_for};
+use crate::support::{TOKEN, end, output_of, program, wait_for};
 
 /// The engine of another machine. Dropping it ends it.
 pub(crate) struct OtherEngine {
@@ -237,7 +237,11 @@ impl Cluster {
         let mut command = program();
         command.args(arguments).current_dir(project).env("MESITA_TOKEN", TOKEN);
         command.env("MESITA_ADDR", self.nodes[number].master());
-        let output = self.machines.all[number].on_machine(&command).output().expect("the program runs");
+        // Other commands take the image from the engine of the tests.
+        if arguments.first() == Some(&"down") {
+            command.env("DOCKER_HOST", address(self.engines[number].folder.path()));
+        }
+        let output = output_of(&mut self.machines.all[number].on_machine(&command));
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use futures_util::stream;
 use futures_util::stream::StreamExt as _;
+use mesita_api::copies::{CopyState, KnownCopy};
 use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::interfaces::OperatorApi as _;
 use mesita_api::marathon;
@@ -57,6 +58,19 @@ impl ProjectVolumes {
             }
         }
         Ok(Self { services, unnamed, named })
+    }
+
+    /// The volumes that some engine has with writes that the current copy may lack. Only a command that names such a copy
+    /// removes it, so `down` leaves these volumes to the agents.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn contested(&self) -> Result<BTreeSet<String>, ClientError> {
+        let is_rival = |copy: &KnownCopy| {
+            !copy.is_set_aside && matches!(copy.state, CopyState::Diverged | CopyState::Competing)
+        };
+        let all = OperationClient::new(self.services.target())?.copies().await?.into_iter();
+        Ok(all.filter(|volume| volume.copies.iter().any(is_rival)).map(|volume| volume.name).collect())
     }
 
     /// Removes the volumes from their machines, so that new ones can be anywhere. Returns their names, and warns about

@@ -223,10 +223,24 @@ fn an_instance_waits_for_its_agent_unless_the_app_says_otherwise() {
 fn an_agent_that_is_gone_has_no_reservations() {
     let (mut script, _, tasks) = running(1, json!({}));
     let agent_id = script.instance(&tasks[0]).expect("recorded").agent_id.clone();
-    script.state.forget_agent(&agent_id);
+    script.state.forget_agent(&agent_id, false);
     script.update(&tasks[0], TaskState::TaskGoneByOperator);
     script.commit();
     assert_eq!(Agent::new("other").run(&mut script).0, [Reserve, Create, Launch]);
+}
+
+#[test]
+fn an_instance_waits_for_the_volume_of_a_removed_node_unless_the_app_says_otherwise() {
+    let residency =
+        json!({ "taskLostBehavior": "RELAUNCH_AFTER_TIMEOUT", "relaunchEscalationTimeoutSeconds": 60 });
+    for (more, launches) in [(json!({}), 0), (json!({ "residency": residency }), 1)] {
+        let (mut script, _, tasks) = running(1, more);
+        let agent_id = script.instance(&tasks[0]).expect("recorded").agent_id.clone();
+        script.state.forget_agent(&agent_id, true);
+        script.update(&tasks[0], TaskState::TaskGoneByOperator);
+        script.commit();
+        assert_eq!(Agent::new("other").offer(&mut script).1.len(), launches);
+    }
 }
 
 #[test]

@@ -256,8 +256,8 @@ impl Services {
         };
         status.removal_proposed = true;
         let is_machine_lost = status.has_lost_machine();
-        let is_lost = status.state == TaskState::TaskUnreachable
-            && status.app.as_ref().is_some_and(|app| app.relaunch_timeout().is_some());
+        let is_lost =
+            is_machine_lost && status.app.as_ref().is_some_and(|app| app.relaunch_timeout().is_some());
         let given_up = (!status.has_ended()).then(|| (Arc::clone(&status.instance), status.live_tasks()));
         let needed = status.app.iter().flat_map(|app| &app.depends_on);
         let needed: Vec<String> = needed.map(|dependency| dependency.app_id.clone()).collect();

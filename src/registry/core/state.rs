@@ -5,12 +5,14 @@ mod snapshot;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mesita_api::agent_names::node_name;
 use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId, NodeId};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
+use mesita_definitions::Command as ServiceCommand;
 
 use super::access::{ApiAccess, ApiToken};
 use super::authority::{Authority, ReplacedAuthority};
@@ -20,7 +22,7 @@ use super::joining::{Joining, TokenEntry};
 use super::maintenance::Maintenance;
 use super::masters::{MasterEntry, Masters};
 use super::sharing::Sharing;
-use super::{KNOWS_API_TOKENS, VERSION};
+use super::{KNOWS_API_TOKENS, RECORDS_COPIES, VERSION};
 
 /// The registry remembers at most this many removed frameworks, whose ids stay refused.
 pub const MAX_REMOVED_FRAMEWORKS: usize = 1_000;
@@ -271,7 +273,7 @@ impl State {
                     Reply::Done
                 })
             }
-            Change::Service(command) => Reply::Service(Arc::make_mut(&mut self.service).apply(command, time)),
+            Change::Service(command) => self.apply_to_service(command, time),
             Change::RaiseVersion(version) => {
                 self.version = self.version.max(version);
                 Reply::Done
@@ -384,11 +386,29 @@ impl State {
         agents.filter(|agent| agent.deactivation.is_some()).filter_map(|agent| agent.node)
     }
 
-    /// Tells the service framework that nothing on this agent will ever return.
+    /// Tells the service framework that nothing on this agent will ever return. The current volumes of a node stay recorded, so
+    /// that their apps wait until a user restores them or gives them up.
     fn forget_reservations(&mut self, id: &AgentId) {
+        let is_node = self.agent(id).is_some_and(|entry| node_name(&entry.info.attributes).is_some());
         if self.service.reservations().iter().any(|reservation| reservation.agent_id == id.as_str()) {
-            Arc::make_mut(&mut self.service).forget_agent(id.as_str());
+            let keeps_current = is_node && self.version >= RECORDS_COPIES;
+            Arc::make_mut(&mut self.service).forget_agent(id.as_str(), keeps_current);
         }
+    }
+
+    fn apply_to_service(&mut self, command: ServiceCommand, time: Timestamp) -> Reply {
+        let may_give_up = matches!(command, ServiceCommand::Reservations(_) | ServiceCommand::Operations(_));
+        let reply = Arc::make_mut(&mut self.service).apply(command, time);
+        if may_give_up && self.version >= RECORDS_COPIES {
+            // An agent that is gone never offers what was given up on it.
+            let given_up =
+                self.service.reservations().iter().filter(|one| one.is_released || one.is_abandoned);
+            let is_gone = |id: &AgentId| self.agent(id).is_some_and(|entry| entry.standing == Standing::Gone);
+            let gone: BTreeSet<AgentId> =
+                given_up.map(|one| AgentId::new(&one.agent_id)).filter(is_gone).collect();
+            gone.iter().for_each(|id| self.forget_reservations(id));
+        }
+        Reply::Service(reply)
     }
 
     fn mark_reachable(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>, since: Timestamp) -> Reply {

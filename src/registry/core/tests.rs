@@ -359,9 +359,10 @@ fn a_gone_agent_never_returns() {
     assert_eq!(state.agent(&agent_id).map(|entry| entry.standing), Some(Standing::Gone));
 }
 
-#[test]
-fn nothing_is_reserved_on_an_agent_that_is_gone() {
+/// A state of this version in which three agents with these attributes have a persistent volume each.
+fn with_volumes(version: u32, attributes: &[v1::Attribute]) -> State {
     let mut state = State::default();
+    apply(&mut state, Change::RaiseVersion(version));
     let app = mesita_definitions::AppVersion { id: "/db".to_owned(), ..Default::default() };
     let plan = mesita_definitions::Plan {
         deployment_id: "d".to_owned(),
@@ -376,7 +377,11 @@ fn nothing_is_reserved_on_an_agent_that_is_gone() {
     };
     apply(&mut state, Change::Service(mesita_definitions::Command::Put(Box::new(plan))));
     for number in [1_u8, 2, 3] {
-        let admit = Change::AdmitAgent { info: agent(number), node: Some(node(number.into())) };
+        let info = Arc::new(v1::AgentInfo {
+            attributes: attributes.to_vec(),
+            ..v1::AgentInfo::clone(&agent(number))
+        });
+        let admit = Change::AdmitAgent { info, node: Some(node(number.into())) };
         assert_eq!(apply(&mut state, admit), Reply::Done);
         let instance = mesita_definitions::Instance {
             instance_id: format!("db.{number}"),
@@ -385,12 +390,38 @@ fn nothing_is_reserved_on_an_agent_that_is_gone() {
             local_volumes: Some(mesita_definitions::LocalVolumes::default()),
             ..Default::default()
         };
-        apply(&mut state, Change::Service(mesita_definitions::Command::RecordInstance(Box::new(instance))));
+        for started_ns in [None, Some(1)] {
+            let instance = Box::new(mesita_definitions::Instance { started_ns, ..instance.clone() });
+            apply(&mut state, Change::Service(mesita_definitions::Command::RecordInstance(instance)));
+        }
     }
-    let reserved = |state: &State| {
-        let reservations = state.service().reservations().iter();
-        reservations.map(|reservation| reservation.agent_id.clone()).collect::<Vec<_>>()
-    };
+    state
+}
+
+fn reserved(state: &State) -> Vec<String> {
+    state.service().reservations().iter().map(|reservation| reservation.agent_id.clone()).collect()
+}
+
+#[test]
+fn the_volume_of_a_removed_node_stays_recorded_until_it_is_given_up() {
+    let (name, text) = ("node.hostname".to_owned(), Some(v1::value::Text { value: "one".to_owned() }));
+    let named = [v1::Attribute { name, text, ..Default::default() }];
+    let mut earlier = with_volumes(11, &named);
+    apply(&mut earlier, Change::RemoveNode { id: node(1) });
+    assert_eq!(reserved(&earlier), ["S2", "S3"], "a master of version 11 does the same");
+
+    let mut state = with_volumes(12, &named);
+    apply(&mut state, Change::RemoveNode { id: node(1) });
+    assert_eq!(reserved(&state), ["S1", "S2", "S3"]);
+    let instance_ids = vec!["db.1".to_owned(), "db.2".to_owned()];
+    let release = mesita_definitions::ReservationChange::Release { instance_ids };
+    apply(&mut state, Change::Service(mesita_definitions::Command::Reservations(release)));
+    assert_eq!(reserved(&state), ["S2", "S3"], "only an agent that is there destroys its volume first");
+}
+
+#[test]
+fn nothing_is_reserved_on_an_agent_that_is_gone() {
+    let mut state = with_volumes(12, &[]);
     assert_eq!(apply(&mut state, Change::MarkUnreachable { agent_id: AgentId::from("S1") }), Reply::Done);
     assert_eq!(reserved(&state), ["S1", "S2", "S3"], "the agent may return");
     assert_eq!(apply(&mut state, Change::MarkGone { agent_id: AgentId::from("S1") }), Reply::Done);

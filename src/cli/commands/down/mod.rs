@@ -328,7 +328,11 @@ async fn clean_up(
     if let Some(name) = project.name.as_ref().filter(|_| outcome.other_owner.is_none()) {
         outcome.removed = remove_unnamed_volumes(&reaper, name).await?;
         if arguments.volumes {
-            outcome.removed.extend(remove_named_volumes(subject, name, named).await?);
+            let mut spared = subject.defined_volumes().1;
+            if let Some(in_cluster) = &outcome.in_cluster {
+                spared.extend(in_cluster.contested().await?);
+            }
+            outcome.removed.extend(remove_named_volumes(subject, name, named, &spared).await?);
             volume_origin::forget(project);
         }
     }
@@ -345,19 +349,19 @@ async fn remove_generated_files(project: &Project) -> Result<(), ClientError> {
 }
 
 /// Removes the named volumes of a project from the engine: `named`, and the unused ones whose label shows that they were
-/// created for the project.
+/// created for the project, except for the `spared` ones.
 async fn remove_named_volumes(
     subject: &Subject,
     name: &str,
     named: &BTreeSet<String>,
+    spared: &BTreeSet<String>,
 ) -> Result<Vec<String>, ClientError> {
     let mut volumes = named.clone();
     volumes.extend(volumes::unused_with_label(&format!("{PROJECT}={name}")).await?);
     if subject.definition.is_none() {
         volumes.extend(volumes::unused_with_label(&format!("{COMPOSE_PROJECT_LABEL}={name}")).await?);
     }
-    let external = subject.defined_volumes().1;
-    volumes::remove_from_engine(&Vec::from_iter(volumes.difference(&external).cloned())).await
+    volumes::remove_from_engine(&Vec::from_iter(volumes.difference(spared).cloned())).await
 }
 
 fn shown(list: &[Service], project: Option<&str>) -> Vec<String> {
