@@ -128,8 +128,10 @@ mod tests {
             for forbidden in
                 ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "://"]
             {
-                // Names of XML namespaces look like addresses, and addresses of tasks begin with http.
+                // Names of XML namespaces look like addresses, and addresses of tasks begin with http. A place of backups
+                // is only text.
                 let text = asset.content.replace("http://www.w3.org/2000/svg", "").replace("`http://$", "");
+                let text = text.replace("`s3://$", "");
                 assert!(!text.contains(forbidden), "{} contains {forbidden}", asset.name);
             }
             assert!(asset.content.lines().count() <= 600, "{} is too long", asset.name);
