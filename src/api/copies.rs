@@ -209,6 +209,12 @@ impl CopyState {
         matches!(self, Self::Moved | Self::Replaced | Self::GivenUp | Self::Diverged)
     }
 
+    /// Whether the copy may have writes that no other copy has, and no user has decided about them.
+    #[must_use]
+    pub fn is_undecided(self) -> bool {
+        matches!(self, Self::Diverged | Self::Competing)
+    }
+
     /// Whether the copy stands in the place of the current one.
     #[must_use]
     pub fn is_current(self) -> bool {

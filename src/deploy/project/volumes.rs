@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use futures_util::stream;
 use futures_util::stream::StreamExt as _;
-use mesita_api::copies::{CopyState, KnownCopy};
+use mesita_api::copies::KnownCopy;
 use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::interfaces::OperatorApi as _;
 use mesita_api::marathon;
@@ -66,9 +66,7 @@ impl ProjectVolumes {
     /// # Errors
     /// The cluster does not answer.
     pub async fn contested(&self) -> Result<BTreeSet<String>, ClientError> {
-        let is_rival = |copy: &KnownCopy| {
-            !copy.is_set_aside && matches!(copy.state, CopyState::Diverged | CopyState::Competing)
-        };
+        let is_rival = |copy: &KnownCopy| !copy.is_set_aside && copy.state.is_undecided();
         let all = OperationClient::new(self.services.target())?.copies().await?.into_iter();
         Ok(all.filter(|volume| volume.copies.iter().any(is_rival)).map(|volume| volume.name).collect())
     }

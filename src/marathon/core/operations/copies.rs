@@ -425,9 +425,7 @@ impl Services {
     pub(in crate::core) fn spared_volumes(&self, agent_id: &str) -> Vec<&String> {
         let host = self.nodes.get(agent_id).map(|agent| &agent.info.hostname);
         let is_spared = |copy: &KnownCopy| {
-            Some(&copy.machine.host) == host
-                && !copy.is_set_aside
-                && matches!(copy.state, CopyState::Diverged | CopyState::Competing)
+            Some(&copy.machine.host) == host && !copy.is_set_aside && copy.state.is_undecided()
         };
         let records = self.operations.records.volumes.iter();
         records.filter(|(_, record)| record.copies.iter().any(is_spared)).map(|(name, _)| name).collect()

@@ -99,7 +99,7 @@ impl Services {
             transfer
                 .warnings
                 .push(format!("{} has left the cluster, so its disk keeps the files", transfer.to.name));
-        } else if matches!(copy.state, CopyState::Diverged | CopyState::Competing) {
+        } else if copy.state.is_undecided() {
             transfer.warnings.push(format!("{copy} may have writes that no other copy has"));
         }
         Ok(Transfer { phase: Phase::Finishing, ..transfer })

@@ -113,10 +113,7 @@ impl Services {
     pub(super) fn keep_current_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft) {
         for volume in &transfer.volumes {
             let record = draft.volume(&self.operations.records, &volume.name);
-            let open = record
-                .copies
-                .iter_mut()
-                .filter(|copy| matches!(copy.state, CopyState::Diverged | CopyState::Competing));
+            let open = record.copies.iter_mut().filter(|copy| copy.state.is_undecided());
             open.for_each(|copy| copy.state = CopyState::Replaced);
             record.awaited.clear();
         }
