@@ -11,6 +11,7 @@ mod commands;
 mod compose;
 mod config_layers;
 mod dispatch;
+mod help;
 mod interaction;
 mod options;
 mod output;

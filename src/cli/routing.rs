@@ -11,6 +11,7 @@ use mesita_deploy::local::folder::ProjectChoice;
 
 use crate::args::Cli;
 use crate::compose::entry::{self, Call};
+use crate::help;
 use crate::options::project;
 
 /// The commands that are passed on to `mesita compose`, with what they do.
@@ -74,7 +75,7 @@ pub(crate) enum Route {
 /// mesita's own command line. It only lists `compose` and the commands that are passed on.
 pub(crate) fn program() -> Command {
     let about = "Run a command of Docker Compose, with its flags, output and exit codes";
-    listing(Command::new("compose").about(about))
+    listing(Command::new("compose").about(about)).help_template(help::template())
 }
 
 /// The same with the commands and flags of `compose`, for manual pages and completion.
