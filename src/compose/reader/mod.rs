@@ -97,6 +97,9 @@ pub struct Loaded {
     pub warnings: Vec<Warning>,
     /// All files that were read, to watch them.
     pub files: Vec<PathBuf>,
+    /// The files that were given or found, in the order in which they are merged. Those of `extends` and `include` are not among
+    /// them.
+    pub merged_files: Vec<PathBuf>,
     /// The result of [`Canonical::hashed_texts`] for the enabled services.
     pub hashed_texts: BTreeMap<String, String>,
 }
@@ -149,7 +152,8 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
     let mut canonical =
         Canonical::new(&merged.document, &merged.name, &merged.part.folder, SkippedSteps::default());
     canonical.select(&project, &[], SkippedSteps::default());
-    Ok(Loaded { project, warnings, files: texts.into_paths(), hashed_texts: canonical.hashed_texts() })
+    let (files, merged_files) = (texts.into_paths(), merged.part.files);
+    Ok(Loaded { project, warnings, files, merged_files, hashed_texts: canonical.hashed_texts() })
 }
 
 /// Turns a service of the project of `request` into a single task of it.

@@ -137,6 +137,26 @@ fn an_override_file_merges_resets_and_replaces() {
 }
 
 #[test]
+fn the_merged_files_keep_their_order_and_leave_out_what_they_refer_to() {
+    let main = "include: [part.yaml]\nservices: {web: {extends: {file: base.yaml, service: base}}}";
+    let files = [
+        ("compose.yaml", main),
+        ("compose.override.yaml", "services: {web: {user: a}}"),
+        ("base.yaml", "services: {base: {image: x}}"),
+        ("part.yaml", "services: {db: {image: x}}"),
+        ("a.json", r#"{"services": {"web": {"user": "b"}}}"#),
+    ];
+    let merged = |request: Request| read_with(&request, &files).expect("a project").merged_files;
+    let paths = |names: [&str; 2]| names.map(|name| Path::new(HERE).join(name));
+    assert_eq!(merged(request()), paths(["compose.yaml", "compose.override.yaml"]));
+    let given = Request { files: vec!["compose.yaml".into(), "./a.json".into()], ..request() };
+    assert_eq!(merged(given), paths(["compose.yaml", "a.json"]));
+    let mut listed = request();
+    listed.environment.insert("COMPOSE_FILE".to_owned(), "compose.yaml:a.json".to_owned());
+    assert_eq!(merged(listed), paths(["compose.yaml", "a.json"]));
+}
+
+#[test]
 fn included_projects_keep_their_folders_and_variables() {
     golden("include");
 }

@@ -122,12 +122,9 @@ impl Rollout {
     }
 }
 
-/// The compose files of a project, with commas.
+/// The compose files of a project, with commas. Other tools pass them back with `-f`, so their order counts.
 pub fn config_files(loaded: &Loaded) -> String {
-    let files =
-        loaded.files.iter().filter(|path| path.extension().is_some_and(|end| end == "yaml" || end == "yml"));
-    let absolute = files.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()));
-    absolute.map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
+    loaded.merged_files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
 }
 
 /// Asks for new containers for services that were deployed through `/v2`, if their image or one of their files has changed

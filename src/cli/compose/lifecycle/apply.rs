@@ -311,18 +311,12 @@ impl<'a> PreparedApply<'a> {
 
 /// Compose's labels with the files of the project.
 fn file_labels(context: &Context, loaded: &Loaded) -> BTreeMap<String, String> {
-    let joined = |paths: &mut dyn Iterator<Item = &std::path::PathBuf>| {
-        let absolute = paths
-            .map(|path| std::path::absolute(path).unwrap_or_else(|_| path.clone()).display().to_string());
-        absolute.collect::<Vec<_>>().join(",")
-    };
-    let files = match context.flags.files.is_empty() {
-        true => rollout::config_files(loaded),
-        false => joined(&mut context.flags.files.iter()),
-    };
+    let absolute = |path| std::path::absolute(path).unwrap_or_else(|_| std::path::PathBuf::clone(path));
+    let env_files: Vec<String> =
+        context.flags.env_files.iter().map(|path| absolute(path).display().to_string()).collect();
     let labels = [
-        (compose_labels::CONFIG_FILES, files),
-        (compose_labels::ENVIRONMENT_FILE, joined(&mut context.flags.env_files.iter())),
+        (compose_labels::CONFIG_FILES, rollout::config_files(loaded)),
+        (compose_labels::ENVIRONMENT_FILE, env_files.join(",")),
     ];
     labels
         .into_iter()
