@@ -157,12 +157,12 @@ fn is_on_machine_of(state: &State, volume: &str, instance: &Instance) -> bool {
 }
 
 impl InstanceStatus {
-    /// Whether the task waited for its agent because of its volumes, and a user has given these up.
+    /// Whether the task waited for its agent because of its volumes, and a user has given one of these up or restored it
+    /// elsewhere. If the task came back, it would go on with an old copy.
     pub(super) fn has_lost_volumes(&self, state: &State) -> bool {
         let is_unreachable = self.unreachable.is_some() && !self.removal_proposed;
         is_unreachable
-            && !self.instance.volumes.is_empty()
-            && !is_bound_by_volumes(state, &self.instance)
+            && self.instance.volumes.iter().any(|volume| !is_on_machine_of(state, volume, &self.instance))
             && self.app.as_ref().is_some_and(|app| has_default_strategy(app))
     }
 

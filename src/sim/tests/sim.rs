@@ -17,6 +17,8 @@ const SEEDS: u64 = 20;
 const SECONDS: u64 = 60;
 /// Seeds that failed once.
 const FAILED: &str = include_str!("../../../testdata/sim/seeds.txt");
+/// Data worlds that failed once: a task returns to a volume that was given up, and later backups lack a volume of earlier ones.
+const FAILED_DATA_WORLDS: [u64; 2] = [15_400_272, 15_401_843];
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -132,7 +134,7 @@ fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
 fn no_write_is_lost_unless_a_command_names_that() {
     // These worlds take a fraction of the time of the others.
     let (seeds, mut counts) = (seeds().into_iter().flat_map(|seed| [seed * 2, seed * 2 + 1]), Counts::new());
-    for seed in seeds {
+    for seed in seeds.chain(FAILED_DATA_WORLDS) {
         let counted = run_data_world(seed)
             .unwrap_or_else(|failure| panic!("{failure}MESITA_SEED={} repeats that", seed / 2));
         counted.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);

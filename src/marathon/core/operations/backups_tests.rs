@@ -64,6 +64,18 @@ fn each_schedule_of_a_volume_removes_only_its_own_archives() {
 }
 
 #[test]
+fn backups_without_a_volume_do_not_push_out_the_last_one_with_it() {
+    let mut disks = Disks::running(&[mounting("/db", &["data:/data", "wal:/wal"])]);
+    disks.schedule("/far", OFTEN, 1).expect("set");
+    disks.run(25);
+    disks.nodes.script.put(&[mounting("/db", &["data:/data"])]);
+    disks.run(45);
+    let kept: Vec<String> =
+        disks.nodes.script.core.backups().iter().map(|one| one.volumes.join(" ")).collect();
+    assert_eq!(kept, ["data wal", "data"]);
+}
+
+#[test]
 fn masters_of_version_11_get_no_second_schedule() {
     let mut disks = Disks::with_database();
     disks.nodes.script.core.operations.copies.is_supported = false;

@@ -334,6 +334,17 @@ fn the_copy_of_a_machine_that_was_cut_off_has_diverged_until_the_operator_decide
 }
 
 #[test]
+fn an_unreachable_task_does_not_outlive_one_of_its_volumes() {
+    let mut disks = Disks::running(&[mounting("/db", &["data:/data", "wal:/wal"])]);
+    disks.set_reachable("a", false);
+    disks.run(3);
+    assert_eq!(disks.nodes.script.tasks_of("/db").len(), 1, "it waits for its machine");
+    disks.give_up("data");
+    disks.run(3);
+    assert_eq!(disks.nodes.script.tasks_of("/db"), [""; 0], "its successor waits for the other volume");
+}
+
+#[test]
 fn a_cluster_from_a_snapshot_waits_for_its_nodes_and_then_for_the_choice_of_a_copy() {
     let mut disks = Disks::with_database();
     let update = disks.nodes.script.core.distrust_records(disks.nodes.script.now.wall).expect("an update");

@@ -1,5 +1,6 @@
 //! The schedules of backups. A volume can have several, and each removes only archives that it has made itself.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::cron::Timetable;
@@ -27,7 +28,7 @@ fn next_backup(schedule: &Schedule) -> Option<Timestamp> {
     Timetable::new(cron, time_zone).ok()?.next_after(schedule.done_until.0)
 }
 
-/// The backups that a schedule no longer keeps.
+/// The backups that a schedule no longer keeps. They count for each of their volumes, because later ones may lack some.
 pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<&'a Backup> {
     #[cfg(planted)]
     if planted::has(Bug::ExpireAnyBackup) {
@@ -44,7 +45,12 @@ pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<
         .iter()
         .rev()
         .filter(|backup| schedule.has_made(backup) && !backup.is_of_earlier_volume);
-    own.skip(schedule.schedule.keep).collect()
+    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+    own.filter(|backup| {
+        backup.volumes.iter().for_each(|volume| *counts.entry(volume).or_default() += 1);
+        backup.volumes.iter().all(|volume| counts[volume] > schedule.schedule.keep)
+    })
+    .collect()
 }
 
 impl Services {
