@@ -91,10 +91,11 @@ impl MemoryStore<'_> {
 
     fn source(&mut self, volume: &Volume) -> Result<Writes> {
         let copies = self.read()?;
-        if self.files.directories().next().is_none() {
+        let position = copies.source(volume)?;
+        if position == Position::Mounted && self.files.mounted.is_none() {
             return Err(TransferError::lasting("the engine has no such volume"));
         }
-        Ok(self.at(copies.source(volume)?).writes.clone())
+        Ok(self.at(position).writes.clone())
     }
 
     fn check_unused(&self) -> Result<()> {

@@ -114,7 +114,15 @@ impl DataWorld {
     pub(super) fn excuse_lost_disks(&mut self) {
         for name in self.ledger.required.keys().cloned().collect::<Vec<_>>() {
             let live = self.directories(&name).filter(|one| !one.is_disowned);
-            let existing: Writes = live.flat_map(|one| &one.writes).copied().collect();
+            // A machine has carried out the choice of a copy, which the cluster had no time to record.
+            let is_chosen = |one: &&Directory| {
+                one.metadata.as_ref().is_some_and(|own| own.former_id.is_some() && !own.is_outdated)
+            };
+            let chosen = self.directories(&name).find(is_chosen);
+            let kept = live
+                .flat_map(|one| &one.writes)
+                .filter(|write| chosen.is_none_or(|one| one.writes.contains(write)));
+            let existing: Writes = kept.copied().collect();
             self.ledger.required.entry(name).or_default().retain(|write| existing.contains(write));
         }
         self.ledger.retained.clear();

@@ -17,8 +17,9 @@ const SEEDS: u64 = 20;
 const SECONDS: u64 = 60;
 /// Seeds that failed once.
 const FAILED: &str = include_str!("../../../testdata/sim/seeds.txt");
-/// Data worlds that failed once: a task returns to a volume that was given up, and later backups lack a volume of earlier ones.
-const FAILED_DATA_WORLDS: [u64; 2] = [15_400_272, 15_401_843];
+/// Data worlds that failed once: a task returns to a volume that was given up, later backups lack a volume of earlier ones, and a
+/// new volume gets no stamp while the removal of an old copy waits.
+const FAILED_DATA_WORLDS: [u64; 3] = [15_400_272, 15_401_843, 15_401_050];
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()

@@ -135,8 +135,9 @@ impl Services {
     fn survey_step(&self, agent_id: &str) -> Step {
         let machine = self.nodes.get(agent_id).map(|agent| agent.machine()).unwrap_or_default();
         let records = self.operations.records.volumes.iter();
-        let claimed =
-            records.filter(|(name, record)| self.concerns(record, &machine) && !self.is_being_switched(name));
+        let claimed = records.filter(|(name, record)| {
+            self.concerns(record, &machine) && !self.is_being_switched(name, &machine)
+        });
         Step::Survey(claimed.map(|(name, _)| self.claim(name, &machine)).collect())
     }
 
@@ -151,9 +152,13 @@ impl Services {
             && self.keeper(&copy.machine, record.role.as_ref()).agent_id == machine.agent_id
     }
 
-    /// Whether a transfer changes the copies of a volume now, and records that later.
-    fn is_being_switched(&self, name: &str) -> bool {
-        self.transfer_of(name).is_some_and(|transfer| transfer.phase == Phase::Finishing)
+    /// Whether a transfer changes the copies of a volume on a machine now, and records that later. A removal may wait long for
+    /// its machine, and a new volume on another one needs its stamp meanwhile.
+    fn is_being_switched(&self, name: &str, machine: &Machine) -> bool {
+        self.transfer_of(name).is_some_and(|transfer| {
+            transfer.phase == Phase::Finishing
+                && (transfer.purpose != Purpose::RemoveCopy || transfer.to.host == machine.host)
+        })
     }
 
     /// Records the first answer that changes anything.
@@ -241,7 +246,7 @@ impl Services {
                 .changed_after
                 .get(name)
                 .is_some_and(|round| *round >= result.first_round);
-            if is_newer || self.is_being_switched(name) {
+            if is_newer || self.is_being_switched(name, machine) {
                 result.unsettled.insert(name.clone());
                 shorten(if is_newer { Duration::ZERO } else { UNFINISHED_DELAY });
             } else if survey.unreadable.contains(name) {
