@@ -398,7 +398,8 @@ impl State {
     }
 
     fn update_operations(&mut self, update: OperationsUpdate) -> Reply {
-        if update.revision != self.operations.revision() {
+        let is_given_up = |name: &String| !self.volumes.contains_key(name);
+        if update.revision != self.operations.revision() || update.placed_volumes.iter().any(is_given_up) {
             return Reply::Outdated;
         }
         for location in update.volumes {

@@ -368,6 +368,9 @@ pub struct UpdateOperations {
     /// Replaces those in Operations.
     #[prost(string, repeated, tag = "5")]
     pub standby_agent_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The update is also refused if one of these volumes has no place any more.
+    #[prost(string, repeated, tag = "6")]
+    pub placed_volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 impl ::prost::Name for UpdateOperations {
     const NAME: &'static str = "UpdateOperations";

@@ -305,6 +305,8 @@ impl Services {
             && place.is_some_and(|place| place.agent_id != agent_id)
         {
             draft.update.volumes.push(VolumeLocation { name: name.clone(), host, agent_id });
+            // A `volume rm` that the registry has not recorded yet must not be undone.
+            draft.update.placed_volumes.push(name.clone());
         }
         if has_ended {
             self.retain_backups(name, draft);
