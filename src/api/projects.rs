@@ -59,7 +59,7 @@ pub enum ProjectRequest {
 pub enum ProjectChange {
     /// Creates or updates services.
     Apply(Apply),
-    /// Starts services that are stopped or have ended, in their containers.
+    /// Starts services that are stopped or have ended, in their containers, and those in [`ProjectStatus::removed`].
     Start(Selection),
     /// Stops services, each before those that it depends on. Their containers stay.
     Stop(Selection),
@@ -191,6 +191,9 @@ pub enum Goal {
 pub struct Selection {
     /// Names of services and one-off tasks; `None` for all services. Names that the project does not have are skipped.
     pub services: Option<BTreeSet<String>>,
+    /// Limits a start to these containers. A service that is stopped as a whole still starts as a whole.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub containers: Option<BTreeSet<String>>,
     /// When a start or a restart has succeeded.
     pub goal: Goal,
     /// As in [`Apply::stop_timeout_seconds`].
@@ -207,6 +210,9 @@ pub struct Removal {
     pub leftovers: Leftovers,
     /// As in [`Apply::stop_timeout_seconds`].
     pub stop_timeout_seconds: Option<u32>,
+    /// Whether the cluster keeps the definitions, so that a start brings the services back ([`ProjectStatus::removed`]).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_definitions: bool,
 }
 
 /// What goes with removed services, besides their containers.
@@ -376,6 +382,9 @@ pub struct ProjectStatus {
     pub releases: Vec<Release>,
     /// The release to which a rollback without a number would return.
     pub previous_release: Option<u64>,
+    /// The removed services that a start brings back, each with the number of its containers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub removed: BTreeMap<String, u32>,
 }
 
 /// The state of a service or a one-off task.
@@ -427,6 +436,8 @@ pub struct Prune {
     pub framework_id: String,
     /// The services that stay, each with the highest number of a container that stays.
     pub kept: BTreeMap<String, u32>,
+    /// The services among them whose containers must not run. One may run without a task if the engine or a user has started it.
+    pub stopped: BTreeSet<String>,
     /// Whether the networks of the project are removed.
     pub networks: bool,
     /// What else is removed.

@@ -17,6 +17,15 @@ pub fn exceeded_memory(message: &str) -> bool {
     message.starts_with(MEMORY_LIMIT_EXCEEDED)
 }
 
+/// Beginning of the message of a task whose container a user has stopped with another tool.
+pub const STOPPED_IN_ENGINE: &str = "Stopped outside of mesita";
+
+/// Whether the message of a task's last status says that a user has stopped its container.
+#[must_use]
+pub fn was_stopped_in_engine(message: &str) -> bool {
+    message.starts_with(STOPPED_IN_ENGINE)
+}
+
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskExit {

@@ -13,6 +13,7 @@ use super::discovery::{NETWORK_SCOPE, ProjectService};
 use super::docker::{is_name, is_own_label};
 use super::v1;
 use crate::copies::{VOLUME_CLAIMS, VolumeClaim};
+use crate::deploy_policy::{DEPLOY_POLICY, DeployPolicy};
 use crate::kept_container::{
     CONTAINER_COUNT, CONTAINER_NUMBER, EngineHealthCheck, HOOKS, Hooks, KEPT_CONTAINER, KeptContainer,
 };
@@ -100,6 +101,29 @@ pub struct TaskService {
     pub grace_seconds: Option<i64>,
     /// What runs around its program.
     pub hooks: Hooks,
+    /// Whether the service starts again after each end.
+    pub endless_restart: Option<EndlessRestart>,
+}
+
+/// A restart policy without a limit and without a delay of its own, which an engine can also follow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EndlessRestart {
+    /// `always`.
+    Always,
+    /// `unless-stopped`.
+    UnlessStopped,
+}
+
+impl EndlessRestart {
+    /// Reads the values of [`RESTART`] and [`DEPLOY_POLICY`]. The service framework has checked them.
+    fn of(restart: Option<&str>, deploy: Option<&str>) -> Option<Self> {
+        let deploy: DeployPolicy = serde_json::from_str(deploy.unwrap_or("{}")).ok()?;
+        match restart.filter(|_| deploy.max_restarts.is_none() && deploy.restart_delay_ms.is_none())? {
+            "always" => Some(Self::Always),
+            "unless-stopped" => Some(Self::UnlessStopped),
+            _ => None,
+        }
+    }
 }
 
 impl TaskService {
@@ -285,6 +309,7 @@ impl TaskLabels {
                 grace_seconds: grace
                     .map(|grace| grace.nanoseconds.saturating_add(999_999_999) / 1_000_000_000),
                 hooks,
+                endless_restart: EndlessRestart::of(find(RESTART), find(DEPLOY_POLICY)),
             }),
             keeps_logs: find(FORWARD_LOGS).map(forward_logs).transpose()? == Some(false),
             volume_claims: find(VOLUME_CLAIMS)

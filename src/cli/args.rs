@@ -87,7 +87,7 @@ pub(crate) enum Command {
     /// List the projects that run on this machine.
     ///
     /// A project is `lost` if its cluster was killed or the machine was restarted. In its folder, `mesita up -d` starts
-    /// it again, and `mesita down` removes what is left.
+    /// it again, as does any other command while its containers run, and `mesita down` removes what is left.
     Projects,
     /// Deploy compose files or Marathon definitions to a running cluster, and wait until the services are healthy.
     Deploy(Deploy),
@@ -124,6 +124,8 @@ pub(crate) enum Command {
     /// Replace all instances of services in the same way as an upgrade, without changing their definition.
     Restart(Restart),
     /// Stop and remove services, or stop single instances.
+    ///
+    /// `mesita start` brings the services of a compose project back, in new containers. `mesita compose stop` keeps the containers.
     Stop(Stop),
     /// Run a command in a running instance of a service, with the terminal or the input of this command.
     ///

@@ -7,7 +7,6 @@ use clap::error::ErrorKind;
 use mesita_base::text::without_passwords;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::local::folder;
-use mesita_deploy::project::cluster_search;
 use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
 
@@ -21,6 +20,7 @@ use crate::commands::{
 use crate::options::global::Global;
 use crate::options::project;
 use crate::output::{Printer, Report};
+use crate::own_cluster::project_cluster;
 use crate::routing::{self, Route, documented_program};
 use crate::{compose, config_layers, output, own_log, suggestions};
 
@@ -114,7 +114,7 @@ async fn dispatch(
     layers: &Layers,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
-    let target = || Box::pin(cluster_search::of_current_folder(&global.cluster, &printer));
+    let target = || Box::pin(project_cluster::of_current_folder(global, printer));
     let of_dev = || layers.effective(NodeCommand::Dev);
     match command {
         Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global, printer)).await,
@@ -123,15 +123,16 @@ async fn dispatch(
         Command::Projects => projects::projects(global).await.and_then(|report| show(printer, &report)),
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
+        Command::Deploy(deploy::Deploy { sources, dry_run: true, .. })
+        | Command::Plan(plan::Plan { sources }) => Box::pin(plan::plan(plan::Plan { sources }, global))
+            .await
+            .and_then(|plan| show(printer, &plan.report())),
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global, printer)).await,
         Command::Releases(flags) => show(printer, &releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {
             Box::pin(rollback::rollback(arguments, &target().await?, printer)).await
         }
         Command::Job(command) => Box::pin(job::job(command, &target().await?, printer)).await,
-        Command::Plan(arguments) => {
-            Box::pin(plan::plan(arguments, global)).await.and_then(|plan| show(printer, &plan.report()))
-        }
         Command::Ps(arguments) => Box::pin(list_services(&arguments, global, &target().await?)).await,
         Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
         Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target().await?, printer)).await,

@@ -21,7 +21,7 @@ const PASSED_ON: [(&str, &str); 14] = [
     ("push", "Push the images of services"),
     ("images", "List the images of the project's containers"),
     ("create", "Create the containers of services without starting them"),
-    ("start", "Start the stopped containers of services"),
+    ("start", "Start services that are stopped"),
     ("kill", "Send a signal to the containers of services"),
     ("rm", "Remove the stopped containers of services"),
     ("pause", "Freeze the processes of services"),

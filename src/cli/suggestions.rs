@@ -49,7 +49,7 @@ const COMMON_SLIPS: &[Slip] = &[
     (
         "mesita",
         &["migrate", "move"],
-        &["`mesita import marathon URL --plan` shows which services can move here from a Marathon"],
+        &["`mesita import marathon URL --dry-run` shows which services can move here from a Marathon"],
     ),
     ("mesita", &["copy", "scp"], &["`mesita cp SERVICE:PATH .` copies files from an instance"]),
     (

@@ -65,10 +65,16 @@ pub struct ReleaseOrder {
     pub started: BTreeSet<String>,
     /// When these have.
     pub goal: Goal,
+    /// Tasks of these apps that have ended for good, and get successors. The other instances of their apps go on.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub relaunched: BTreeSet<String>,
     /// The apps whose tasks must end.
     pub stopped: BTreeSet<String>,
     /// The apps that must be gone.
     pub removed: BTreeSet<String>,
+    /// The definitions of those among them that a start can bring back, in Marathon's JSON.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_definitions: BTreeMap<String, String>,
     /// Set if agents must then remove containers that the project no longer has, and these things.
     pub pruned: Option<Leftovers>,
     /// Time between the stop signal and SIGKILL for tasks that end meanwhile.
@@ -184,6 +190,20 @@ impl Projects {
         self.releases(project)
             .iter()
             .rfind(|release| release.number < first && is_restorable_success(release))
+    }
+
+    /// The definitions that the last removal of each app has kept, by id, unless the project has ended since. Some of these apps
+    /// may exist again.
+    #[must_use]
+    pub fn kept_definitions(&self, project: &str) -> BTreeMap<String, String> {
+        let mut kept = BTreeMap::new();
+        for order in self.releases(project).iter().map(ReleaseOrder::of) {
+            kept.retain(|id, _| {
+                !order.ends_project && !order.removed.contains(id) && !order.started.contains(id)
+            });
+            kept.extend(order.kept_definitions);
+        }
+        kept
     }
 
     /// Whether a release is still removing services of a project, or the project. New services must wait for that, because

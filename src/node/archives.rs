@@ -24,7 +24,13 @@ pub(super) fn of_master(
 ) -> Result<(axum::Router, Store), StartError> {
     let store = open(jobs, environment, Masters::Here(registry.clone()), dialler)?;
     let clock = Arc::clone(&environment.clocks[0]);
-    let uploads = ArchiveUploads { store: store.clone(), registry: registry.clone(), clock };
+    let uploads = ArchiveUploads {
+        store: store.clone(),
+        registry: registry.clone(),
+        clock,
+        #[cfg(feature = "docker")]
+        descriptions: Default::default(),
+    };
     Ok((router.merge(mesita_server::archives_router(Arc::new(uploads))), store))
 }
 

@@ -97,6 +97,7 @@ pub(super) async fn start_containerizers(
             log_checkpoint_dir: notes,
             run_id,
             allowed: config.docker.clone(),
+            sharing: config.engine_sharing,
             rotation,
             services: environment.services.clone(),
             dns: environment.container_dns.clone(),

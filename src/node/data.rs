@@ -16,7 +16,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mesita_api::config::DataDir;
+use mesita_api::config::{DataDir, EngineSharing, NodeConfig};
 use mesita_os::owner;
 use mesita_storage::{DiskSpace, Faults, MemoryStore, SledStore, Store};
 use tempfile::TempDir;
@@ -46,9 +46,10 @@ pub(super) struct Data {
 }
 
 impl Data {
-    /// Opens the data directory, or makes a temporary one whose name carries `run_id`.
-    pub(super) fn open(data_dir: &DataDir, run_id: Option<&str>, faults: Faults) -> Result<Self, StartError> {
-        match data_dir {
+    /// Opens the data directory, or makes a temporary one whose name carries the id of the run.
+    pub(super) fn open(config: &NodeConfig, faults: Faults) -> Result<Self, StartError> {
+        let run_id = config.run_id.as_deref();
+        match &config.data_dir {
             DataDir::Ephemeral => {
                 let prefix = run_id
                     .map_or_else(|| TEMPORARY_PREFIX.to_owned(), |run| format!("{TEMPORARY_PREFIX}{run}-"));
@@ -70,7 +71,11 @@ impl Data {
                 let failed = |source| StartError::DataDir { path: path.clone(), source };
                 permissions::prepare(path).map_err(failed)?;
                 let root = path.canonicalize().map_err(failed)?;
-                let disk_space = Some(Arc::new(DiskSpace::of(&root)));
+                // A laptop has a cluster for each project, and its user frees space before the next start.
+                let disk_space = Some(Arc::new(match config.engine_sharing {
+                    EngineSharing::Exclusive => DiskSpace::of(&root),
+                    _ => DiskSpace::of(&root).without_ballast(),
+                }));
                 Ok(Self {
                     root,
                     is_ephemeral: false,

@@ -493,7 +493,7 @@ impl Node {
 /// Opens the data directory of a node.
 fn open_data(config: &NodeConfig) -> Result<Data, StartError> {
     let faults = super::faults::read(config.fault.as_deref())?;
-    let data = Data::open(&config.data_dir, config.run_id.as_deref(), faults)?;
+    let data = Data::open(config, faults)?;
     if config.masters > 0 || config.peers.is_none() {
         data.check_master_count(config.masters)?;
     }

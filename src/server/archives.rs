@@ -36,7 +36,7 @@ struct Named {
 pub fn archives_router(api: Arc<dyn ArchivesApi>) -> Router {
     Router::new()
         .route(PATH, get(status))
-        .route(IMAGES_PATH, put(put_image).delete(remove_image))
+        .route(IMAGES_PATH, put(put_image).post(describe_image).delete(remove_image))
         .route(&format!("{PATH}/{{id}}"), get(received).put(append))
         .layer(from_fn(authorize))
         .with_state(api)
@@ -55,6 +55,13 @@ async fn put_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) ->
         }
         (Ok(request), _) => answer(api.put_image(request).await, PATH),
         (Err(response), _) => *response,
+    }
+}
+
+async fn describe_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Response<Body> {
+    match read_json(request).await {
+        Ok(request) => answer(api.describe_image(request).await, PATH),
+        Err(response) => *response,
     }
 }
 
@@ -100,7 +107,9 @@ mod tests {
     use async_trait::async_trait;
     use axum::http::{Method, StatusCode, header};
     use hyper::body::Bytes;
-    use mesita_api::interfaces::archives::{ArchivesStatus, ReceivedArchive};
+    use mesita_api::interfaces::archives::{
+        ArchivesStatus, DescribeImageRequest, ImageDescription, ReceivedArchive,
+    };
     use serde_json::{Value, json};
     use tower::ServiceExt as _;
 
@@ -147,6 +156,10 @@ mod tests {
             Ok(())
         }
 
+        async fn describe_image(&self, _: DescribeImageRequest) -> Result<ImageDescription, ApiError> {
+            Ok(ImageDescription::Pulling)
+        }
+
         async fn remove_image(&self, name: String) -> Result<(), ApiError> {
             self.images.lock().expect("no panic").retain(|known| *known != name);
             Ok(())
@@ -184,6 +197,14 @@ mod tests {
         let image = json!({ "name": "a/web:mesita-1", "archive": archive.to_string() }).to_string();
         assert_eq!(ask(&router, Method::PUT, IMAGES_PATH, &image).await.0, StatusCode::OK);
         assert_eq!(*fake.images.lock().expect("no panic"), ["a/web:mesita-1"]);
+        assert_eq!(
+            ask(&router, Method::POST, IMAGES_PATH, r#"{"name": "db"}"#).await.1,
+            json!({ "state": "pulling" })
+        );
+        assert_eq!(
+            ask(&router, Method::POST, IMAGES_PATH, r#"{"pull": "maybe"}"#).await.0,
+            StatusCode::BAD_REQUEST
+        );
         let path = format!("{IMAGES_PATH}?name=a%2Fweb:mesita-1");
         assert_eq!(ask(&router, Method::DELETE, &path, "").await.0, StatusCode::OK);
         assert!(fake.images.lock().expect("no panic").is_empty());

@@ -28,6 +28,8 @@ const RECOVERY_QUARTERS: u64 = 5;
 #[derive(Debug)]
 pub struct DiskSpace {
     directory: PathBuf,
+    /// The size of the ballast file on a large disk.
+    max_ballast_bytes: u64,
     /// Whether the ballast file exists, as far as this process knows.
     has_ballast: AtomicBool,
     /// A write found the disk full. This process ends, and leaves the space of the ballast file to the next one.
@@ -89,10 +91,17 @@ impl DiskSpace {
     pub fn of(directory: &Path) -> Self {
         Self {
             directory: directory.to_owned(),
+            max_ballast_bytes: BALLAST_BYTES,
             has_ballast: AtomicBool::new(false),
             is_disk_full: AtomicBool::new(false),
             was_short: AtomicBool::new(false),
         }
+    }
+
+    /// The same watch without a ballast file. It removes one that an earlier process has left.
+    #[must_use]
+    pub fn without_ballast(self) -> Self {
+        Self { max_ballast_bytes: 0, ..self }
     }
 
     /// Creates the ballast file if there is room for it, and removes it if hardly any space is left. Only the process
@@ -107,9 +116,14 @@ impl DiskSpace {
     }
 
     fn adjust_ballast(&self, space: Space) -> io::Result<()> {
-        let (path, bytes) = (self.directory.join(BALLAST_FILE), ballast_bytes(space));
+        let (path, bytes) =
+            (self.directory.join(BALLAST_FILE), ballast_bytes(space).min(self.max_ballast_bytes));
         let has = fs::metadata(&path).map_or(0, |ballast| ballast.len());
-        if has > 0 && space.free < bytes / 2 {
+        if bytes == 0 {
+            self.remove_ballast();
+            // Nothing is missing, so no space is set aside for it.
+            self.has_ballast.store(true, Ordering::Relaxed);
+        } else if has > 0 && space.free < bytes / 2 {
             self.remove_ballast();
         } else if has < bytes && space.free >= bytes + min_free_bytes(space.total) {
             allocate(&create_private(&path)?, bytes).inspect_err(|_| self.remove_ballast())?;
@@ -207,6 +221,16 @@ mod tests {
         assert_eq!(fs::metadata(&ballast).expect("a ballast file again").len(), length);
         // A ballast file that was removed because of a full disk stays removed.
         disk_space.on_disk_full();
+        assert_eq!((disk_space.shortage(), ballast.exists()), (None, false));
+    }
+
+    #[test]
+    fn a_watch_without_ballast_removes_an_earlier_file_and_creates_none() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let ballast = folder.path().join(BALLAST_FILE);
+        fs::write(&ballast, b"of an earlier version").expect("written");
+        let disk_space = DiskSpace::of(folder.path()).without_ballast();
+        disk_space.prepare();
         assert_eq!((disk_space.shortage(), ballast.exists()), (None, false));
     }
 

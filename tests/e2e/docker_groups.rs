@@ -141,6 +141,7 @@ fn containerizer(folder: &tempfile::TempDir) -> (DockerContainerizer, UnboundedR
         log_checkpoint_dir: folder.path().join("notes"),
         run_id: Some(own_run_id()),
         allowed: HostAccess::default(),
+        sharing: Default::default(),
         rotation: Rotation::default(),
         services: None,
         dns: None,

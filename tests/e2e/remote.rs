@@ -6,9 +6,13 @@ use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use serde_json::json;
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::{Image, engine};
 use crate::harness::needs::{Need, find_program, is_root};
 use crate::nodes::{Node, cli, command};
-use crate::support::{program, wait_for};
+use crate::support::{output_of, program, wait_for};
 
 /// Starts a node with a TLS listener, and returns it with the port of that listener.
 pub(crate) fn node_with_tls(folder: &Path, variables: &[(&str, &Path)]) -> (Node, u16) {
@@ -89,6 +93,48 @@ fn a_context_reaches_only_its_own_cluster_and_only_with_a_token() {
     );
     assert_says(as_user(home, &["context", "rm", "shop"], ""), true, "removed");
     assert_says(as_user(home, &["context", "ls", "-q"], ""), true, "default");
+}
+
+#[test]
+fn a_deployment_needs_no_engine_on_the_machine_of_its_user() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let folder = tempfile::tempdir().expect("a directory");
+    let (node, port) = node_with_tls(folder.path(), &[]);
+    let (_, authority) = cli(&node, &["context", "authority"]);
+    let (address, token) = (format!("https://127.0.0.1:{port}#{}", authority.trim()), admin_token(&node));
+    let without_engine = |arguments: &[&str]| {
+        let mut command = shop.command(arguments);
+        command.env("DOCKER_HOST", format!("unix://{}/no-engine", folder.path().display()));
+        let output = output_of(command.env("MESITA_ADDR", &address).env("MESITA_TOKEN", &token));
+        (
+            output.status.code().expect("a code"),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    };
+    // The service inherits a volume from an image that only the cluster can describe.
+    let (_, base) = engine(
+        "POST",
+        "/containers/create",
+        json!({ "Image": shop.name, "Cmd": ["true"] }).to_string().as_bytes(),
+    );
+    let base = base["Id"].as_str().expect("a container");
+    let image = Image { name: format!("{}-db", shop.name) };
+    engine("POST", &format!("/commit?container={base}&repo={}&changes=VOLUME+/data", image.name), b"");
+    engine("DELETE", &format!("/containers/{base}"), b"");
+    let db = shop.service("exec sleep 1000", json!({ "image": image.name, "volumes": ["notes:/notes"] }));
+    shop.save(&json!({ "services": { "db": db }, "volumes": { "notes": {} } }));
+    assert_says(without_engine(&["deploy"]), true, "deployed");
+    assert_says(without_engine(&["export"]), true, "/data");
+    assert_says(without_engine(&["deploy"]), true, "unchanged");
+
+    // Nothing listens at this port, so the pull fails at once.
+    shop.save(&json!({ "services": { "db": { "image": "127.0.0.1:1/absent" } } }));
+    assert_says(
+        without_engine(&["deploy"]),
+        false,
+        "the leading master cannot get the image 127.0.0.1:1/absent",
+    );
+    assert_says(without_engine(&["stop"]), true, "stopped db");
 }
 
 #[test]

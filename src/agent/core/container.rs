@@ -226,6 +226,10 @@ pub enum Exit {
     Code(i32),
     /// This signal ended it.
     Signal(i32),
+    /// A user has stopped the container with another tool, and it exited with this status.
+    Stopped(i32),
+    /// It exited with this status, and the engine starts it again.
+    Restarting(i32),
     /// Unknown: the container is gone and left no record of its end.
     Lost,
 }

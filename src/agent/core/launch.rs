@@ -334,15 +334,15 @@ impl Agent {
         let last = match failure {
             LaunchFailure::Prepare(message) => launch_failed(message.clone()),
             LaunchFailure::Image(message) => {
-                task.missing_label = Some(IMAGE_MISSING);
+                task.end_label = Some(IMAGE_MISSING);
                 launch_failed(message.clone())
             }
             LaunchFailure::Engine(message) => {
-                task.missing_label = Some(ENGINE_ABSENT);
+                task.end_label = Some(ENGINE_ABSENT);
                 launch_failed(message.clone())
             }
             LaunchFailure::Volume(message) => {
-                task.missing_label = Some(VOLUME_REFUSED);
+                task.end_label = Some(VOLUME_REFUSED);
                 launch_failed(message.clone())
             }
             LaunchFailure::Start(message) => {
@@ -388,7 +388,7 @@ impl Agent {
                     self.report_unreported_run(&key, now, effects);
                 }
                 if let Some(task) = self.tasks.get_mut(&key) {
-                    task.exit = end.task_exit();
+                    (task.exit, task.end_label) = (end.task_exit(), end.label());
                 }
                 self.end(&key, last, now, effects);
             }

@@ -191,7 +191,7 @@ pub(super) fn network_info(addresses: &[String], name: Option<String>) -> v1::Ne
 
 /// The labels of a status: how the process ended, and what the agent lacked to start it.
 fn labels(task: &Task) -> Option<v1::Labels> {
-    let missing = task.missing_label.map(|name| v1::Label { key: name.to_owned(), value: None });
-    let labels: Vec<v1::Label> = missing.into_iter().chain(task.exit.map(TaskExit::to_label)).collect();
+    let end = task.end_label.map(|name| v1::Label { key: name.to_owned(), value: None });
+    let labels: Vec<v1::Label> = end.into_iter().chain(task.exit.map(TaskExit::to_label)).collect();
     (!labels.is_empty()).then_some(v1::Labels { labels })
 }

@@ -57,8 +57,8 @@ pub(super) struct Task {
     pub(super) kill_request: Option<KillRequest>,
     /// How its process ended, if the agent knows that.
     pub(super) exit: Option<TaskExit>,
-    /// What the agent lacked to start the task: the name of the label that says so in its last status.
-    pub(super) missing_label: Option<&'static str>,
+    /// The label of its last status that says what the agent lacked to start it, or what becomes of its container.
+    pub(super) end_label: Option<&'static str>,
 }
 
 impl Task {
@@ -76,7 +76,7 @@ impl Task {
             complete_by: None,
             kill_request: None,
             exit: None,
-            missing_label: None,
+            end_label: None,
         }
     }
 

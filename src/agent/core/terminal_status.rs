@@ -1,7 +1,8 @@
 //! The terminal statuses that follow from the end of a container.
 
+use mesita_api::docker::{RESTARTED_BY_ENGINE, STOPPED_BY_USER};
 use mesita_api::resources::{Format, Resources, Scalar, Value};
-use mesita_api::task_exit::{MEMORY_LIMIT_EXCEEDED, TaskExit, signal_description};
+use mesita_api::task_exit::{MEMORY_LIMIT_EXCEEDED, STOPPED_IN_ENGINE, TaskExit, signal_description};
 use mesita_api::v1::agent::response::WaitContainer;
 use mesita_api::v1::task_status::{Reason, Source};
 use mesita_api::v1::{self, TaskState as State};
@@ -34,9 +35,18 @@ impl ContainerEnd {
     /// How the first process ended, if that is known.
     pub(super) fn task_exit(&self) -> Option<TaskExit> {
         match self.exit {
-            Exit::Code(code) => Some(TaskExit::Code(code)),
+            Exit::Code(code) | Exit::Stopped(code) | Exit::Restarting(code) => Some(TaskExit::Code(code)),
             Exit::Signal(signal) => Some(TaskExit::Signal(signal)),
             Exit::Lost => None,
+        }
+    }
+
+    /// The label that tells the framework what becomes of the container.
+    pub(super) fn label(&self) -> Option<&'static str> {
+        match (self.cause, self.exit) {
+            (None, Exit::Stopped(_)) => Some(STOPPED_BY_USER),
+            (None, Exit::Restarting(_)) => Some(RESTARTED_BY_ENGINE),
+            _ => None,
         }
     }
 
@@ -77,13 +87,16 @@ impl ContainerEnd {
                 (killed(cause, is_partition_aware), Some(Reason::AgentDraining), Source::Executor)
             }
             Some(_) => (State::TaskKilled, None, Source::Executor),
+            None if matches!(self.exit, Exit::Stopped(_)) => (State::TaskKilled, None, Source::Executor),
             None if self.out_of_memory => {
                 (State::TaskFailed, Some(Reason::ContainerLimitationMemory), Source::Agent)
             }
             None if self.exit == Exit::Lost => {
                 (State::TaskFailed, Some(Reason::ExecutorTerminated), Source::Agent)
             }
-            None if self.exit == Exit::Code(0) => (State::TaskFinished, None, Source::Executor),
+            None if self.task_exit() == Some(TaskExit::Code(0)) => {
+                (State::TaskFinished, None, Source::Executor)
+            }
             None => (State::TaskFailed, None, Source::Executor),
         };
         let message = match self.cause {
@@ -135,7 +148,12 @@ impl ContainerEnd {
     /// Describes the end; `what` is the subject.
     fn message(&self, what: &str) -> String {
         let text = match self.exit {
-            Exit::Code(code) => format!("{what} exited with status {code}"),
+            Exit::Stopped(code) if self.cause.is_none() => {
+                return format!("{STOPPED_IN_ENGINE}: {what} exited with status {code}");
+            }
+            Exit::Code(code) | Exit::Stopped(code) | Exit::Restarting(code) => {
+                format!("{what} exited with status {code}")
+            }
             Exit::Signal(number) => format!("{what} terminated with signal {}", signal_description(number)),
             Exit::Lost => format!("{what} was lost: its exit status is unknown"),
         };

@@ -108,6 +108,18 @@ pub enum Executor {
     Fake,
 }
 
+/// Who decides whether the containers of compose projects run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EngineSharing {
+    /// The cluster alone. A container that another tool stops counts as crashed.
+    #[default]
+    Exclusive,
+    /// The engine belongs to its user: a container that another tool stops stays stopped.
+    WithUser,
+    /// As `WithUser`. The containers also get their restart policy in the engine, which starts them after a reboot.
+    WithUserAndRestarts,
+}
+
 /// Default resources of an agent with [`Executor::Fake`]. They do not depend on the machine, so that tests behave the
 /// same everywhere, and a laptop can simulate thousands of agents.
 pub const FAKE_RESOURCES: &str = "cpus:4;mem:4096;disk:4096;ports:[31000-31099]";
@@ -163,6 +175,8 @@ pub struct NodeConfig {
     pub executor: Executor,
     /// Access of docker tasks to this host.
     pub docker: HostAccess,
+    /// Whether the user's other tools also control the containers of projects.
+    pub engine_sharing: EngineSharing,
     /// Path of the program whose subcommand `launcher` starts process tasks. Without it, a thread of this process
     /// starts them, and no task outlives the node.
     pub launcher_path: Option<PathBuf>,
@@ -288,6 +302,7 @@ impl NodeConfig {
             forward_logs: Vec::new(),
             executor: Executor::Process,
             docker: HostAccess::default(),
+            engine_sharing: EngineSharing::Exclusive,
             launcher_path: None,
             run_id: None,
             election_timeout: Duration::from_secs(1),

@@ -26,6 +26,12 @@ pub use spelled::Spelled;
 /// Label of a task status. It means that the task failed because its agent cannot get the image, so that another
 /// attempt on this agent would soon fail, too.
 pub const IMAGE_MISSING: &str = "mesita.image-missing";
+
+/// Label of a task status. It means that a user has stopped the container with another tool, so that it stays stopped.
+pub const STOPPED_BY_USER: &str = "mesita.stopped-by-user";
+
+/// Label of a task status. It means that the engine starts the container again, after a delay of its own.
+pub const RESTARTED_BY_ENGINE: &str = "mesita.restarted-by-engine";
 /// Label of a task status. It means that the task did not start because the Docker engine of its machine does not run.
 pub const ENGINE_ABSENT: &str = "mesita.engine-absent";
 /// Words in the message of a task that did not start because another owner runs its compose service on the engine.

@@ -62,6 +62,44 @@ pub struct KeepImageRequest {
     pub aliases: Vec<String>,
 }
 
+/// A request to describe an image, for a client that does not have it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct DescribeImageRequest {
+    /// Its name.
+    pub name: String,
+    /// Such as `linux/arm64`. `None` for the platform of the master's engine.
+    pub platform: Option<String>,
+    /// When the master pulls it.
+    pub pull: Pull,
+}
+
+/// When an image is pulled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pull {
+    /// Not at all.
+    #[default]
+    Never,
+    /// If the engine does not have it.
+    Missing,
+    /// In any case.
+    Always,
+}
+
+/// The answer to a [`DescribeImageRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum ImageDescription {
+    /// The pull goes on. The client repeats its request.
+    Pulling,
+    /// The engine has the image.
+    Present {
+        /// The part of the engine's description that services inherit.
+        image: serde_json::Value,
+    },
+}
+
 /// Keeps archives for the agents. The leading master implements this interface.
 #[async_trait]
 pub trait ArchivesApi: Send + Sync {
@@ -82,6 +120,9 @@ pub trait ArchivesApi: Send + Sync {
 
     /// Records an image, so that agents find it. Answers `Conflict` if this master does not have its archive.
     async fn put_image(&self, request: KeepImageRequest) -> Result<(), ApiError>;
+
+    /// Describes an image with the engine of this master. Answers `NotFound` with the reason if that cannot have the image.
+    async fn describe_image(&self, request: DescribeImageRequest) -> Result<ImageDescription, ApiError>;
 
     /// Removes an image, or one of the names that users gave it.
     async fn remove_image(&self, name: String) -> Result<(), ApiError>;

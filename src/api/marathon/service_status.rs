@@ -21,6 +21,8 @@ pub struct ServiceFacts {
     pub completed: u64,
     /// Number of instances that failed, and are not started again.
     pub failed: u64,
+    /// Number of those among them that a user has stopped with another tool.
+    pub stopped: u64,
     /// Number of instances that run an earlier configuration.
     pub outdated: u64,
 }
@@ -46,7 +48,8 @@ impl ServiceFacts {
             _ if self.is_deploying => "deploying",
             _ if self.is_job => "scheduled",
             _ if self.instances == 0 => "suspended",
-            _ if self.failed > 0 => "failed",
+            _ if self.failed > self.stopped => "failed",
+            _ if self.stopped > 0 => "stopped",
             _ if self.outdated > 0 => "outdated",
             _ if self.is_settled() && self.running == 0 => "completed",
             _ if self.is_settled() => "running",
@@ -71,6 +74,7 @@ mod tests {
         assert_eq!(ServiceFacts { running: 0, completed: 2, ..running }.status(), "completed");
         let failed = ServiceFacts { running: 1, failed: 1, ..running };
         assert_eq!(failed.status(), "failed");
+        assert_eq!(ServiceFacts { stopped: 1, ..failed }.status(), "stopped");
         assert_eq!(ServiceFacts { is_deploying: true, ..failed }.status(), "deploying");
         assert_eq!(ServiceFacts::default().status(), "suspended");
     }

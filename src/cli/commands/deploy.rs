@@ -27,8 +27,11 @@ pub(crate) struct Deploy {
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not wait until the services are healthy.
-    #[arg(long)]
-    pub(crate) no_wait: bool,
+    #[arg(short, long, alias = "no-wait")]
+    pub(crate) detach: bool,
+    /// Only show what would change, as `mesita plan` does.
+    #[arg(long, conflicts_with = "detach")]
+    pub(crate) dry_run: bool,
     /// Have the cluster return the project to its last good release if this one fails, also without this command.
     #[arg(long)]
     pub(crate) rollback: bool,
@@ -62,7 +65,7 @@ pub(crate) async fn deploy_definitions(
     let change =
         Box::pin(rollout.send(&services, &apps, arguments.force, arguments.timeout, &printer)).await?;
     let unchanged = services.unchanged(&change).await?;
-    if !arguments.no_wait {
+    if !arguments.detach {
         let mut interrupt = signals::Interrupt::install()?;
         tokio::select! {
             waited = wait::settled(&services, &change, arguments.timeout, &printer) => waited?,

@@ -16,8 +16,8 @@ use crate::output::{Printer, Report, Table};
 #[group(multiple = false)]
 pub(crate) struct Rebalance {
     /// Only show the moves and their reasons.
-    #[arg(long, alias = "dry-run")]
-    plan: bool,
+    #[arg(long, alias = "plan")]
+    dry_run: bool,
     /// Return as soon as the cluster has begun.
     #[arg(short, long)]
     detach: bool,
@@ -43,7 +43,7 @@ pub(crate) async fn run(
 async fn rebalance(arguments: &Rebalance, target: &Target, printer: Printer) -> Result<Report, ClientError> {
     let operations = OperationClient::new(target)?;
     let request = match *arguments {
-        Rebalance { plan: true, .. } => return Ok(plan(&operations.rebalancing().await?)),
+        Rebalance { dry_run: true, .. } => return Ok(plan(&operations.rebalancing().await?)),
         Rebalance { cancel: true, .. } => RebalanceRequest::Cancel,
         Rebalance { no_auto: true, .. } => RebalanceRequest::Automatic(None),
         Rebalance { auto: Some(interval), .. } => RebalanceRequest::Automatic(Some(interval.as_secs())),

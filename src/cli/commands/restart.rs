@@ -19,8 +19,8 @@ pub(crate) struct Restart {
     #[arg(long)]
     force: bool,
     /// Do not wait until the new instances are healthy.
-    #[arg(long)]
-    no_wait: bool,
+    #[arg(short, long, alias = "no-wait")]
+    detach: bool,
     /// Maximum time to wait.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     timeout: std::time::Duration,
@@ -44,7 +44,7 @@ pub(crate) async fn restart(
     }
     let ids: Vec<String> = found.iter().map(|resolved| resolved.service.id.clone()).collect();
     let change = services.restart(&ids, arguments.force).await?;
-    if !arguments.no_wait {
+    if !arguments.detach {
         wait::settled(&services, &change, arguments.timeout, &printer).await?;
     }
     let names = found.iter().map(|resolved| resolved.service.short_name(services.project()));

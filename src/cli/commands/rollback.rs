@@ -19,11 +19,11 @@ pub(crate) struct Rollback {
     #[arg(value_name = "NUMBER")]
     number: Option<u64>,
     /// Only show what would change.
-    #[arg(long, conflicts_with = "no_wait")]
+    #[arg(long, conflicts_with = "detach")]
     dry_run: bool,
     /// Do not wait until the services are healthy.
-    #[arg(long)]
-    no_wait: bool,
+    #[arg(short, long, alias = "no-wait")]
+    detach: bool,
 }
 
 /// Runs `mesita rollback`.
@@ -39,7 +39,7 @@ pub(crate) async fn rollback(
         false => client.change(&request).await?,
     };
     receipt.warnings.iter().for_each(|warning| printer.warning(warning));
-    let waits = !arguments.dry_run && !arguments.no_wait;
+    let waits = !arguments.dry_run && !arguments.detach;
     if waits {
         let mut interrupt = Interrupt::install()?;
         tokio::select! {

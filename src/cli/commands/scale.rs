@@ -21,8 +21,8 @@ pub(crate) struct Scale {
     #[arg(long)]
     pub(crate) force: bool,
     /// Do not wait until the change is complete.
-    #[arg(long)]
-    pub(crate) no_wait: bool,
+    #[arg(short, long, alias = "no-wait")]
+    pub(crate) detach: bool,
     /// Maximum time to wait.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     pub(crate) timeout: std::time::Duration,
@@ -36,7 +36,7 @@ pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -
     let change = services.scale(&service, instances, arguments.force).await?;
     let ids = vec![service.id.clone()];
     let mut instances = u64::from(instances);
-    if !arguments.no_wait {
+    if !arguments.detach {
         wait::settled(&services, &change, arguments.timeout, &printer).await?;
         let reached = lookup::find(&services, &service.id, Purpose::Show).await?.service.instances;
         if std::mem::replace(&mut instances, reached) != reached {

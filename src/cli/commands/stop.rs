@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::stop::stop_in_order;
-use mesita_deploy::deployments::wait;
+use mesita_deploy::deployments::{stop, wait};
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::lookup::{self, Purpose, ResolvedName};
 use mesita_deploy::{ClientError, Exit};
@@ -24,8 +23,8 @@ pub(crate) struct Stop {
     #[arg(long)]
     yes: bool,
     /// Do not wait until the change is complete.
-    #[arg(long)]
-    no_wait: bool,
+    #[arg(short, long, alias = "no-wait")]
+    detach: bool,
     /// Maximum time to wait.
     #[arg(short, long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     timeout: Duration,
@@ -53,19 +52,16 @@ pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> 
     single.retain(|(service, _)| !whole.iter().any(|one| one.id == service.id));
     data_loss::confirm(&services, &whole, arguments.yes, printer).await?;
     let change = if single.is_empty() { None } else { Some(services.end_instances(&single).await?) };
-    if arguments.no_wait {
-        // Once all of them are stopping, each one ends before those that it depends on.
-        if whole.len() > 1 {
-            services.suspend(&whole).await?;
+    match (stop::shelve(&services, &whole).await?, arguments.detach) {
+        (Some(_), true) => {}
+        (Some((client, release)), false) => {
+            stop::await_removal(&client, release, &whole, arguments.timeout, &printer).await?
         }
-        for service in &whole {
-            services.remove(&service.id).await?;
-        }
-    } else {
-        stop_in_order(&services, &whole, arguments.timeout, &printer).await?;
-        if let Some(change) = &change {
-            wait::settled(&services, change, arguments.timeout, &printer).await?;
-        }
+        (None, true) => stop::withdraw(&services, &whole).await?,
+        (None, false) => stop::stop_in_order(&services, &whole, arguments.timeout, &printer).await?,
+    }
+    if let Some(change) = change.filter(|_| !arguments.detach) {
+        wait::settled(&services, &change, arguments.timeout, &printer).await?;
     }
     printer.report(&Report { json: json!({ "schema": 1, "services": ids }), items: None, lines, ids })?;
     Ok(Exit::Ok)

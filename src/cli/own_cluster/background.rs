@@ -10,7 +10,8 @@
 use std::io;
 use std::time::Duration;
 
-use mesita_api::config::HostAccess;
+use mesita_api::config::{EngineSharing, HostAccess};
+use mesita_deploy::containers::{ProjectContainers, adoption};
 use mesita_deploy::local::clusters::RunningCluster;
 use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_lock::ProjectLock;
@@ -31,6 +32,8 @@ const MAX_LOG_BYTES: u64 = 10 * 1024 * 1024;
 const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between two checks whether the cluster is still needed.
 const NEED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time that the engine gets to list the containers of the project after a signal.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs the cluster of a project until it is asked to stop, or fails. `name` is empty without a compose project.
 pub(crate) async fn serve(
@@ -48,6 +51,7 @@ pub(crate) async fn serve(
     // Only the user who starts the cluster can deploy to it. Later versions of a compose file can need other paths and
     // privileges than this one.
     config.docker = HostAccess::of_engine_user();
+    config.engine_sharing = EngineSharing::WithUserAndRestarts;
     // Services of other projects often need port 8080 or the next ones, and the master's API also serves Marathon's.
     if !config.marathon.required {
         config.marathon.address.set_port(0);
@@ -56,6 +60,11 @@ pub(crate) async fn serve(
     let mut node =
         Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
     let outcome = Box::pin(serve_until_interrupt(&mut node, &project, ends_if_unused, &mut interrupt)).await;
+    if matches!(outcome, Ok(None)) && Box::pin(leaves_containers(&project)).await {
+        // The next cluster continues as after a kill. A stop, or the end of the node's parts, would remove the containers.
+        std::mem::forget(node);
+        return Ok(Exit::Ok);
+    }
     let data_dir = node.data_dir().canonicalize().ok();
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
     let Err(left) = stopped else {
@@ -70,6 +79,20 @@ pub(crate) async fn serve(
     outcome.and(Ok(Exit::Error))
 }
 
+/// Whether a signal leaves the containers of the project in the engine, as that of a shutdown must. Commands that end the cluster
+/// have the project's lock.
+async fn leaves_containers(project: &Project) -> bool {
+    let Some(name) = project.name.as_ref().filter(|_| ProjectLock::take_if_free(project).is_some()) else {
+        return false;
+    };
+    let listed = async { ProjectContainers::connect(name).await?.list().await };
+    match tokio::time::timeout(LIST_TIMEOUT, Box::pin(listed)).await {
+        Ok(Ok(containers)) => containers.iter().any(|container| container.is_managed),
+        // The engine may have stopped first.
+        Ok(Err(_)) | Err(_) => true,
+    }
+}
+
 /// Returns the project's lock if the cluster is no longer needed.
 async fn serve_until_interrupt(
     node: &mut Node,
@@ -81,13 +104,18 @@ async fn serve_until_interrupt(
         return Ok(None);
     }
     let own = RunningCluster::own(&ready::line(node), project.clone(), true);
-    let client = ProjectClient::new(&own.target(), project.name.as_deref().unwrap_or_default())?;
+    let name = project.name.as_deref().unwrap_or_default();
+    let client = ProjectClient::new(&own.target(), name)?;
+    if project.name.is_some() {
+        Box::pin(adoption::catch_up(&client, name)).await;
+    }
     // The announcement tells `up` that the cluster is ready.
     let _announcement = clusters::announce(&own)?;
     tokio::select! {
         () = interrupt.wait() => Ok(None),
         fatal = node.wait_for_failure() => Err(ClientError::new(fatal.to_string())),
         () = keep_log_small() => Ok(None),
+        never = Box::pin(adoption::adopt_started(&client, name)), if project.name.is_some() => match never {},
         lock = wait_until_unneeded(&client, project, ends_if_unused), if project.name.is_some() => Ok(Some(lock)),
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mesita_api::config::{DataDir, HostAccess};
+use mesita_api::config::{DataDir, EngineSharing, HostAccess};
 use mesita_deploy::cluster::target::Target;
+use mesita_deploy::containers::adoption;
 use mesita_deploy::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
 use mesita_deploy::local::clusters::{self, RunningCluster};
 use mesita_deploy::local::project::Project;
@@ -16,6 +17,7 @@ use mesita_deploy::project::rollout::Rollout;
 use mesita_deploy::project::sources::{ComposeServices, Definitions};
 use mesita_deploy::services::client::MarathonClient;
 use mesita_deploy::services::followed_cluster::FollowedCluster;
+use mesita_deploy::services::projects::ProjectClient;
 use mesita_deploy::watch::Watch;
 use mesita_deploy::{ClientError, Exit};
 use mesita_node::Node;
@@ -64,6 +66,7 @@ pub(crate) async fn in_new_cluster(
     if definitions.are_compose() {
         // Only the user who starts the cluster can deploy to it.
         config.docker = HostAccess::of_engine_user();
+        config.engine_sharing = EngineSharing::WithUser;
     } else {
         allow_project(&mut config, definitions.marathon_files())?;
     }
@@ -114,6 +117,8 @@ async fn serve_until_interrupt(
     let target = Target::at(ready_info["masters"][0].as_str().unwrap_or_default());
     let target =
         if project.name.is_some() { target.with_project(&project) } else { target.with_current_project() };
+    let name = project.name.clone().filter(|_| content.compose.is_some());
+    let client = ProjectClient::new(&target, name.as_deref().unwrap_or_default())?;
     // Without the announcement, other commands can still find the cluster with `--addr`.
     let _announcement = clusters::announce(&RunningCluster::own(&ready_info, project, false))
         .inspect_err(|error| {
@@ -130,6 +135,7 @@ async fn serve_until_interrupt(
     tokio::select! {
         () = interrupt.wait() => Ok(()),
         fatal = node.wait_for_failure() => Err(ClientError::new(fatal.to_string())),
+        never = Box::pin(adoption::adopt_started(&client, name.as_deref().unwrap_or_default())), if name.is_some() => match never {},
         served = serve(&target, content, ready_info, global, printer) => served,
     }
 }

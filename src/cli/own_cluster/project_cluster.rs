@@ -8,13 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesita_deploy::ClientError;
+use mesita_deploy::cluster::target::Target;
 use mesita_deploy::containers::ServiceContainer;
 use mesita_deploy::local::clusters::{self, RunningCluster};
+use mesita_deploy::local::folder;
 use mesita_deploy::local::project::Project;
 use mesita_deploy::local::project_lock::ProjectLock;
 use mesita_deploy::local::project_state::ProjectState;
 use mesita_deploy::project::cluster_search::ProjectCluster;
-use mesita_deploy::project::{leftovers, start};
+use mesita_deploy::project::{cluster_search, containers, leftovers, start};
 use mesita_deploy::services::projects::ProjectClient;
 use mesita_node::DirectoryUse;
 use mesita_node::settings::{self, Settings};
@@ -142,6 +144,28 @@ impl ClusterFinder<'_> {
         );
         Err(ClientError::new(problem).hint(remedy))
     }
+}
+
+/// The target of a command without definitions. If containers of the folder's project run without their cluster, as after a reboot,
+/// this starts the cluster again.
+pub(crate) async fn of_current_folder(global: &Global, printer: Printer) -> Result<Target, ClientError> {
+    let project =
+        folder::meant().ok().filter(|project| project.name.is_some() && global.cluster.addr.is_none());
+    let lost = project.filter(|project| clusters::of_project(project).is_none());
+    if let Some(record) = lost.and_then(|project| ProjectState::of(project).ok()?.started) {
+        let state = ProjectState::of(record.project)?;
+        let data_dir = state.data_dir().canonicalize().ok();
+        let running = containers::containers(&state.project.title()).await?;
+        if running.iter().any(|container| data_dir.as_deref().is_some_and(|own| container.has_data_dir(own)))
+        {
+            let _lock = ProjectLock::take(&state.project, WAIT_TIMEOUT, &printer).await?;
+            // Another command may have started or removed the cluster meanwhile.
+            if state.data_dir().exists() && announced(&state.data_dir()).await?.is_none() {
+                start_cluster(&state, true, WAIT_TIMEOUT).await?;
+            }
+        }
+    }
+    cluster_search::of_current_folder(&global.cluster, &printer).await
 }
 
 /// Waits until the process that uses a data directory has announced its cluster. `None` if no process uses it.

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use mesita_api::archives::{ArchiveId, pinned_image};
 use mesita_api::docker::with_tag;
-use mesita_api::interfaces::archives::{ArchivesStatus, IMAGES_PATH, ImageStatus, PATH, ReceivedArchive};
+use mesita_api::interfaces::archives::{
+    ArchivesStatus, DescribeImageRequest, IMAGES_PATH, ImageDescription, ImageStatus, PATH, ReceivedArchive,
+};
 use mesita_client::http::HttpClient;
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
 use mesita_node::archive_store::identify;
@@ -48,6 +50,24 @@ impl ClusterArchives {
         }
         let status = read(&checked(reply)?)?;
         Ok(Some(Self { client, status, sent: Mutex::default() }))
+    }
+
+    /// Asks the leading master to describe an image.
+    ///
+    /// # Errors
+    /// [`Exit::NotFound`]: it cannot have the image, or runs an earlier version.
+    pub(crate) async fn describe(
+        &self,
+        request: &DescribeImageRequest,
+    ) -> Result<ImageDescription, ClientError> {
+        let reply = self.client.post(IMAGES_PATH, &json!(request)).await?;
+        if reply.status() == 405 {
+            return Err(ClientError::with(
+                Exit::NotFound,
+                "it runs an earlier version of mesita; upgrade it",
+            ));
+        }
+        read(&checked(reply)?)
     }
 
     /// The image to which a user gave this name.

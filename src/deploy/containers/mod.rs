@@ -1,6 +1,7 @@
 //! The containers of a compose project on the engine of this command, as Docker Compose's labels identify them. Commands
 //! that only look at containers, or into them, ask the engine. Those that change what runs ask the cluster.
 
+pub mod adoption;
 pub mod cluster_view;
 pub mod copy;
 mod events;

@@ -142,6 +142,11 @@ pub fn uses_this_engine(target: &Target) -> bool {
     }
 }
 
+/// Whether a cluster has other engines than this command, or is reached as from another machine.
+pub fn is_remote(target: &Target) -> bool {
+    target.is_encrypted() || !uses_this_engine(target)
+}
+
 /// The clusters on this machine that this user can know of.
 fn candidates() -> Vec<Candidate> {
     let of = |cluster: RunningCluster, may_be_node| Candidate {

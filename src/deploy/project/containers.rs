@@ -18,6 +18,11 @@ pub struct RunningContainer {
 }
 
 impl RunningContainer {
+    /// Whether it belongs to the cluster with this data directory.
+    pub fn has_data_dir(&self, directory: &std::path::Path) -> bool {
+        self.cluster.as_ref().is_some_and(|(_, own, _)| own == directory)
+    }
+
     /// Whether it belongs to the cluster with this framework.
     pub fn is_of(&self, framework: Option<&str>) -> bool {
         self.cluster.as_ref().is_some_and(|(own, ..)| Some(own.as_str()) == framework)

@@ -14,6 +14,7 @@ use super::cluster_search::apps_of;
 use super::containers::{RunningContainer, containers};
 use super::sources::{ComposeServices, Definitions};
 use crate::cluster::target::{self, Target};
+use crate::deployments::stop;
 use crate::local::project_state::ProjectState;
 use crate::services::client::MarathonClient;
 use crate::{ClientError, Exit, Reporter};
@@ -163,14 +164,7 @@ impl<'a> RefusalWatch<'a> {
         new.retain(|service| {
             !self.before.contains_key(&service.id) && apps.iter().any(|app| app["id"] == service.id)
         });
-        // Once all of them are stopping, each one ends before those that it depends on.
-        if new.len() > 1 {
-            self.client.suspend(&new).await?;
-        }
-        for service in &new {
-            self.client.remove(&service.id).await?;
-        }
-        Ok(())
+        stop::withdraw(self.client, &new).await
     }
 }
 

@@ -13,7 +13,7 @@ use mesita_api::archives::pin_of;
 use mesita_api::kept_container::{ComposeIdentity, compose_labels};
 use mesita_api::projects::{Apply, Goal, Recreate, ServiceDefinition};
 use mesita_api::task_labels::SERVICE;
-use mesita_compose::apps;
+use mesita_compose::apps::{self, ImageFacts};
 use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
 use mesita_compose::reader::{Loaded, Project, needed_services};
 use mesita_docker::engine::{Engine, find_image};
@@ -22,8 +22,10 @@ use serde_json::{Value, json};
 
 use super::compose_apps::{config_hash, images_of_volume_owners, mounted_files};
 use super::sources::Definitions;
+use crate::cluster::archives::ClusterArchives;
 use crate::cluster::target::Target;
 use crate::containers::ServiceGraph;
+use crate::image_builder::described_by_cluster;
 use crate::local::folder;
 use crate::local::project_state::ProjectState;
 use crate::services::client::changed_inputs::FILES_CHANGED_AT;
@@ -63,6 +65,8 @@ pub struct ReleaseOptions {
     pub fits_machine: bool,
     /// Labels of all new containers, such as [`compose_labels::CONFIG_FILES`].
     pub labels: BTreeMap<String, String>,
+    /// The cluster, if it runs on other machines. It knows the images that this machine does not have.
+    pub remote: Option<Target>,
 }
 
 /// Keeps the `named` services, and those that they depend on if `has_dependencies`. The others count as disabled, so they
@@ -179,7 +183,16 @@ pub async fn service_definitions(
         fit(&mut apps, f64::from(machine.cpus), machine.mem_mib as f64);
     }
     let (engine, graph) = (Engine::default(), ServiceGraph::of_project(&loaded.project));
-    let definitions = apps.into_iter().map(|app| definition(&engine, loaded, &graph, app, options));
+    let cluster = match &options.remote {
+        Some(target) => ClusterArchives::of(target).await?,
+        None => None,
+    };
+    let remote = match &cluster {
+        Some(cluster) => Box::pin(described_by_cluster(cluster, &loaded.project, false, &|_| {})).await?,
+        None => BTreeMap::new(),
+    };
+    let definitions =
+        apps.into_iter().map(|app| definition((&engine, &remote), loaded, &graph, app, options));
     try_join_all(definitions).await
 }
 
@@ -188,8 +201,9 @@ pub fn service_name(definition: &ServiceDefinition) -> &str {
     definition.app["labels"][SERVICE].as_str().unwrap_or_default()
 }
 
+/// `remote` has the images that the cluster has described, by service.
 async fn definition(
-    engine: &Engine,
+    (engine, remote): (&Engine, &BTreeMap<String, ImageFacts>),
     loaded: &Loaded,
     graph: &ServiceGraph,
     mut app: Value,
@@ -200,7 +214,11 @@ async fn definition(
     let service = project.services.get(&name);
     let labels = app.get_mut("labels").and_then(Value::as_object_mut);
     let changed_at = labels.and_then(|labels| labels.shift_remove(FILES_CHANGED_AT));
-    let image = image_id(engine, app["container"]["docker"]["image"].as_str().unwrap_or_default()).await?;
+    let image = app["container"]["docker"]["image"].as_str().unwrap_or_default();
+    let image = match remote.get(&name).filter(|_| pin_of(image).is_none()) {
+        Some(facts) => Some(facts.id.clone()),
+        None => image_id(engine, image).await?,
+    };
     let mut inputs: Vec<String> = image.iter().cloned().collect();
     for mount in service.iter().flat_map(|service| &service.mounts) {
         if let MountSource::Image { name, .. } = &mount.source {

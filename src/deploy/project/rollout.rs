@@ -114,7 +114,8 @@ impl Rollout {
         apps: &[Value],
     ) -> Result<Apply, ClientError> {
         let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
-        let options = ReleaseOptions { goal: Goal::Settled, labels, ..ReleaseOptions::default() };
+        let remote = Some(client.services().target().clone()).filter(super::cluster_search::is_remote);
+        let options = ReleaseOptions { goal: Goal::Settled, labels, remote, ..ReleaseOptions::default() };
         let mut apply = release::assemble(loaded, apps.to_vec(), &options).await?;
         apply.remove_all_but = self.orphans.kept_services();
         replace_outdated(client, &mut apply).await?;

@@ -17,7 +17,8 @@ use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
 use super::several_machines::Shipment;
 use super::volumes::TemporaryVolumes;
-use super::{app_files, several_machines};
+use super::{app_files, cluster_search, several_machines};
+use crate::cluster::archives::ClusterArchives;
 use crate::cluster::target::Target;
 use crate::local::clusters::RunningCluster;
 use crate::local::folder::ReadFiles;
@@ -281,11 +282,13 @@ impl Definitions {
         reporter: &dyn Reporter,
     ) -> Result<Vec<Value>, ClientError> {
         let archives = match target {
-            Some(target) => several_machines::archives_of(target).await?,
+            Some(target) => ClusterArchives::of(target).await?,
             None => None,
         };
-        let (Some(archives), Some(target)) = (archives, target) else {
-            let mut apps = self.into_apps(reporter).await?;
+        let remote = archives.as_ref().filter(|_| target.is_some_and(cluster_search::is_remote));
+        let shared = archives.as_ref().filter(|archives| archives.status.has_several_machines);
+        let (Some(archives), Some(target)) = (shared, target) else {
+            let mut apps = Box::pin(self.apps(remote, reporter)).await?;
             if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {
                 volumes.give_to(&mut apps);
             }
@@ -295,8 +298,8 @@ impl Definitions {
             several_machines::prepare_secrets(&mut loaded.project, target).await?;
         }
         let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
-        let mut apps = self.into_apps(reporter).await?;
-        let mut shipment = Shipment::new(&archives, project.as_ref(), reporter)?;
+        let mut apps = Box::pin(self.apps(remote, reporter)).await?;
+        let mut shipment = Shipment::new(archives, project.as_ref(), reporter)?;
         for app in &mut apps {
             shipment.adapt(app, None).await?;
         }
@@ -309,10 +312,18 @@ impl Definitions {
     /// # Errors
     /// An image cannot be had, or a service cannot run as an app.
     pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Value>, ClientError> {
+        self.apps(None, reporter).await
+    }
+
+    async fn apps(
+        self,
+        remote: Option<&ClusterArchives>,
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<Value>, ClientError> {
         let mut apps = self.marathon;
         app_files::warnings(&apps).iter().for_each(|warning| reporter.warning(warning));
         if let Some(loaded) = self.compose {
-            apps.extend(apps_of_compose(loaded, self.rebuild, reporter).await?);
+            apps.extend(apps_of_compose(loaded, self.rebuild, remote, reporter).await?);
         }
         let mut ids = BTreeSet::new();
         match apps.iter().find(|app| !ids.insert(app["id"].as_str())) {

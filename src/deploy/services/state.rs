@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::ServiceFacts;
-use mesita_api::task_exit::exceeded_memory;
+use mesita_api::task_exit::{exceeded_memory, was_stopped_in_engine};
 use mesita_api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
 use mesita_api::tasks::{instance_of, launch_of};
 use mesita_base::time::Timestamp;
@@ -92,6 +93,7 @@ impl EndedInstance {
     pub fn state_name(&self) -> String {
         match (self.succeeded, self.exit_code, self.signal) {
             (true, ..) => "completed".to_owned(),
+            _ if was_stopped_in_engine(&self.message) => "stopped".to_owned(),
             _ if exceeded_memory(&self.message) => "out of memory".to_owned(),
             (false, Some(code), _) => format!("exited {code}"),
             (false, None, Some(signal)) => format!("signal {signal}"),
@@ -113,6 +115,7 @@ impl Service {
             unhealthy: self.unhealthy,
             completed: ended(true),
             failed: ended(false),
+            stopped: self.ended.iter().filter(|task| was_stopped_in_engine(&task.message)).count() as u64,
             outdated: self.outdated,
         }
     }
@@ -209,7 +212,9 @@ impl Service {
             project: label(PROJECT).map(str::to_owned),
             name: label(SERVICE).unwrap_or(id).to_owned(),
             is_job: app["labels"][mesita_api::jobs::SCHEDULE].is_string(),
-            may_end: label(RESTART).is_some_and(|policy| !["always", "unless-stopped"].contains(&policy)),
+            // A user may stop a kept container whatever its restart policy is.
+            may_end: label(KEPT_CONTAINER).is_some()
+                || label(RESTART).is_some_and(|policy| !["always", "unless-stopped"].contains(&policy)),
             ended: Vec::new(),
             has_persistent_volumes,
             earlier_launches: BTreeMap::new(),

@@ -91,5 +91,5 @@ impl RemoteProject {
 
 /// These services, with a goal for their start.
 pub(super) fn selection(services: BTreeSet<String>, goal: Goal) -> Selection {
-    Selection { services: Some(services), goal, stop_timeout_seconds: None }
+    Selection { services: Some(services), goal, ..Selection::default() }
 }

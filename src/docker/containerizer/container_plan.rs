@@ -46,6 +46,8 @@ pub(super) struct ContainerPlan {
     pub(super) bind_options: Vec<BindOptions>,
     /// Ports outside of the task's resources, each with the last port of the host if the engine has a choice.
     pub(super) published: Vec<(PublishedPort, Option<u16>)>,
+    /// The ports that are bound to 127.0.0.1 because their definitions name no address: that of the container, and that of the host.
+    pub(super) default_bindings: Vec<(String, String)>,
     /// The DNS servers that the node provides. They belong to the network, so a container that shares one has none.
     pub(super) name_servers: Option<Vec<String>>,
     /// Hardware address in the first network. `plan` moves it there.

@@ -1,6 +1,6 @@
 //! The containerizer of docker tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,7 +15,7 @@ use mesita_agent::containerizer::{
 use mesita_agent::core::container::{
     ContainerEvent, Exit, LaunchFailure, LaunchSpec, Probe, ProbeResult, Signal, Started, Survivor,
 };
-use mesita_api::config::HostAccess;
+use mesita_api::config::{EngineSharing, HostAccess};
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{ContainerDns, ServiceNetwork};
 use mesita_api::projects::{Prune, Pruned};
@@ -38,6 +38,7 @@ use super::labels::DataOwner;
 use super::logs::{self, Attached, Copier};
 use super::networks::Networks;
 use super::probe::{self, ProbeTarget};
+use super::shared_engine::{ContainerPlace, is_restarting, place_of};
 use super::{secrets, terminal_stream, volumes};
 use crate::engine::{Engine, explain, is_absent, is_conflict};
 
@@ -61,6 +62,8 @@ pub struct DockerConfig {
     pub run_id: Option<String>,
     /// Host paths and privileges that containers may have.
     pub allowed: HostAccess,
+    /// Whether the user's other tools also control the containers of projects.
+    pub sharing: EngineSharing,
     /// How much of their output is kept.
     pub rotation: Rotation,
     /// Gives containers the addresses of services that run on other nodes. `None`: the cluster has no other nodes.
@@ -100,6 +103,8 @@ pub(super) struct State {
     pub(super) running: BTreeMap<ContainerId, Running>,
     /// The tasks whose containers outlive them, until the agent has recorded their ends.
     pub(super) kept: BTreeMap<ContainerId, KeptRun>,
+    /// The containers that the engine restarts, from the end of their last task until the launch of the next one.
+    pub(super) restarting: BTreeSet<ContainerPlace>,
     /// Whether the engine has, or had, containers or networks of this agent.
     pub(super) used: bool,
     /// Containers that are being started, until all receivers are dropped. True: the agent cancelled the launch.
@@ -117,11 +122,13 @@ pub(super) struct Running {
     probe_target: ProbeTarget,
     has_terminal: bool,
     /// The signal that asks the container to end, if it is not SIGTERM.
-    stop_signal: Option<String>,
+    pub(super) stop_signal: Option<String>,
     /// The container whose network this one uses, as the engine names it.
     pub(super) network_owner: Option<String>,
     /// The agent stops the container because its network is gone.
     pub(super) is_cut_off: bool,
+    /// The agent has sent the container a signal, so the engine's record of one is no sign of a user.
+    pub(super) is_signalled: bool,
     pub(super) started_at: Option<Timestamp>,
     pub(super) pre_stop: PreStop,
 }
@@ -187,6 +194,7 @@ impl Shared {
             stop_signal: stop_signal.filter(|text| !text.is_empty()),
             network_owner: mode.and_then(|mode| mode.strip_prefix("container:")).map(str::to_owned),
             is_cut_off: false,
+            is_signalled: false,
             started_at: started_at(found),
             pre_stop: PreStop::default(),
         };
@@ -194,7 +202,7 @@ impl Shared {
         let log_config = found.host_config.as_ref().and_then(|host| host.log_config.as_ref());
         let driver = log_config.and_then(|config| config.typ.as_deref());
         let copier = Arc::new(Copier::new(self.target(&spec, account), driver));
-        if let Err(problem) = &attached {
+        if let Some(problem) = attached.as_ref().err().filter(|_| !is_restarting(found)) {
             tracing::warn!(%problem, container = %spec.container_id, "reading output from the engine's log");
         }
         let (shared, tracked) = (Arc::clone(&self), Arc::clone(&spec));
@@ -253,13 +261,17 @@ impl Shared {
     ) {
         let name = self.engine_name(&spec.container_id);
         let (ended, has_ended) = watch::channel(false);
+        let is_whole = attached.as_ref().is_some_and(|attached| attached.is_whole);
         // Dropping the set stops the copying.
         let mut output = JoinSet::new();
         output.spawn({
             let (shared, copier, name) = (Arc::clone(&self), Arc::clone(&copier), name.clone());
             async move { copier.run(&shared.engine, &name, attached, has_ended).await }
         });
-        let (exit, out_of_memory, at) = self.wait_for_end(&spec.container_id, &name).await;
+        let (exit, out_of_memory, at) = match self.is_shared_with_user(&spec) {
+            true => Box::pin(self.wait_for_shared_end(&spec.container_id, &name)).await,
+            false => self.wait_for_end(&spec.container_id, &name).await,
+        };
         drop(networks);
         let Some(running) = self.state().running.remove(&spec.container_id) else {
             // The agent has cancelled the launch or is stopping, and expects no event.
@@ -270,7 +282,17 @@ impl Shared {
         self.end_cut_off_containers(&spec);
         ended.send_replace(true);
         // All output must be in the sandbox before the agent learns of the end.
-        if !copier.finish(async { drop(output.join_next().await) }).await {
+        let is_complete = if !is_whole && self.is_shared_with_user(&spec) {
+            output.shutdown().await;
+            let rest = copier.until(at);
+            rest.finish(Box::pin(rest.run(&self.engine, &name, None, ended.subscribe()))).await
+        } else {
+            copier.finish(async { drop(output.join_next().await) }).await
+        };
+        if let (Exit::Restarting(_), Some(place)) = (exit, place_of(&spec)) {
+            self.state().restarting.insert(place);
+        }
+        if !is_complete {
             tracing::warn!(container = %name, "the last output of a container is missing");
         }
         self.release_container(&spec.container_id);
@@ -293,6 +315,7 @@ impl Shared {
             earlier_output_until: self
                 .kept_run(&spec.container_id)
                 .and_then(|run| run.earlier_output_until()),
+            own_output_until: None,
         }
     }
 
@@ -316,6 +339,7 @@ impl Shared {
             // The container may run for the next task.
             return Ok(());
         }
+        self.state().running.entry(container_id.clone()).and_modify(|running| running.is_signalled = true);
         let options = KillContainerOptionsBuilder::new().signal(name).build();
         let client = self.engine.client().await?;
         match client.kill_container(&self.engine_name(container_id), Some(options)).await {

@@ -106,7 +106,10 @@ impl Shared {
     }
 
     /// Whether the engine may have ended a container by stopping.
-    async fn has_ended_with_engine(&self, found: &ContainerInspectResponse) -> Result<bool, String> {
+    pub(super) async fn has_ended_with_engine(
+        &self,
+        found: &ContainerInspectResponse,
+    ) -> Result<bool, String> {
         if is_podman().await? {
             // Podman's containers outlive its service, and only end with the machine. Podman reports `refresh` when it
             // first runs after a boot. With `until`, it may end its answer before it has read its log.

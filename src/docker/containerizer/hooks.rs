@@ -189,7 +189,7 @@ impl Shared {
         let code = match self.wait_for_end(&spec.container_id, name).await.0 {
             Exit::Code(0) => return Ok(()),
             Exit::Code(code) => code,
-            Exit::Signal(_) | Exit::Lost => return Err("was ended from outside".to_owned()),
+            _ => return Err("was ended from outside".to_owned()),
         };
         let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build();
         let (mut entries, mut output) = (Box::pin(client.logs(name, Some(options))), Vec::new());

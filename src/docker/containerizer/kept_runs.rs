@@ -135,17 +135,12 @@ impl Shared {
         }
     }
 
-    /// Ends a task that only had to create its container.
-    pub(super) fn finish_unstarted(&self, spec: &LaunchSpec) -> Started {
+    /// Ends a task without a start of its container.
+    pub(super) fn finish_unstarted(&self, spec: &LaunchSpec, exit: Exit) -> Started {
         self.release_container(&spec.container_id);
         let (container_id, at) = (spec.container_id.clone(), self.clock.now().wall);
         // Sending fails if the agent has ended, and then the event does not matter.
-        let _ = self.events.send(ContainerEvent::Exited {
-            container_id,
-            exit: Exit::Code(0),
-            at,
-            out_of_memory: false,
-        });
+        let _ = self.events.send(ContainerEvent::Exited { container_id, exit, at, out_of_memory: false });
         Started { pid: None, addresses: Vec::new(), network: None, inspect: None }
     }
 

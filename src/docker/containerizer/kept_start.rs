@@ -8,24 +8,25 @@
 use std::net::Ipv4Addr;
 
 use bollard::Docker;
-use bollard::models::{ContainerInspectResponse, NetworkDisconnectRequest};
-use mesita_agent::core::container::{LaunchFailure, LaunchSpec};
+use bollard::models::{ContainerInspectResponse, ContainerUpdateBody, NetworkDisconnectRequest};
+use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec};
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::kept_container::compose_labels::CONFIG_HASH;
 use mesita_api::task_labels::TaskService;
 use mesita_base::time::Timestamp;
 
 use super::container_plan::ContainerPlan;
-use super::containers::{Shared, is_running};
+use super::containers::{Shared, is_running, started_at};
 use super::ends::end_of;
 use super::kept_runs::{KeptRun, MountLink, finished_at};
 use super::logs::earlier_runs;
 use super::ownership::ProjectContainer;
 use super::replacement::is_set_aside;
+use super::shared_engine::{self, Restart, is_restarting, policy_of};
 use super::start::{self, StartedContainer, refused};
 use super::start_permit::StartPermit;
 use super::volumes::user_access;
-use super::{kept_plan, labels, logs};
+use super::{kept_plan, labels, local_ports, logs};
 use crate::engine::{explain, is_absent};
 
 /// The start of one task.
@@ -44,14 +45,21 @@ pub(super) struct KeptStart<'a> {
 }
 
 impl KeptStart<'_> {
-    /// Finds or creates the container, and starts it. Returns `None` if the task only creates it.
+    /// Finds or creates the container, and starts it. The inner error is the end of a task that does not start it: the task
+    /// only creates it, or a user has stopped it.
     pub(super) async fn run(
         self,
         plan: ContainerPlan,
         links: Vec<MountLink>,
         permit: &mut StartPermit<'_>,
-    ) -> Result<Option<StartedContainer>, LaunchFailure> {
+    ) -> Result<Result<StartedContainer, Exit>, LaunchFailure> {
         let Self { shared, client, spec, kept, .. } = self;
+        // Only a user keeps the engine from restarting a container.
+        let should_run =
+            shared_engine::place_of(spec).is_some_and(|place| shared.state().restarting.remove(&place));
+        if should_run && !self.others.iter().any(|other| self.is_in_place(other)) {
+            return Ok(Err(Exit::Stopped(shared_engine::KILLED)));
+        }
         shared.place_links(&links).map_err(LaunchFailure::Prepare)?;
         let (found, is_new) = match Box::pin(self.find_or_create(&plan, permit)).await {
             Ok(container) => container,
@@ -76,15 +84,32 @@ impl KeptStart<'_> {
             Box::pin(user_access::grant(client, &id, spec)).await;
         }
         if kept.is_create_only {
-            return Ok(None);
+            return Ok(Err(Exit::Code(0)));
         }
-        // A user may have started the container through the engine. Then the task adopts it.
-        let is_stopped = !is_running(&found);
+        if should_run && !is_new && !is_running(&found) && !shared_engine::has_start_error(&found) {
+            return Ok(Err(Exit::Stopped(shared_engine::exit_code(&found))));
+        }
+        if let Some(policy) =
+            plan.host.restart_policy.clone().filter(|policy| !is_new && policy.name != policy_of(&found))
+        {
+            let update =
+                ContainerUpdateBody { restart_policy: Some(policy), ..ContainerUpdateBody::default() };
+            client.update_container(&id, update).await.map_err(|error| refused(explain(&error)))?;
+        }
+        let restart = match is_restarting(&found) {
+            true => permit.wait_for(shared.await_restart(client, spec, &found)).await?.map_err(refused)?,
+            false => Restart::Done,
+        };
+        if let Restart::Stopped(code) = restart {
+            return Ok(Err(Exit::Stopped(code)));
+        }
+        // The engine or its user may have started the container. Then the task adopts it.
+        let is_stopped = !is_running(&found) || restart == Restart::Failed;
         if is_stopped {
             Box::pin(shared.run_pre_start(client, spec, &plan, &id, permit)).await?;
         }
         permit.check()?;
-        Box::pin(self.start(&id, plan, is_stopped)).await.map(Some).map_err(refused)
+        Box::pin(self.start(&id, plan, is_stopped)).await.map(Ok).map_err(refused)
     }
 
     /// The container of the task, and whether it is new.
@@ -95,6 +120,7 @@ impl KeptStart<'_> {
     ) -> Result<(ContainerInspectResponse, bool), LaunchFailure> {
         if let Some(earlier) = self.others.iter().find(|other| self.can_start_again(other)) {
             match self.client.inspect_container(&earlier.id, None).await {
+                Ok(found) if !is_running(&found) && local_ports::has_outdated_address(&found, plan) => {}
                 Ok(found) => return Ok((found, false)),
                 Err(error) if is_absent(&error) => {}
                 Err(error) => return Err(refused(explain(&error))),
@@ -137,6 +163,13 @@ impl KeptStart<'_> {
         loop {
             // Attach before the start, so that no output is missed.
             let attached = logs::attach(client, id, is_stopped, has_terminal).await;
+            if !is_stopped {
+                // A start would undo a stop that has come since.
+                return Ok((
+                    client.inspect_container(id, None).await.map_err(|error| explain(&error))?,
+                    attached,
+                ));
+            }
             let problem = match start::start_created(client, id, Vec::new()).await {
                 Ok(found) => return Ok((found, attached)),
                 Err(problem) => problem,
@@ -165,12 +198,17 @@ impl KeptStart<'_> {
     }
 }
 
-/// The time of the last output of a container that has run before and is stopped.
+/// The time of the last output of the earlier runs of a container.
 async fn last_output(client: &Docker, id: &str, found: &ContainerInspectResponse) -> Option<Timestamp> {
     let finished = Timestamp::parse_rfc3339(&finished_at(found)?).ok().filter(|time| time.nanos() > 0)?;
-    // For a container that runs again, only the end of its last run is known.
-    let last = if end_of(found).is_some() { earlier_runs::last_entry(client, id).await } else { None };
-    last.or(Some(finished))
+    if end_of(found).is_some() || is_restarting(found) {
+        return earlier_runs::last_entry(client, id).await.or(Some(finished));
+    }
+    // For a container that runs again, only the pause between its runs is known.
+    Some(
+        started_at(found)
+            .map_or(finished, |started| Timestamp::from_nanos(finished.nanos().midpoint(started.nanos()))),
+    )
 }
 
 /// Whether the engine says that a network of a container is gone, or no longer has its address.

@@ -6,21 +6,21 @@
 //!
 //! The position in the log is a number of bytes, never a time: the files in the sandbox show how much of each stream
 //! is already copied ([`OutputFile::written`]), and the next reading skips as many bytes. So a crash neither repeats
-//! nor loses a byte. A checkpoint ([`LogCheckpoint`]), stored outside of the sandbox, holds the number of bytes of
+//! nor loses a byte. A checkpoint ([`checkpoint::LogCheckpoint`]), stored outside of the sandbox, holds the number of bytes of
 //! each stream before a certain second. A reading can start there, instead of at the beginning of a long log that the
 //! engine may have dropped.
 //!
 //! New containers use the log driver `local`, which keeps all bytes unchanged. `json-file` replaces bytes that are
 //! not UTF-8, and older engines repeat and lose entries of it while a reader follows the log, so the agent polls it
-//! instead. Engines before version 23 lose the newline of a `local` line that is longer than [`PIECE_BYTES`];
+//! instead. Engines before version 23 lose the newline of a `local` line that is longer than [`reading::PIECE_BYTES`];
 //! [`Stream::take`] restores it.
 
 mod checkpoint;
 pub(super) mod earlier_runs;
 pub(super) mod read_ahead;
+mod reading;
 mod spool;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -40,16 +40,14 @@ use mesita_os::files::remove;
 use mesita_os::users::Account;
 use tokio::sync::{Notify, watch};
 
-use self::checkpoint::LogCheckpoint;
+use self::reading::{Purpose, Reading, Stream};
 use self::spool::{Source, Spools};
 use super::terminal_stream;
 use crate::engine::{self, Engine};
 
 /// Bytes of output between two checkpoints. After a restart the agent reads at most this much again, and the output
-/// of [`CHECKPOINT_LAG_SECONDS`].
+/// of [`reading::CHECKPOINT_LAG_SECONDS`].
 const CHECKPOINT_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
-/// Seconds by which a checkpoint stays behind the newest entry, in case the clock is set back by a few seconds.
-const CHECKPOINT_LAG_SECONDS: i64 = 60;
 /// Size of each of the two log files that the engine keeps for a container. An agent that is more than one file
 /// behind loses the output that the engine drops.
 const ENGINE_LOG_FILE_MIB: u64 = 512;
@@ -60,14 +58,10 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a container may take to end after its attached connection has closed. After that, the agent looks for
 /// more output in the log.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
-/// Size of the pieces into which the engine's log splits a longer line.
-const PIECE_BYTES: usize = 16 * 1024;
 /// Time without new entries after which the agent writes the newline that the engine may have lost.
 const LINE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of entries that are written to the files together.
 const BATCH_ENTRIES: usize = 1024;
-/// Length of `2024-05-01T10:00:01`.
-const TIME_TO_SECOND: usize = 19;
 /// Shortest and longest pause between two readings of the log while the container runs.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
 
@@ -90,6 +84,8 @@ pub(super) struct Target {
     pub(super) rotation: Rotation,
     /// The entries up to this time come from earlier runs of the container.
     pub(super) earlier_output_until: Option<Timestamp>,
+    /// The entries after this time come from later runs. A reading then does not wait for more.
+    pub(super) own_output_until: Option<Timestamp>,
 }
 
 impl Target {
@@ -111,7 +107,7 @@ type Entries = Pin<Box<dyn Items<Item = Result<LogOutput, bollard::errors::Error
 pub(super) struct Attached {
     entries: Entries,
     /// Whether the agent attached before the container started, and so gets all of its output.
-    is_whole: bool,
+    pub(super) is_whole: bool,
 }
 
 /// Attaches to a container.
@@ -139,220 +135,6 @@ pub(super) async fn attach(
         .map_err(|error| engine::explain(&error))
 }
 
-/// One output stream of a container: its file, and how much of the log the file already has.
-struct Stream {
-    /// None if this reading only updates the checkpoint.
-    file: Option<OutputFile>,
-    /// Bytes to skip: the file already has them, or there is no file.
-    skip: u64,
-    /// Bytes to write.
-    pending: Vec<u8>,
-    has_grown: bool,
-    /// Number of bytes after the checkpoint, by the second of their entries.
-    seconds: BTreeMap<i64, u64>,
-    /// Whether the last entry was a piece of a line that continues in the next entry.
-    is_mid_line: bool,
-    /// Second of the last piece of a long line, if the engine may have lost its newline.
-    maybe_lost_newline_at: Option<i64>,
-}
-
-impl Stream {
-    /// Continues a file. The reading begins after the first `before_checkpoint` bytes of the stream.
-    fn from_checkpoint(file: OutputFile, before_checkpoint: u64) -> Self {
-        let skip = file.written().saturating_sub(before_checkpoint);
-        Self::new(Some(file), skip)
-    }
-
-    /// Appends everything to a file, because all of it is new.
-    fn from_now(file: OutputFile) -> Self {
-        Self::new(Some(file), 0)
-    }
-
-    /// Writes nothing, and only counts the bytes for the checkpoint.
-    fn only_count() -> Self {
-        Self::new(None, u64::MAX)
-    }
-
-    fn new(file: Option<OutputFile>, skip: u64) -> Self {
-        Self {
-            file,
-            skip,
-            pending: Vec::new(),
-            has_grown: false,
-            seconds: BTreeMap::new(),
-            is_mid_line: false,
-            maybe_lost_newline_at: None,
-        }
-    }
-
-    fn add(&mut self, bytes: &[u8]) {
-        let skipped = usize::try_from(self.skip).unwrap_or(usize::MAX).min(bytes.len());
-        self.skip -= u64::try_from(skipped).unwrap_or(self.skip);
-        self.pending.extend_from_slice(bytes.get(skipped..).unwrap_or_default());
-    }
-
-    /// Adds the output of a log entry.
-    fn take(&mut self, second: i64, content: &[u8]) {
-        self.end_line();
-        self.add(content);
-        *self.seconds.entry(second).or_default() += u64::try_from(content.len()).unwrap_or(0);
-        let (has_end, is_piece) = (content.ends_with(b"\n"), content.len() >= PIECE_BYTES);
-        self.maybe_lost_newline_at = Some(second).filter(|_| self.is_mid_line && !has_end && !is_piece);
-        self.is_mid_line = !has_end && is_piece;
-    }
-
-    /// Adds the newline of a long line, if the engine may have lost it.
-    fn end_line(&mut self) {
-        if let Some(second) = self.maybe_lost_newline_at.take() {
-            self.add(b"\n");
-            *self.seconds.entry(second).or_default() += 1;
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        // If only a part is written before an error, the next reading finds it in the file and skips it.
-        let written = self.file.as_mut().map_or(Ok(()), |file| file.write(&self.pending));
-        self.has_grown |= !self.pending.is_empty();
-        self.pending.clear();
-        written
-    }
-
-    /// Removes the counts of entries before a second, and returns their sum.
-    fn count_before(&mut self, second: i64) -> u64 {
-        let later = self.seconds.split_off(&second);
-        std::mem::replace(&mut self.seconds, later).into_values().sum()
-    }
-}
-
-/// One reading of a container's log.
-struct Reading {
-    stdout: Stream,
-    stderr: Stream,
-    checkpoint: LogCheckpoint,
-    /// The timestamp of the last entry up to its second, as text and parsed. Many entries share it.
-    last_time: Option<(Vec<u8>, i64)>,
-    /// Second of the newest entry.
-    newest: i64,
-    /// Bytes since the last checkpoint.
-    since_checkpoint: u64,
-    /// Whether the clock was set back to before the checkpoint. Then timestamps do not tell the order of entries.
-    is_clock_back: bool,
-}
-
-impl Reading {
-    fn open(target: &Target, purpose: Purpose) -> io::Result<Self> {
-        let checkpoint = LogCheckpoint::read(&target.checkpoint)?;
-        let open = |name: &str, before_checkpoint: u64| match purpose {
-            Purpose::Copy => target.open(name).map(|file| Stream::from_checkpoint(file, before_checkpoint)),
-            Purpose::Checkpoint => Ok(Stream::only_count()),
-        };
-        let stdout = open("stdout", checkpoint.stdout)?;
-        let stderr = open("stderr", checkpoint.stderr)?;
-        Ok(Self {
-            stdout,
-            stderr,
-            checkpoint,
-            last_time: None,
-            newest: i64::MIN,
-            since_checkpoint: 0,
-            is_clock_back: false,
-        })
-    }
-
-    /// Adds a log entry, which consists of a timestamp, a space and the output.
-    fn entry(&mut self, is_stderr: bool, bytes: &[u8], target: &Target) -> io::Result<()> {
-        if target.earlier_output_until.is_some_and(|until| earlier_runs::is_written_by(bytes, until)) {
-            return Ok(());
-        }
-        let (second, content) = self.split(bytes);
-        if second < self.checkpoint.before_second {
-            // The next reading must start at the beginning of the log. From the checkpoint it would miss this entry.
-            self.is_clock_back = true;
-            self.checkpoint = LogCheckpoint::default();
-            self.checkpoint.write(&target.checkpoint)?;
-        }
-        if is_stderr {
-            self.stderr.take(second, content);
-        } else {
-            self.stdout.take(second, content);
-        }
-        self.newest = self.newest.max(second);
-        self.since_checkpoint += u64::try_from(content.len()).unwrap_or(0);
-        Ok(())
-    }
-
-    /// As the function [`split`], but faster if the entry has the same second as the last one.
-    fn split<'a>(&mut self, bytes: &'a [u8]) -> (i64, &'a [u8]) {
-        if let Some((start, second)) = &self.last_time
-            && bytes.starts_with(start)
-            && let Some(at) = bytes.iter().take(64).position(|byte| *byte == b' ')
-        {
-            return (*second, &bytes[at + 1..]);
-        }
-        let (second, content) = split(bytes);
-        self.last_time =
-            bytes.get(..TIME_TO_SECOND).filter(|_| second > 0).map(|start| (start.to_vec(), second));
-        (second, content)
-    }
-
-    /// Handles a pause or the end (`is_over`) of the log: adds the newline of a long line if the engine has lost it.
-    /// The last byte of the stream shows whether the container wrote one. If that byte is unknown, a pause means that
-    /// it did, because the engine delivers the last piece of a line only after the line is complete.
-    fn end_lines(&mut self, last_bytes: [Option<u8>; 2], is_over: bool) {
-        for (stream, last_byte) in [&mut self.stdout, &mut self.stderr].into_iter().zip(last_bytes) {
-            if last_byte.map_or(!is_over, |byte| byte == b'\n') {
-                stream.end_line();
-            }
-        }
-    }
-
-    /// Writes the added output to the files, and stores a new checkpoint if the last one is far behind.
-    fn flush(&mut self, target: &Target) -> io::Result<()> {
-        self.stdout.flush()?;
-        self.stderr.flush()?;
-        if self.since_checkpoint < CHECKPOINT_INTERVAL_BYTES || self.is_clock_back {
-            return Ok(());
-        }
-        // Keep the checkpoint before a long line that may lack its newline: the next reading needs all its pieces.
-        let lost_newlines =
-            [self.stdout.maybe_lost_newline_at, self.stderr.maybe_lost_newline_at].into_iter().flatten();
-        let second = lost_newlines.chain([self.newest - CHECKPOINT_LAG_SECONDS]).min().unwrap_or_default();
-        if second <= self.checkpoint.before_second || self.stdout.is_mid_line || self.stderr.is_mid_line {
-            return Ok(());
-        }
-        let (stdout, stderr) = (self.stdout.count_before(second), self.stderr.count_before(second));
-        if stdout + stderr == 0 {
-            return Ok(());
-        }
-        self.checkpoint = LogCheckpoint {
-            before_second: second,
-            stdout: self.checkpoint.stdout + stdout,
-            stderr: self.checkpoint.stderr + stderr,
-        };
-        self.since_checkpoint = 0;
-        self.checkpoint.write(&target.checkpoint)
-    }
-}
-
-/// Splits a log entry into the second of its timestamp and its output. The second is zero if there is no timestamp.
-fn split(bytes: &[u8]) -> (i64, &[u8]) {
-    let Some(at) = bytes.iter().take(64).position(|byte| *byte == b' ') else { return (0, bytes) };
-    let time = std::str::from_utf8(&bytes[..at]).ok().and_then(|text| Timestamp::parse_rfc3339(text).ok());
-    match time {
-        Some(time) => (time.nanos().div_euclid(1_000_000_000), &bytes[at + 1..]),
-        None => (0, bytes),
-    }
-}
-
-/// The purpose of a reading of the log.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
-    /// Copy the output that the files do not have yet.
-    Copy,
-    /// Only update the checkpoint, while the output comes from the attached connection.
-    Checkpoint,
-}
-
 /// Copies the output of one container.
 pub(super) struct Copier {
     target: Target,
@@ -373,8 +155,8 @@ impl Copier {
     pub(super) fn new(target: Target, driver: Option<&str>) -> Self {
         Self {
             spools: Mutex::new(Spools::open(&target.sandbox)),
+            follow: driver != Some("json-file") && target.own_output_until.is_none(),
             target,
-            follow: driver != Some("json-file"),
             batches: AtomicU64::new(0),
             is_checkpoint_due: Notify::new(),
             last_bytes: Mutex::default(),
@@ -427,6 +209,12 @@ impl Copier {
             }
             None => self.read_until(engine, container, ended).await,
         }
+    }
+
+    /// A copier for the rest of a run that has ended at this time, although its container may run again. It takes the place of
+    /// this one, which would follow the log until the end of that later run.
+    pub(super) fn until(&self, end: Timestamp) -> Self {
+        Self::new(Target { own_output_until: Some(end), ..self.target.clone() }, None)
     }
 
     /// Waits for `run`, a call of [`Copier::run`]. Returns false if the engine stops sending before that completes.
@@ -557,7 +345,7 @@ impl Copier {
                     }
                     Ok(LogOutput::StdIn { .. }) => {}
                     // The engine is removing the container, and has no more of its output.
-                    Err(error) if engine::is_conflict(&error) => {}
+                    Err(error) if engine::is_conflict(&error) || engine::is_absent(&error) => {}
                     Err(error) => outcome = Err(engine::explain(&error)),
                 }
             }

@@ -3,6 +3,8 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 
+use super::checkpoint::LogCheckpoint;
+use super::reading::{PIECE_BYTES, split};
 use super::*;
 
 fn rotated(folder: &Path, rotation: Rotation) -> Target {
@@ -12,6 +14,7 @@ fn rotated(folder: &Path, rotation: Rotation) -> Target {
         checkpoint: folder.join("checkpoints/one"),
         rotation,
         earlier_output_until: None,
+        own_output_until: None,
     }
 }
 

@@ -12,6 +12,7 @@
 //!
 //! The container of a project's service has Docker Compose's name and labels instead, and outlives its task
 //! (`kept_start`), until the cluster has it removed (`prune`). Lifecycle hooks run around its program (`hooks`).
+//! On a laptop, the engine and its user also start and stop such containers (`shared_engine`).
 //!
 //! The containers of a task group share a network (`group_network`). Those of a compose project find its services on
 //! other machines (`services`, `later_services`), and can use the network of another service (`service_network`). Other
@@ -38,6 +39,7 @@ mod kept_runs;
 mod kept_start;
 pub(super) mod labels;
 mod later_services;
+mod local_ports;
 mod logs;
 mod main_process;
 mod mesos_image;
@@ -59,6 +61,7 @@ mod replacement;
 mod secrets;
 mod service_network;
 mod services;
+mod shared_engine;
 mod start;
 mod start_permit;
 mod subnets;

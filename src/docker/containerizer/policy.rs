@@ -335,6 +335,7 @@ mod tests {
             log_checkpoint_dir: "/nonexistent".into(),
             run_id: None,
             allowed,
+            sharing: Default::default(),
             rotation: Rotation { max_bytes: 1, older_files: 1 },
             services: None,
             dns: None,

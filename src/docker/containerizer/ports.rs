@@ -1,7 +1,7 @@
 //! The ports of a container: binds them to ports of the host, and finds out who holds a port that is taken.
 
 use std::collections::HashMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bollard::models::{ContainerSummary, PortBinding};
 use bollard::query_parameters::ListContainersOptionsBuilder;
@@ -38,8 +38,16 @@ pub(super) fn bind(
     let is_in =
         |ranges: &[(u64, u64)], port: u64| ranges.iter().any(|(begin, end)| (*begin..=*end).contains(&port));
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
-    let mut bind = |container_port: String, address: IpAddr, host: String| {
-        let binding = PortBinding { host_ip: Some(address.to_string()), host_port: Some(host) };
+    let mut bind = |container_port: String, address: Option<IpAddr>, host: String| {
+        // For each address, the engine would choose another port of a range.
+        if address.is_none()
+            && publish == Ipv4Addr::LOCALHOST
+            && host.parse::<u16>().is_ok_and(|port| port > 0)
+        {
+            plan.default_bindings.push((container_port.clone(), host.clone()));
+        }
+        let binding =
+            PortBinding { host_ip: Some(address.unwrap_or(publish).to_string()), host_port: Some(host) };
         bindings.entry(container_port).or_default().get_or_insert_default().push(binding);
     };
     // The mappings of a container of type MESOS also have the place of the parameter `publish`.
@@ -50,11 +58,7 @@ pub(super) fn bind(
         if !is_published && !is_in(&spec.ports, u64::from(host)) {
             return Err(format!("the host port {host} is not among the task's resources"));
         }
-        bind(
-            container_port(mapping)?,
-            spec.host_addresses.get(&host).copied().unwrap_or(publish),
-            host.to_string(),
-        );
+        bind(container_port(mapping)?, spec.host_addresses.get(&host).copied(), host.to_string());
     }
     for (port, last) in &plan.published {
         let mut hosts = (port.host..=last.unwrap_or(port.host)).map(u64::from);
@@ -66,7 +70,7 @@ pub(super) fn bind(
         }
         let container_port = format!("{}/{}", port.container, port.protocol);
         let last = last.map(|last| format!("-{last}")).unwrap_or_default();
-        bind(container_port, port.address.unwrap_or(publish), format!("{}{last}", port.host));
+        bind(container_port, port.address, format!("{}{last}", port.host));
     }
     plan.body.exposed_ports = Some(bindings.keys().cloned().collect());
     plan.host.port_bindings = Some(bindings);

@@ -22,16 +22,29 @@ impl Shared {
     /// taken over all services.
     pub(super) async fn prune(&self, request: &Prune) -> Result<Pruned, String> {
         let client = self.engine.client().await?;
+        // The cluster itself may stop or remove these containers now.
+        self.state().restarting.retain(|place| place.project != request.project);
         let agent_id = self.state().agent_id.as_ref().map(ToString::to_string);
         let mut containers =
             claims::of_project(client, &request.project, claims::seconds(&self.clock)).await?;
         containers.retain(|found| {
-            // A container runs without a task if a user has started it through the engine.
+            // A container runs without a task if the engine or its user has started it.
             let is_own_stray = found.is_kept() && found.labels.get(labels::AGENT) == agent_id.as_ref();
             let has_task = self.is_held(&found.id) || found.is_running && !is_own_stray;
-            found.is_of_framework(&request.framework_id) && !has_task && is_obsolete(found, request)
+            found.is_of_framework(&request.framework_id) && !has_task
         });
+        let (containers, mut strays): (Vec<_>, Vec<_>) =
+            containers.into_iter().partition(|found| is_obsolete(found, request));
+        strays.retain(|found| {
+            found.is_running && !found.is_one_off && request.stopped.contains(&found.service)
+        });
+        let stops = strays.iter().map(|found| async {
+            let problem = replacement::stop(client, &found.id).await.err()?;
+            Some(format!("the container {} still runs: {problem}", found.name))
+        });
+        let still_running: Vec<String> = join_all(stops).await.into_iter().flatten().collect();
         let mut pruned = Box::pin(prune(client, request, &containers, &self.config.owner)).await?;
+        pruned.problems.extend(still_running);
         pruned.problems.extend(self.hooks.take_failures(request));
         Ok(pruned)
     }

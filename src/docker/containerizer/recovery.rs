@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum};
 use mesita_agent::core::container::{Exit, LaunchSpec, Survivor, SurvivorState};
+use mesita_api::config::EngineSharing;
 use mesita_base::backoff::Backoff;
 use mesita_base::id::AgentId;
 use mesita_base::time::Clock;
@@ -54,7 +55,9 @@ impl Shared {
         let (kept, listed): (Vec<_>, Vec<_>) = listed.into_iter().partition(is_kept);
         let running =
             kept.into_iter().filter(|found| found.state == Some(ContainerSummaryStateEnum::RUNNING));
-        for id in running.filter_map(|found| found.id).filter(|id| !self.is_held(id)) {
+        // On a shared engine, such a container gets a task.
+        let is_stray = |id: &String| !self.is_held(id) && self.config.sharing == EngineSharing::Exclusive;
+        for id in running.filter_map(|found| found.id).filter(is_stray) {
             tracing::warn!(container = %id, "stopping a container that no task owns");
             self.halt(&id).await;
         }
@@ -96,6 +99,10 @@ impl Shared {
         let client = self.engine.client().await?;
         let found = match client.inspect_container(&name, None).await {
             Ok(found) => found,
+            Err(error) if is_absent(&error) && run.is_some() => {
+                let exit = self.exit_in_absence(&spec, None, Exit::Lost);
+                return Ok(SurvivorState::Ended { exit, at, out_of_memory: false });
+            }
             Err(error) if is_absent(&error) => return Ok(lost),
             Err(error) => return Err(explain(&error)),
         };
@@ -129,7 +136,11 @@ impl Shared {
                 if !copier.finish(copier.run(&self.engine, &name, None, has_ended)).await {
                     tracing::warn!(container = %name, "the last output of a container is missing");
                 }
-                let exit = if self.has_lost_power() { Exit::Lost } else { exit };
+                let exit = if self.has_lost_power() {
+                    Exit::Lost
+                } else {
+                    self.exit_in_absence(&spec, Some(&found), exit)
+                };
                 Ok(SurvivorState::Ended { exit, at: self.clock.now().wall, out_of_memory })
             }
             // The container never started, or the engine is just starting it for an agent that was killed.

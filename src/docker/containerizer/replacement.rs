@@ -242,12 +242,18 @@ async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), String> {
     }
 }
 
-/// Stops a container with its own signal and timeout, and removes it without its volumes.
-pub(super) async fn stop_and_remove(client: &Docker, id: &str) -> Result<(), String> {
+/// Stops a container with its own signal and timeout. One that is gone is no error.
+pub(super) async fn stop(client: &Docker, id: &str) -> Result<(), String> {
     match client.clone().with_timeout(STOP_TIMEOUT).stop_container(id, None).await {
         Err(error) if !is_absent(&error) => Err(explain(&error)),
-        _ => remove(client, id, true).await,
+        _ => Ok(()),
     }
+}
+
+/// Does the same, and then removes the container without its volumes.
+pub(super) async fn stop_and_remove(client: &Docker, id: &str) -> Result<(), String> {
+    stop(client, id).await?;
+    remove(client, id, true).await
 }
 
 /// Removes a container without its volumes, and returns when it is gone.

@@ -11,7 +11,8 @@ use bollard::models::{
 };
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use mesita_agent::containerizer::{TerminalControl as _, sandbox};
-use mesita_agent::core::container::{LaunchFailure, LaunchSpec, Started};
+use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec, Started};
+use mesita_api::config::EngineSharing;
 use mesita_api::docker::NetworkEndpoint;
 use mesita_api::task_labels::NETWORKS;
 use mesita_os::users::{self, Account};
@@ -25,7 +26,7 @@ use super::kept_start::KeptStart;
 use super::networks::NetworkUse;
 use super::start_permit::StartPermit;
 use super::volumes::{creation, user_access};
-use super::{binds, hooks, kept_plan, logs, mesos_image, parameters, policy, ports};
+use super::{binds, hooks, kept_plan, local_ports, logs, mesos_image, parameters, policy, ports};
 use crate::engine::{add_proxies, explain, mounts_subpaths, sets_mac_addresses};
 
 /// Pauses before further attempts to start a container whose chosen address is in use. The engine may still be taking it
@@ -145,6 +146,12 @@ impl Shared {
         let (guard, others) = claim.map_err(LaunchFailure::Prepare)?;
         networks.services.extend(guard);
         let digest = kept_plan::complete(&spec, &mut plan, &chosen);
+        // These are no part of the digest, so that they replace no container of an earlier version.
+        plan.host.restart_policy =
+            self.restart_policy(&spec, !links.is_empty()).await.or(plan.host.restart_policy);
+        if self.config.sharing >= EngineSharing::WithUser && digest.is_some() {
+            Box::pin(local_ports::add(client, &mut plan)).await;
+        }
         let unchanged = Box::pin(creation::apply_options(client, &plan.host)).await;
         mounts.forget(&unchanged.map_err(LaunchFailure::Start)?);
         let turn = self.hooks.take_turn(&spec, &mut permit).await?;
@@ -155,10 +162,10 @@ impl Shared {
                     let start = KeptStart { shared, client, spec, service, kept, others, chosen, digest };
                     Box::pin(start.run(plan, links, &mut permit)).await?
                 }
-                None => Some(Box::pin(self.run_container(client, &spec, plan, &chosen, &mut permit)).await?),
+                None => Ok(Box::pin(self.run_container(client, &spec, plan, &chosen, &mut permit)).await?),
             };
-            let Some((found, attached)) = started else { return Ok(None) };
-            mounts.check(&found).map_err(LaunchFailure::Start)?;
+            let Ok((found, _)) = &started else { return Ok(started) };
+            mounts.check(found).map_err(LaunchFailure::Start)?;
             let (name, engine_id) =
                 (self.engine_name(&spec.container_id), found.id.clone().unwrap_or_default());
             let container = ContainerCommands { client: client.clone(), name, engine_id };
@@ -167,13 +174,13 @@ impl Shared {
                 let _ = container.resize(size.into()).await;
             }
             hooks::run_post_start(&container, &spec, &mut permit).await?;
-            Ok::<_, LaunchFailure>(Some((found, attached)))
+            Ok::<Result<StartedContainer, Exit>, LaunchFailure>(started)
         };
         let outcome = match Box::pin(running).await {
-            Ok(Some((found, attached))) => {
+            Ok(Ok((found, attached))) => {
                 Ok(Arc::clone(&self).track(spec, account, &found, attached, networks))
             }
-            Ok(None) => Ok(self.finish_unstarted(&spec)),
+            Ok(Err(exit)) => Ok(self.finish_unstarted(&spec, exit)),
             Err(failure) => {
                 // The engine may have started the container even if it did not answer.
                 self.end_run(&spec.container_id).await;

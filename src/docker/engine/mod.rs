@@ -15,6 +15,7 @@
 mod config;
 mod connection;
 mod credentials;
+mod descriptions;
 mod dial;
 mod endpoint;
 mod error;
@@ -40,6 +41,7 @@ pub use connection::{
     mounts_subpaths, proxy_variables, sets_mac_addresses,
 };
 pub use credentials::{Credentials, LoginError, RegistryLogins};
+pub use descriptions::ImageDescriptions;
 pub use error::EngineError;
 pub use events::{PastEvent, past_events};
 pub use existing::{has_network, has_volume};

@@ -1,4 +1,5 @@
-//! Tasks that are not started again after their end, because the restart policy of their app says so.
+//! Tasks that are not started again after their end, because the restart policy of their app says so, or because a user
+//! has stopped their container.
 //!
 //! Such an instance stays in the registry with its end. It counts as present, so that no leader runs it again before
 //! another deployment. The framework acknowledges the last status of the task only after the registry has recorded
@@ -8,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::copies::VOLUME_REFUSED;
-use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
-use mesita_api::task_exit::{TaskExit, exceeded_memory};
+use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING, STOPPED_BY_USER};
+use mesita_api::task_exit::{TaskExit, exceeded_memory, was_stopped_in_engine};
 use mesita_api::v1::scheduler::call;
 use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState};
@@ -50,6 +51,7 @@ pub fn describe(end: &InstanceEnd) -> String {
     let cause = if exceeded_memory(&end.message) { "memory limit exceeded, " } else { "" };
     match (end.succeeded, end.exit_code, end.signal) {
         (true, ..) => "completed".to_owned(),
+        _ if was_stopped_in_engine(&end.message) => "was stopped outside of mesita".to_owned(),
         (false, Some(code), _) => format!("failed ({cause}exit status {code})"),
         (false, None, Some(signal)) => format!("failed ({cause}signal {signal})"),
         (false, None, None) => format!("failed ({})", end.message),
@@ -110,7 +112,8 @@ impl Services {
         let policy = status.app.as_ref().map(|app| app.restart).unwrap_or_default();
         let is_end = matches!(state, TaskState::TaskFinished | TaskState::TaskFailed);
         let is_endless = policy == RestartPolicy::Always && self.max_restarts(instance).is_none();
-        if is_endless || !self.has_extended_records || status.killing || !is_end {
+        let is_stopped = has_label(update, STOPPED_BY_USER);
+        if (is_endless || !is_end) && !is_stopped || !self.has_extended_records || status.killing {
             return false;
         }
         if update.uuid.is_none() {
@@ -139,7 +142,7 @@ impl Services {
         if planted::has(Bug::AcknowledgeEarly) {
             self.acknowledge(update, effects);
         }
-        if !end.succeeded {
+        if !end.succeeded && !is_stopped {
             self.record_failure(instance, state, end.message.clone(), now, effects);
         }
         let (instance_id, task_id) = (instance.instance_id.clone(), instance.task_id.clone());
@@ -160,6 +163,9 @@ impl Services {
         // An upgrade replaces this instance.
         if target.is_none_or(|target| instance.version_ns < target.replace_before_ns) {
             return false;
+        }
+        if has_label(update, STOPPED_BY_USER) {
+            return true;
         }
         let is_used_up = self.max_restarts(instance).is_some_and(|most| instance.failures() >= most)
             && !self.has_outlived_window(instance, now.wall);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesita_api::copies::VOLUME_REFUSED;
-use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING};
+use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING, RESTARTED_BY_ENGINE};
 use mesita_api::marathon::App;
 use mesita_api::v1;
 use mesita_base::backoff::Backoff;
@@ -98,6 +98,8 @@ impl Services {
         let chosen = chosen.map(|millis| Duration::from_millis(millis).clamp(MIN_CHOSEN_DELAY, MAX_DELAY));
         let Some(app) = self.apps.get_mut(&instance.app_id) else { return };
         let is_of_machine = has_label(update, ENGINE_ABSENT) || has_label(update, VOLUME_REFUSED);
+        // The next task waits for the engine, and so notices if a user stops the container meanwhile.
+        let chosen = chosen.or_else(|| has_label(update, RESTARTED_BY_ENGINE).then_some(Duration::ZERO));
         let fixed = is_of_machine.then_some(ENGINE_RETRY_DELAY).or(chosen);
         app.delay_launches(instance, fixed, now);
         if has_label(update, IMAGE_MISSING)

@@ -9,7 +9,8 @@ use mesita_api::ApiError;
 use mesita_api::archives::{ArchiveId, pin_of};
 use mesita_api::docker::{check_image, with_tag};
 use mesita_api::interfaces::archives::{
-    ArchivesApi, ArchivesStatus, ImageStatus, KeepImageRequest, ReceivedArchive,
+    ArchivesApi, ArchivesStatus, DescribeImageRequest, ImageDescription, ImageStatus, KeepImageRequest,
+    ReceivedArchive,
 };
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
@@ -25,6 +26,8 @@ pub(crate) struct ArchiveUploads {
     pub(crate) store: Store,
     pub(crate) registry: Registry,
     pub(crate) clock: Arc<SystemClock>,
+    #[cfg(feature = "docker")]
+    pub(crate) descriptions: mesita_docker::engine::ImageDescriptions,
 }
 
 impl ArchiveUploads {
@@ -92,6 +95,14 @@ impl ArchivesApi for ArchiveUploads {
             return Err(ApiError::Conflict(problem));
         }
         self.record(ImageChange::Put(image)).await
+    }
+
+    async fn describe_image(&self, request: DescribeImageRequest) -> Result<ImageDescription, ApiError> {
+        check_image(&request.name).map_err(ApiError::Invalid)?;
+        #[cfg(feature = "docker")]
+        return Box::pin(self.descriptions.describe(request)).await;
+        #[cfg(not(feature = "docker"))]
+        Err(ApiError::NotFound("this master was built without Docker".to_owned()))
     }
 
     async fn remove_image(&self, name: String) -> Result<(), ApiError> {

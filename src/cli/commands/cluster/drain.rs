@@ -21,6 +21,9 @@ pub(crate) struct DrainArgs {
     /// Wait until the node has no tasks.
     #[arg(long)]
     pub(crate) wait: bool,
+    /// Return as soon as the cluster has begun. This is the default.
+    #[arg(short, long, conflicts_with = "wait")]
+    pub(crate) detach: bool,
     /// Time after which instances end even if they have no healthy replacement.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
     pub(crate) deadline: Duration,
@@ -32,8 +35,8 @@ pub(crate) struct DrainArgs {
     #[arg(long, conflicts_with_all = ["deadline", "timeout"])]
     pub(crate) with_volumes: bool,
     /// With `--with-volumes`: only show the steps, the data to copy and the expected pauses.
-    #[arg(long, requires = "with_volumes")]
-    pub(crate) plan: bool,
+    #[arg(long, requires = "with_volumes", alias = "plan")]
+    pub(crate) dry_run: bool,
     /// With `--with-volumes`: also move services that write to paths of the host. That data stays behind.
     #[arg(long, requires = "with_volumes")]
     pub(crate) leave_host_paths: bool,
@@ -56,7 +59,7 @@ pub(super) async fn drain(
             leaves_host_paths: arguments.leave_host_paths,
         };
         let request =
-            if arguments.plan { MigrationRequest::Plan(route) } else { MigrationRequest::Begin(route) };
+            if arguments.dry_run { MigrationRequest::Plan(route) } else { MigrationRequest::Begin(route) };
         return super::migrate::run(&request, arguments.wait, target, printer).await;
     }
     let path = drain_path(node, target).await?;

@@ -25,8 +25,8 @@ pub(crate) struct MigrateArgs {
     #[arg(long, value_name = "ZONE", requires = "from")]
     to: Option<String>,
     /// Only show the steps, the data to copy and the expected pauses.
-    #[arg(long, requires = "from", alias = "dry-run")]
-    plan: bool,
+    #[arg(long, requires = "from", alias = "plan")]
+    dry_run: bool,
     /// Also move services that write to paths of their host. That data stays behind.
     #[arg(long, requires = "from")]
     leave_host_paths: bool,
@@ -43,7 +43,7 @@ pub(crate) struct MigrateArgs {
     #[arg(long)]
     cancel: bool,
     /// Return as soon as the cluster has begun.
-    #[arg(short, long, conflicts_with_all = ["plan", "pause", "cancel"])]
+    #[arg(short, long, conflicts_with_all = ["dry_run", "pause", "cancel"])]
     detach: bool,
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn migrate(
     target: &Target,
     printer: Printer,
 ) -> Result<Report, ClientError> {
-    let MigrateArgs { from, to, plan, leave_host_paths, pause, continues, reverse, cancel, detach } =
+    let MigrateArgs { from, to, dry_run, leave_host_paths, pause, continues, reverse, cancel, detach } =
         arguments;
     let route = from.zip(to).map(|(from, to)| Route {
         from: MachineSet::Zone(from),
@@ -65,7 +65,7 @@ pub(super) async fn migrate(
         (reverse, MigrationRequest::Reverse),
         (cancel, MigrationRequest::Cancel),
     ];
-    let of_route = route.map(if plan { MigrationRequest::Plan } else { MigrationRequest::Begin });
+    let of_route = route.map(if dry_run { MigrationRequest::Plan } else { MigrationRequest::Begin });
     match of_route.or_else(|| flags.into_iter().find_map(|(is_set, request)| is_set.then_some(request))) {
         Some(request) => run(&request, !detach, target, printer).await,
         None => Ok(report(&OperationClient::new(target)?.migration().await?)),

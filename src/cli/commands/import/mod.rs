@@ -3,7 +3,7 @@
 //! 1. `mesita_deploy::services::groups` reads the groups of both sides, and [`destination`] what else this cluster has: agents, secrets.
 //! 2. [`compare`] decides which services can move, in which order, and [`problems`] what keeps the others. With Docker,
 //!    `images` also looks for their images.
-//! 3. [`report`] shows the result for `--plan`. Otherwise, [`moving`] creates the services here, and stops the old ones
+//! 3. [`report`] shows the result for `--dry-run`. Otherwise, [`moving`] creates the services here, and stops the old ones
 //!    if the user asks for that.
 //!
 //! The import copies neither data nor the values of secrets.
@@ -39,7 +39,7 @@ pub(crate) enum ImportCommand {
     /// Move the services of a running Marathon to this cluster, one group after another.
     ///
     /// Their definitions, groups and numbers of instances stay the same. The import copies neither data in volumes nor
-    /// the values of secrets; --plan says which ones are necessary. After an interruption, the same command continues.
+    /// the values of secrets; --dry-run says which ones are necessary. After an interruption, the same command continues.
     Marathon(MarathonImport),
 }
 
@@ -51,8 +51,8 @@ pub(crate) struct MarathonImport {
     #[arg(env = "MARATHON_URL", hide_env_values = true)]
     url: String,
     /// Show what would move, and what keeps the other services from it, without changing anything.
-    #[arg(long, visible_alias = "dry-run")]
-    plan: bool,
+    #[arg(long, alias = "plan", visible_alias = "dry-run")]
+    dry_run: bool,
     /// Move only this group or app.
     #[arg(long, value_name = "GROUP", default_value = "/")]
     group: String,
@@ -69,7 +69,7 @@ pub(crate) struct MarathonImport {
     #[arg(long)]
     replace: bool,
     /// Scale the old services to 0 instances once all new ones are healthy.
-    #[arg(long, conflicts_with_all = ["plan", "instances"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "instances"])]
     stop_old: bool,
     /// Maximum time to wait for the services of each group.
     #[arg(long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
@@ -114,7 +114,7 @@ pub(crate) async fn import(
         let message = format!("{} has no service in {}", source.name, options.group);
         return Err(ClientError::with(Exit::NotFound, message).hint("check --group and the URL"));
     }
-    if arguments.plan {
+    if arguments.dry_run {
         let plan = Box::pin(plan.with_checked_images(&here, target)).await;
         return printer.report(&plan.report(&source.name)).map(|()| Exit::Ok);
     }

@@ -37,7 +37,7 @@ impl MovePlan {
     /// # Errors
     /// Something keeps services from moving. The message names them.
     pub(super) fn check(&self, skips: bool) -> Result<(), ClientError> {
-        let plan_hint = "`mesita import marathon URL --plan` shows all problems";
+        let plan_hint = "`mesita import marathon URL --dry-run` shows all problems";
         if !self.conflicts.is_empty() {
             let message = format!("these services cannot be together: {}", self.conflicts.join("; "));
             return Err(ClientError::new(message).hint(plan_hint));

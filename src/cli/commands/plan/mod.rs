@@ -44,7 +44,7 @@ pub(crate) mod pods;
 #[derive(Debug, Args)]
 pub(crate) struct Plan {
     #[command(flatten)]
-    sources: SourceArgs,
+    pub(crate) sources: SourceArgs,
 }
 
 /// Compares the definitions with what runs.

@@ -29,7 +29,9 @@ pub(super) async fn run(arguments: Port, context: &Context) -> Result<(), Client
     let mut running = scope.listed.iter().filter(|one| one.service == service && one.is_running());
     let container = running.find(|one| index == 0 || one.number == index && !one.is_one_off);
     let container = container.ok_or_else(|| not_running(&service, index))?;
-    let (ports, name) = (ports(container), &container.name);
+    let (mut ports, name) = (ports(container), &container.name);
+    // A port without an address in its file also answers at `::1` and at the engine's gateway.
+    ports.sort_by_key(|port| port.address != "127.0.0.1");
     match ports.iter().find(|port| port.target == private_port && port.protocol == protocol) {
         Some(port) if port.address.is_empty() => Err(ClientError::new(format!(
             "port {private_port}/{protocol} of container {name} is not published"

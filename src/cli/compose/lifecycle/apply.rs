@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::LocalBoxFuture;
 use mesita_api::kept_container::{KeptContainer, compose_labels};
-use mesita_api::projects::{Apply, Goal, Leftovers, ProjectChange, Removal, ServiceAction};
+use mesita_api::projects::{Apply, Goal, ProjectChange, Removal, ServiceAction};
 use mesita_compose::reader::{self, Loaded};
 use mesita_deploy::ClientError;
 use mesita_deploy::containers::{
@@ -116,6 +116,7 @@ impl<'a> PreparedApply<'a> {
         };
         (options.release.acts_as_compose, options.release.has_v1_names) = (true, context.flags.compatibility);
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
+        options.release.remote = target.cloned().filter(cluster_search::is_remote);
         options.release.labels.extend(file_labels(context, &loaded));
         let files = (!context.flags.dry_run).then(|| GeneratedFiles::hold(project.clone())).flatten();
         let apply = match context.flags.dry_run {
@@ -354,11 +355,7 @@ async fn replace_volumes(
         .filter(|(_, one)| release::resources_of(files, [*one]).1.keys().any(|name| volumes.contains(name)));
     let services: BTreeSet<String> = users.map(|(name, _)| name.clone()).collect();
     let existing = ExistingProject::of(context, files.name.clone(), Some(files.clone()), false).await?;
-    let removal = Removal {
-        services: Some(services.clone()),
-        leftovers: Leftovers::default(),
-        stop_timeout_seconds: None,
-    };
+    let removal = Removal { services: Some(services.clone()), ..Removal::default() };
     if let Some(mut follower) = existing.send(&ProjectChange::Remove(removal)).await? {
         existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
         follower.finish().await?;

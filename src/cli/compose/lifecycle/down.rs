@@ -137,7 +137,8 @@ async fn remove_containers(
         volumes: defined(existing).1.into_iter().filter(|_| arguments.volumes).collect(),
         all_volumes: arguments.volumes && existing.files.is_none(),
     };
-    let removal = Removal { services: Some(names), leftovers, stop_timeout_seconds: timeout };
+    let removal =
+        Removal { services: Some(names), leftovers, stop_timeout_seconds: timeout, keeps_definitions: false };
     // The request goes first, so that the cluster has it even if this command is killed.
     if let Some(mut follower) = existing.send(&ProjectChange::Delete(removal)).await? {
         existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());

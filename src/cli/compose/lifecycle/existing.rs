@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use mesita_api::kept_container::KeptContainer;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, ServiceAction};
 use mesita_compose::reader;
 use mesita_deploy::ClientError;
@@ -139,7 +140,7 @@ impl<'a> ExistingProject<'a> {
         let selection = Selection {
             services: Some(services.clone()),
             stop_timeout_seconds: timeout,
-            goal: Goal::Started,
+            ..Selection::default()
         };
         if let Some(mut follower) = self.send(&ProjectChange::Stop(selection)).await? {
             self.expect(&mut follower, |_, _| STOP.to_vec());
@@ -157,17 +158,37 @@ impl<'a> ExistingProject<'a> {
     ) -> Result<(), ClientError> {
         self.unowned(services).start(change, awaits_all).await?;
         let goal = if awaits_all { Goal::Healthy } else { Goal::Started };
-        let selection =
-            |stop_timeout_seconds| Selection { services: Some(services.clone()), goal, stop_timeout_seconds };
+        let selection = |stop_timeout_seconds| Selection {
+            services: Some(services.clone()),
+            goal,
+            stop_timeout_seconds,
+            containers: None,
+        };
         let (change, steps) = match change {
             ContainerChange::Restart(timeout) => (ProjectChange::Restart(selection(timeout)), RESTART),
             _ => (ProjectChange::Start(selection(None)), START),
         };
         let Some(mut follower) = self.send(&change).await? else { return Ok(()) };
-        self.expect(
-            &mut follower,
-            |action, _| if action == ServiceAction::Keep { Vec::new() } else { steps.to_vec() },
-        );
+        self.expect(&mut follower, |action, member| {
+            if action == ServiceAction::Keep || member.is_running && steps == START {
+                Vec::new()
+            } else {
+                steps.to_vec()
+            }
+        });
+        for (service, scale) in self.status.iter().flat_map(|status| &status.removed) {
+            for number in (1..=*scale).filter(|_| follower.receipt.actions.contains_key(service)) {
+                let given = self
+                    .files
+                    .as_ref()
+                    .and_then(|files| files.services.get(service)?.container_name.as_deref());
+                follower.steps.add(
+                    &KeptContainer::default().name(&self.engine.project, service, given, number),
+                    service,
+                    &steps,
+                );
+            }
+        }
         follower.steps.add_waits(&self.graph, awaits_all);
         let verdict = follower.verdict().await?;
         follower.conclude(verdict, awaits_all).await
@@ -193,6 +214,7 @@ fn graph_without_files(containers: &[ServiceContainer], status: Option<&ProjectS
     let mut graph = ServiceGraph::of_containers(containers);
     let services = status.iter().flat_map(|status| &status.services);
     services.filter(|(_, service)| !service.is_one_off).for_each(|(name, _)| graph.add(name));
+    status.iter().flat_map(|status| status.removed.keys()).for_each(|name| graph.add(name));
     graph
 }
 

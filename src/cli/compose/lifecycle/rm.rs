@@ -55,7 +55,7 @@ pub(super) async fn run(arguments: Rm, context: &Context) -> Result<(), ClientEr
     let in_use: BTreeSet<String> = running.iter().map(|member| member.service.clone()).collect();
     services = &stopped.iter().map(|member| member.service.clone()).collect::<BTreeSet<_>>() - &in_use;
     let leftovers = Leftovers { unnamed_volumes: arguments.volumes, ..Leftovers::default() };
-    let removal = Removal { services: Some(services), leftovers, stop_timeout_seconds: None };
+    let removal = Removal { services: Some(services), leftovers, ..Removal::default() };
     if let Some(mut follower) = existing.send(&ProjectChange::Remove(removal)).await? {
         existing.expect(&mut follower, |_, _| REMOVE.to_vec());
         follower.finish().await?;

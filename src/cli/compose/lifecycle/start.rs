@@ -36,7 +36,8 @@ pub(super) async fn run(arguments: Start, context: &Context) -> Result<(), Clien
 
 /// Why there is nothing to start, in Compose's words.
 fn problem(existing: &ExistingProject<'_>, services: &BTreeSet<String>) -> Option<String> {
-    let is_empty = existing.members.iter().all(|member| member.is_one_off);
+    let is_empty = existing.members.iter().all(|member| member.is_one_off)
+        && existing.status.iter().all(|status| status.removed.is_empty());
     match &existing.files {
         None if is_empty => Some(format!("no container found for project {:?}", existing.project.title())),
         None => services

@@ -6,7 +6,7 @@ use clap::Args;
 use mesita_agent::containerizer::RunningTask;
 use mesita_deploy::cluster::target::Target;
 use mesita_deploy::containers::{ProjectContainers, ServiceContainer};
-use mesita_deploy::project::cluster_search::{self, uses_this_engine};
+use mesita_deploy::project::cluster_search;
 use mesita_deploy::services::instances;
 use mesita_deploy::services::projects::ProjectClient;
 use mesita_deploy::{ClientError, Exit};
@@ -52,7 +52,7 @@ impl Index {
     ) -> Result<Vec<EnteredContainer>, ClientError> {
         let named =
             context.global.cluster.addr.as_deref().map(|address| Target::find(Some(address))).transpose()?;
-        if named.is_some_and(|target| target.is_encrypted() || !uses_this_engine(&target)) {
+        if named.is_some_and(|target| cluster_search::is_remote(&target)) {
             return Box::pin(self.enter_through_nodes(service, context)).await;
         }
         match here.await {

@@ -9,7 +9,8 @@ use mesita_compose::reader::{Loaded, Project, summaries};
 use mesita_docker::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
 use serde_json::Value;
 
-use crate::image_builder::{ImageEvent, ImageRequest, known, prepare};
+use crate::cluster::archives::ClusterArchives;
+use crate::image_builder::{ImageEvent, ImageRequest, described_by_cluster, known, prepare};
 use crate::local::folder;
 use crate::local::project_state::ProjectState;
 use crate::{ClientError, Exit, Reporter};
@@ -17,11 +18,16 @@ use crate::{ClientError, Exit, Reporter};
 pub mod kept_volumes;
 pub mod mounted_files;
 
-/// Returns the apps of a project, after everything that they need is there.
+/// Returns the apps of a project, after everything that they need is there. `remote` is the cluster if it runs on other machines.
 ///
 /// # Errors
 /// An image cannot be had, a service cannot run as an app, or something that a service needs does not exist.
-pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Result<Vec<Value>, ClientError> {
+pub async fn apps(
+    loaded: Loaded,
+    rebuild: bool,
+    remote: Option<&ClusterArchives>,
+    reporter: &dyn Reporter,
+) -> Result<Vec<Value>, ClientError> {
     let mut compose = loaded.project;
     let options = ProjectState::mapping_options(&compose)?;
     // Mistakes and warnings that do not depend on the images come first: an ignored key may be why a build fails.
@@ -29,12 +35,6 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
     for warning in summaries(loaded.warnings.iter().chain(&early.warnings)) {
         reporter.warning(&warning);
     }
-    let request = ImageRequest {
-        project: &compose.name,
-        services: &compose.services,
-        rebuild,
-        logins: RegistryLogins::of_user(),
-    };
     let display = reporter.progress();
     // Elsewhere, the output of the build is still visible above the error.
     let repeats_output = reporter.is_for_programs() || display.replaces_texts();
@@ -47,15 +47,36 @@ pub async fn apps(loaded: Loaded, rebuild: bool, reporter: &dyn Reporter) -> Res
             display.set(&name, &text);
         }
     };
-    let prepared = prepare(&request, &show).await;
+    let preparing = async {
+        let mut images = match remote {
+            Some(cluster) => Box::pin(described_by_cluster(cluster, &compose, true, &show)).await?,
+            None => BTreeMap::new(),
+        };
+        let mut services = compose.services.clone();
+        services.retain(|name, _| !images.contains_key(name));
+        let request = ImageRequest {
+            project: &compose.name,
+            services: &services,
+            rebuild,
+            logins: RegistryLogins::of_user(),
+        };
+        images.extend(prepare(&request, &show).await.map_err(|error| error.for_client(repeats_output))?);
+        Ok::<_, ClientError>(images)
+    };
+    let prepared = Box::pin(preparing).await;
     display.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner).finish();
-    let mut images = prepared.map_err(|error| error.for_client(repeats_output))?;
+    let mut images = prepared?;
     images.extend(images_of_volume_owners(&compose).await);
     let engine = Engine::default();
-    let kept = kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::new)?;
+    // The volumes and networks of this machine say nothing about those of others.
+    let kept = match remote {
+        Some(_) => Vec::new(),
+        None => kept_volumes::keep_existing(&engine, &mut compose).await.map_err(ClientError::new)?,
+    };
     let mut mapped = apps::apps(&compose, &images, &options).map_err(|found| folder::problems(&found))?;
     let late = summaries(mapped.warnings.iter().filter(|warning| !early.warnings.contains(warning)));
     late.iter().chain(&kept).for_each(|warning| reporter.warning(warning));
+    mapped.requirements.retain(|one| remote.is_none() || matches!(one.thing, RequiredThing::HostPath(_)));
     check_requirements(&engine, &mapped.requirements).await?;
     Box::pin(mounted_files::write(&engine, &compose, &options, &mut mapped)).await?;
     mapped

@@ -16,7 +16,8 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::read_ahead::{EngineProcess, LAST_OUTPUT_BYTES};
-use super::{Attached, DRIVER, END_TIMEOUT, ENGINE_LOG_FILE_MIB, Entries, PIECE_BYTES, RETRY_DELAYS};
+use super::reading::PIECE_BYTES;
+use super::{Attached, DRIVER, END_TIMEOUT, ENGINE_LOG_FILE_MIB, Entries, RETRY_DELAYS};
 use crate::engine::{Engine, explain};
 
 /// Interval between two checks whether a full spool has room again.

@@ -19,6 +19,9 @@ mod pruning;
 mod rollback;
 #[cfg(test)]
 mod rollback_tests;
+mod start_stop;
+#[cfg(test)]
+mod start_stop_tests;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
-    Apply, Goal, ProjectChange, Receipt, Recreate, Removal, Selection, ServiceAction, ServiceDefinition,
+    Apply, Goal, ProjectChange, Receipt, Recreate, Removal, ServiceAction, ServiceDefinition,
 };
 use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
@@ -18,7 +18,7 @@ use mesita_definitions::{
 };
 use serde_json::json;
 
-use super::containers::{is_create_only, is_one_off, name_of, scale_of};
+use super::containers::{is_one_off, name_of, scale_of};
 use crate::core::{Services, plan};
 
 /// Number of releases of one project that may be without a verdict. More are refused.
@@ -35,7 +35,7 @@ pub struct PlannedRelease {
 
 /// Collects the parts of a release.
 pub(super) struct ReleaseDraft<'a> {
-    core: &'a Services,
+    pub(super) core: &'a Services,
     pub(super) state: &'a State,
     pub(super) project: &'a str,
     now: Timestamp,
@@ -89,7 +89,10 @@ impl Services {
         draft.check_turn(change)?;
         match change {
             ProjectChange::Apply(apply) => draft.apply(apply)?,
-            ProjectChange::Start(selection) => draft.start(selection, Operation::Start),
+            ProjectChange::Start(selection) => {
+                draft.start(selection, Operation::Start);
+                draft.restore_removed(selection)?;
+            }
             ProjectChange::Restart(selection) => draft.start(selection, Operation::Restart),
             ProjectChange::Stop(selection) => draft.stop(selection),
             ProjectChange::Remove(removal) => draft.remove_selected(removal, Operation::Remove),
@@ -114,7 +117,13 @@ impl ReleaseDraft<'_> {
             return Err(MarathonError::Unavailable(problem));
         }
         let adds_services = matches!(change, ProjectChange::Apply(_) | ProjectChange::Rollback(_));
-        if adds_services && self.state.projects().is_removing(project) {
+        if adds_services { self.check_no_removal() } else { Ok(()) }
+    }
+
+    /// Refuses new services while a release removes some.
+    pub(super) fn check_no_removal(&self) -> Result<(), MarathonError> {
+        let project = self.project;
+        if self.state.projects().is_removing(project) {
             let problem =
                 format!("services of {project} are still being removed; try again when they have ended");
             return Err(MarathonError::Exists(problem));
@@ -230,10 +239,18 @@ impl ReleaseDraft<'_> {
                 kept.volumes_generation = self.version_ns.unsigned_abs() / 1_000_000;
             }
         }
+        let keeps_others = !is_recreated
+            && apply.goal != Goal::Created
+            && stored
+                .as_ref()
+                .is_some_and(|stored| self.relaunch_ended(stored, None, service.stays_completed));
         let action = match &stored {
             None => ServiceAction::Create,
             Some(_) if is_recreated => ServiceAction::Recreate,
-            Some(stored) => self.action_in_same_containers(stored, &app, service, apply),
+            Some(stored) => {
+                let is_down = !keeps_others && self.is_down(stored, service.stays_completed);
+                action_in_same_containers(stored, &app, is_down, apply)
+            }
         };
         if !matches!(action, ServiceAction::Keep | ServiceAction::Scale) {
             let waits_for_client = service.one_off.as_ref().is_some_and(|one_off| one_off.ends_with_client);
@@ -250,41 +267,11 @@ impl ReleaseDraft<'_> {
         }
         (kept.identity, kept.one_off, kept.stopped_scale) =
             (service.identity.clone(), service.one_off.clone(), None);
-        self.put(app, Some(kept), action);
-        action
-    }
-
-    fn action_in_same_containers(
-        &self,
-        stored: &AppSpec,
-        app: &App,
-        service: &ServiceDefinition,
-        apply: &Apply,
-    ) -> ServiceAction {
-        let before = &stored.definition;
-        if app.instances > 0 && self.is_down(stored, service.stays_completed) {
-            ServiceAction::Start
-        } else if !apply.stops_first && app.instances > 0 && (before.cpus, before.mem) != (app.cpus, app.mem)
-        {
-            // Only a new task has other resources.
-            ServiceAction::Restart
-        } else if scale_of(stored) != app.instances {
-            ServiceAction::Scale
-        } else {
-            ServiceAction::Keep
+        let name = self.put(app, Some(kept), action);
+        if keeps_others && action == ServiceAction::Keep {
+            self.actions.insert(name, ServiceAction::Start);
         }
-    }
-
-    /// Whether containers of a service do not run, and would not start soon by themselves.
-    fn is_down(&self, app: &AppSpec, stays_completed: bool) -> bool {
-        let config_ns =
-            self.state.apps().get(app.id()).map_or(0, |entry| entry.current.last_config_change_ns);
-        let mut ended = self.core.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns);
-        let is_delayed = self.core.apps.get(app.id()).is_some_and(|state| state.delay().is_some());
-        app.instances() == 0
-            || is_create_only(app)
-            || ended.any(|ended| !(stays_completed && ended.end.succeeded))
-            || is_delayed && self.core.instances_of(app.id()).all(|(_, status)| status.removal_proposed)
+        action
     }
 
     /// Whether an instance has an earlier value of a secret that the project stores as `PROJECT/SECRET`.
@@ -311,52 +298,16 @@ impl ReleaseDraft<'_> {
         }
     }
 
-    fn start(&mut self, selection: &Selection, operation: Operation) {
-        (self.order.operation, self.order.goal) = (operation, selection.goal);
-        self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
-        // A job has no containers, but its schedule goes on.
-        let can_start =
-            |app: &Arc<AppSpec>| scale_of(app) > 0 || app.definition.labels.contains_key(SCHEDULE);
-        for app in self.selected(selection.services.as_ref()).into_iter().filter(can_start) {
-            self.order.started.insert(app.id().to_owned());
-            let action = match (self.is_down(&app, false), operation) {
-                (true, _) => ServiceAction::Start,
-                (false, Operation::Restart) => ServiceAction::Restart,
-                (false, _) => {
-                    self.actions.insert(name_of(&app).to_owned(), ServiceAction::Keep);
-                    continue;
-                }
-            };
-            let kept = app.kept.as_deref().cloned();
-            let kept = kept.map(|kept| KeptContainer {
-                stopped_scale: None,
-                is_create_only: false,
-                stops_first: true,
-                restarts_in_parallel: operation == Operation::Restart,
-                ..kept
-            });
-            self.put(App { instances: scale_of(&app), ..app.definition.clone() }, kept, action);
-        }
-    }
-
-    fn stop(&mut self, selection: &Selection) {
-        self.order.operation = Operation::Stop;
-        self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
-        for app in self.selected(selection.services.as_ref()) {
-            self.order.stopped.insert(app.id().to_owned());
-            let of_v2 = || KeptContainer { hash: digest(app.id()), ..KeptContainer::default() };
-            let kept = app.kept.as_deref().cloned().unwrap_or_else(of_v2);
-            let action = if app.instances() == 0 { ServiceAction::Keep } else { ServiceAction::Stop };
-            let kept = KeptContainer { stopped_scale: Some(scale_of(&app)), ..kept };
-            self.put(App { instances: 0, ..app.definition.clone() }, Some(kept), action);
-        }
-    }
-
     fn remove_selected(&mut self, removal: &Removal, operation: Operation) {
         self.order.operation = operation;
         self.order.stop_timeout_seconds = removal.stop_timeout_seconds;
         self.order.pruned = Some(removal.leftovers.clone());
-        self.selected(removal.services.as_ref()).iter().for_each(|app| self.remove(app));
+        for app in self.selected(removal.services.as_ref()) {
+            if removal.keeps_definitions && !is_one_off(&app) {
+                self.order.kept_definitions.insert(app.id().to_owned(), json!(app.definition).to_string());
+            }
+            self.remove(&app);
+        }
         for app in self.members().iter().filter(|app| removal.leftovers.one_offs && is_one_off(app)) {
             self.remove(app);
         }
@@ -371,15 +322,17 @@ impl ReleaseDraft<'_> {
         self.actions.insert(name_of(app).to_owned(), ServiceAction::Remove);
     }
 
-    /// Gives an app a new version, unless nothing changes. Its tasks are replaced unless they only change in number.
-    fn put(&mut self, mut app: App, kept: Option<KeptContainer>, action: ServiceAction) {
+    /// Gives an app a new version, unless nothing changes. Its tasks are replaced unless they only change in number. Returns
+    /// the name of the service.
+    pub(super) fn put(&mut self, mut app: App, kept: Option<KeptContainer>, action: ServiceAction) -> String {
         app.labels.extend(kept.map(|kept| (KEPT_CONTAINER.to_owned(), json!(kept).to_string())));
         let keeps_tasks = matches!(action, ServiceAction::Keep | ServiceAction::Scale | ServiceAction::Stop);
         let is_same = self.apps.get(&app.id).is_some_and(|stored| stored.definition == app);
         let (id, definition, spec) = (app.id.clone(), json!(app).to_string().into_bytes(), AppSpec::new(app));
-        self.actions.insert(name_of(&spec).to_owned(), action);
+        let name = name_of(&spec).to_owned();
+        self.actions.insert(name.clone(), action);
         if keeps_tasks && is_same {
-            return;
+            return name;
         }
         let stored = self.state.apps().get(&id).filter(|_| keeps_tasks);
         let version = AppVersion {
@@ -393,6 +346,7 @@ impl ReleaseDraft<'_> {
         };
         self.versions.insert(id.clone(), version);
         self.apps.insert(id, Arc::new(spec));
+        name
     }
 
     fn finish(mut self, deployment_id: String, force: bool) -> Result<PlannedRelease, MarathonError> {
@@ -447,6 +401,20 @@ impl ReleaseDraft<'_> {
     }
 }
 
+fn action_in_same_containers(stored: &AppSpec, app: &App, is_down: bool, apply: &Apply) -> ServiceAction {
+    let before = &stored.definition;
+    if app.instances > 0 && is_down {
+        ServiceAction::Start
+    } else if !apply.stops_first && app.instances > 0 && (before.cpus, before.mem) != (app.cpus, app.mem) {
+        // Only a new task has other resources.
+        ServiceAction::Restart
+    } else if scale_of(stored) != app.instances {
+        ServiceAction::Scale
+    } else {
+        ServiceAction::Keep
+    }
+}
+
 fn check_name(project: &str) -> Result<(), MarathonError> {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     if project.starts_with(is_plain)
@@ -474,7 +442,7 @@ fn has_same_containers(stored: &App, app: &App) -> bool {
 }
 
 /// A number that follows from a text, in hexadecimal digits (FNV-1a with 128 bits).
-fn digest(text: &str) -> String {
+pub(super) fn digest(text: &str) -> String {
     let add = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b);
     format!("{:032x}", text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, add))
 }

@@ -144,6 +144,7 @@ impl Services {
             return;
         }
         for release in self.undecided_releases() {
+            self.relaunch_for(&release, now, effects);
             let verdict = self.verdict(&release, now);
             let verdict = match self.monitored(&release, verdict, now) {
                 Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
@@ -160,6 +161,12 @@ impl Services {
         let ProjectProgress { open, one_offs, pruning, .. } = &self.projects;
         let soon = (!open.is_empty() || !one_offs.is_empty()).then(|| now.mono.after(CHECK_INTERVAL));
         self.projects.next_check = soon.into_iter().chain(pruning.next_attempt(now.mono)).min();
+    }
+
+    /// Gives up the ended tasks that get successors in a release.
+    fn relaunch_for(&mut self, release: &OpenRelease, now: Now, effects: &mut Vec<Effect>) {
+        // The framework ignores a task that it has given up or forgotten.
+        self.kill_tasks(&Vec::from_iter(release.order.relaunched.iter().cloned()), now, effects);
     }
 
     /// The open releases, without those that wait for the record of their rollback.

@@ -32,6 +32,8 @@ struct Round {
     group: String,
     /// The release that waits for it.
     release: Option<u64>,
+    /// The apps that it stops.
+    stopped: BTreeSet<String>,
     networks: bool,
     leftovers: Leftovers,
     /// The agents that have not done it yet, each with the time of the next attempt. `None` while one is under way.
@@ -113,6 +115,7 @@ impl Services {
         let round = Round {
             group: group.to_owned(),
             release: release.map(|release| release.number),
+            stopped: release.map(|release| release.order.stopped.clone()).unwrap_or_default(),
             networks: release.is_some_and(|release| release.order.operation == Operation::Delete),
             leftovers: release.and_then(|release| release.order.pruned.clone()).unwrap_or_default(),
             agents: agents.map(|id| (id.clone(), Some(now))).collect(),
@@ -132,6 +135,9 @@ impl Services {
         let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
         let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
         let (group, networks, leftovers) = (round.group.clone(), round.networks, round.leftovers.clone());
+        let stopped = round.stopped.clone();
+        let stopped = stopped.iter().filter_map(|id| self.app(id)).filter(|app| app.instances() == 0);
+        let stopped: BTreeSet<String> = stopped.map(|app| name_of(app).to_owned()).collect();
         for agent_id in due {
             let (spared, mut leftovers) = (self.spared_volumes(&agent_id), leftovers.clone());
             leftovers.volumes.retain(|name| !spared.contains(&name));
@@ -140,6 +146,7 @@ impl Services {
                 project: self.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
                 framework_id: self.state.framework_id().unwrap_or_default().to_owned(),
                 kept: self.kept_containers(&group),
+                stopped: stopped.clone(),
                 networks,
                 leftovers,
             };

@@ -8,6 +8,7 @@ use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, Operation, ReleaseOrder, project_group, shown_release};
 
 use super::containers::{container_name, is_create_only, is_one_off, name_of, scale_of};
+use super::start_stop::removed_services;
 use super::verdict::exit_code;
 use crate::core::Services;
 use crate::core::instance_status::{Health, InstanceStatus};
@@ -28,11 +29,13 @@ impl Services {
             self.services_of(name).map(|app| (name_of(app).to_owned(), self.service_status(app, now)));
         let record = self.state.projects().get(name).filter(|record| record.name == name);
         let releases = record.map(|record| record.releases.as_slice()).unwrap_or_default();
+        let removed = removed_services(&self.state, name);
         let status = ProjectStatus {
             name: name.to_owned(),
             services: services.collect(),
             releases: releases.iter().map(shown_release).collect(),
             previous_release: self.state.projects().previous_release(name).map(|release| release.number),
+            removed: removed.iter().map(|app| (name_of(app).to_owned(), scale_of(app))).collect(),
         };
         let is_deleted = releases.iter().all(|release| release.verdict.is_some())
             && releases.last().is_none_or(|last| ReleaseOrder::of(last).operation == Operation::Delete);

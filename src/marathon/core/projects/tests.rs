@@ -27,7 +27,7 @@ pub(super) fn service(name: &str, instances: u32, needs: &str) -> ServiceDefinit
     ServiceDefinition { app: json!(app), ..ServiceDefinition::default() }
 }
 
-fn apply(services: &[ServiceDefinition]) -> ProjectChange {
+pub(super) fn apply(services: &[ServiceDefinition]) -> ProjectChange {
     ProjectChange::Apply(Apply { services: services.to_vec(), stops_first: true, ..Apply::default() })
 }
 
@@ -75,7 +75,7 @@ impl Script {
     }
 
     /// The hash of each container that has a task, by name.
-    fn containers(&self) -> BTreeMap<String, String> {
+    pub(super) fn containers(&self) -> BTreeMap<String, String> {
         let named = self.core.all_statuses().map(|status| {
             let app = status.app.as_ref().expect("a definition");
             let name = super::containers::container_name(app, &status.instance).expect("a number");
@@ -85,7 +85,7 @@ impl Script {
     }
 
     /// Answers the requests to agents, and returns them.
-    fn answer_prunes(&mut self, result: &Result<Pruned, String>) -> Vec<Prune> {
+    pub(super) fn answer_prunes(&mut self, result: &Result<Pruned, String>) -> Vec<Prune> {
         let mut requests = Vec::new();
         for effect in std::mem::take(&mut self.effects) {
             if let Effect::Prune { round, agent_id, request } = effect {

@@ -84,7 +84,9 @@ impl Services {
             _ if is_create_only(app) => count(|status| status.instance.end.is_some()),
             // A container that has crashed and waits for its restart has started, too.
             Goal::Created | Goal::Started
-                if self.has_crashed(id, now.mono) && current.len() < app.instances() =>
+                if self.has_crashed(id, now.mono)
+                    && count(|one| one.instance.incarnation == 1 || one.started.is_some())
+                        < app.instances() =>
             {
                 app.instances()
             }

@@ -2,6 +2,7 @@
 
 use mesita_api::jobs::SCHEDULE;
 use mesita_api::marathon::ServiceFacts;
+use mesita_api::task_exit::was_stopped_in_engine;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_api::v1::TaskState;
 use mesita_base::address::host_port;
@@ -60,6 +61,7 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
         unhealthy: counts.unhealthy,
         completed: ended(true),
         failed: ended(false),
+        stopped: core.ended(id).filter(|ended| was_stopped_in_engine(&ended.end.message)).count() as u64,
         outdated: tasks.iter().filter(is_outdated).count() as u64,
     };
     let label = |name: &str| app.and_then(|app| app.definition.labels.get(name));

@@ -9,9 +9,9 @@ import { store } from "./store.js";
 import { createTable } from "./table.js";
 
 /** Status words that need no attention. */
-const CALM = new Set(["running", "completed", "scheduled", "suspended"]);
+const CALM = new Set(["running", "completed", "scheduled", "stopped", "suspended"]);
 /** Order of the services by status: the most urgent first. */
-const URGENCY = ["failed", "unhealthy", "waiting", "outdated", "deploying", "running", "completed", "scheduled", "suspended"];
+const URGENCY = ["failed", "unhealthy", "waiting", "outdated", "deploying", "running", "completed", "scheduled", "stopped", "suspended"];
 /** Number of services whose problems are shown. The table has the others. */
 const MAX_PROBLEMS = 8;
 /** Up to this number of machines, the overview lists them. One machine is the whole capacity. */

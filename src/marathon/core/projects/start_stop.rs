@@ -1,0 +1,138 @@
+//! Plans the start and the stop of services whose definitions stay as they are.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mesita_api::jobs::SCHEDULE;
+use mesita_api::kept_container::KeptContainer;
+use mesita_api::marathon::{App, MarathonError};
+use mesita_api::projects::{Selection, ServiceAction};
+use mesita_definitions::{AppSpec, Operation, State};
+
+use super::containers::{container_name, is_create_only, name_of, scale_of};
+use super::planning::{ReleaseDraft, digest};
+
+/// The removed services of a project that a start brings back. One whose definition this version cannot read stays removed.
+pub(super) fn removed_services(state: &State, project: &str) -> Vec<AppSpec> {
+    let kept = state.projects().kept_definitions(project).into_iter();
+    let absent = kept.filter(|(id, _)| !state.apps().contains_key(id));
+    absent.filter_map(|(_, definition)| AppSpec::decode(definition.as_bytes()).ok()).collect()
+}
+
+impl ReleaseDraft<'_> {
+    pub(super) fn start(&mut self, selection: &Selection, operation: Operation) {
+        (self.order.operation, self.order.goal) = (operation, selection.goal);
+        self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
+        // A job has no containers, but its schedule goes on.
+        let can_start =
+            |app: &Arc<AppSpec>| scale_of(app) > 0 || app.definition.labels.contains_key(SCHEDULE);
+        for app in self.selected(selection.services.as_ref()).into_iter().filter(can_start) {
+            self.order.started.insert(app.id().to_owned());
+            let (name, containers) = (name_of(&app).to_owned(), selection.containers.as_ref());
+            if operation == Operation::Start && self.relaunch_ended(&app, containers, false) {
+                self.actions.insert(name, ServiceAction::Start);
+                continue;
+            }
+            let is_chosen = containers.is_none() || app.instances() == 0 || is_create_only(&app);
+            let action = match (is_chosen && self.is_down(&app, false), operation) {
+                (true, _) => ServiceAction::Start,
+                (false, Operation::Restart) => ServiceAction::Restart,
+                (false, _) => {
+                    self.actions.insert(name, ServiceAction::Keep);
+                    continue;
+                }
+            };
+            let kept = app.kept.as_deref().cloned();
+            let kept = kept.map(|kept| KeptContainer {
+                stopped_scale: None,
+                is_create_only: false,
+                stops_first: true,
+                restarts_in_parallel: operation == Operation::Restart,
+                ..kept
+            });
+            self.put(App { instances: scale_of(&app), ..app.definition.clone() }, kept, action);
+        }
+    }
+
+    /// Brings back the selected services whose removal has kept their definitions.
+    pub(super) fn restore_removed(&mut self, selection: &Selection) -> Result<(), MarathonError> {
+        for service in removed_services(self.state, self.project) {
+            if selection.services.as_ref().is_some_and(|names| !names.contains(name_of(&service))) {
+                continue;
+            }
+            self.check_no_removal()?;
+            let app = App { instances: scale_of(&service), ..service.definition.clone() };
+            let app = self.apps.assign_service_ports(app).map_err(MarathonError::Invalid)?;
+            let kept = service.kept.as_deref().cloned();
+            let kept = kept.map(|kept| KeptContainer {
+                stopped_scale: None,
+                is_create_only: false,
+                restarts_in_parallel: false,
+                ..kept
+            });
+            self.order.started.insert(app.id.clone());
+            self.put(app, kept, ServiceAction::Create);
+        }
+        Ok(())
+    }
+
+    pub(super) fn stop(&mut self, selection: &Selection) {
+        self.order.operation = Operation::Stop;
+        self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
+        if self.core.has_one_node {
+            // The engine or its user may have started a container that has no task yet.
+            self.order.pruned.get_or_insert_default();
+        }
+        for app in self.selected(selection.services.as_ref()) {
+            self.order.stopped.insert(app.id().to_owned());
+            let of_v2 = || KeptContainer { hash: digest(app.id()), ..KeptContainer::default() };
+            let kept = app.kept.as_deref().cloned().unwrap_or_else(of_v2);
+            let action = if app.instances() == 0 { ServiceAction::Keep } else { ServiceAction::Stop };
+            let kept = KeptContainer { stopped_scale: Some(scale_of(&app)), ..kept };
+            self.put(App { instances: 0, ..app.definition.clone() }, Some(kept), action);
+        }
+    }
+
+    /// Gives successors to the ended tasks of a service, and leaves its other instances alone. Without a choice of `containers`,
+    /// it does so only while one of those runs: a service that is down as a whole waits for its dependencies again. Returns
+    /// whether a task gets a successor.
+    pub(super) fn relaunch_ended(
+        &mut self,
+        app: &AppSpec,
+        containers: Option<&BTreeSet<String>>,
+        stays_completed: bool,
+    ) -> bool {
+        let is_running = || self.core.counts(app.id()).running > 0;
+        if app.instances() == 0 || is_create_only(app) || containers.is_none() && !is_running() {
+            return false;
+        }
+        let (config_ns, before) = (self.config_ns(app), self.order.relaunched.len());
+        for ended in self.core.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns) {
+            let name = container_name(app, ended.instance).unwrap_or_default();
+            if containers.map_or(!(stays_completed && ended.end.succeeded), |names| names.contains(&name)) {
+                self.order.relaunched.insert(ended.instance.task_id.clone());
+            }
+        }
+        self.order.relaunched.len() > before
+    }
+
+    /// Whether containers of a service do not run, and would not start soon by themselves.
+    pub(super) fn is_down(&self, app: &AppSpec, stays_completed: bool) -> bool {
+        let config_ns = self.config_ns(app);
+        let mut ended = self.core.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns);
+        let is_delayed = self.core.apps.get(app.id()).is_some_and(|state| state.delay().is_some());
+        // Such a task may wait for the engine, which delays the restarts of its container.
+        let is_waiting = self.core.instances_of(app.id()).all(|(instance, status)| {
+            status.removal_proposed
+                || instance.incarnation > 1 && status.started.is_none() && !status.has_ended()
+        });
+        app.instances() == 0
+            || is_create_only(app)
+            || ended.any(|ended| !(stays_completed && ended.end.succeeded))
+            || is_delayed && is_waiting
+    }
+
+    fn config_ns(&self, app: &AppSpec) -> i64 {
+        self.state.apps().get(app.id()).map_or(0, |entry| entry.current.last_config_change_ns)
+    }
+}

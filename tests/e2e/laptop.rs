@@ -1,0 +1,194 @@
+//! Projects on an engine that their user also controls with other tools, and that restarts with the machine.
+
+use std::net::{Ipv6Addr, TcpListener, TcpStream};
+
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::engine;
+use crate::harness::needs::Need;
+use crate::support::{own_run_id, processes_of, signal_process, wait_for};
+
+const SLEEP: &str = "exec sleep 1000";
+
+/// Sends a request about a container of the project, such as `POST web-1/stop`, as the `docker` command would.
+fn docker(shop: &ComposeFolder, method: &str, path: &str) -> Value {
+    let (status, answer) = engine(method, &format!("/containers/{}-{path}", shop.name), b"");
+    assert!(status < 400, "{method} {path}: {answer}");
+    answer
+}
+
+fn state(shop: &ComposeFolder, container: &str) -> Value {
+    docker(shop, "GET", &format!("{container}/json"))["State"].take()
+}
+
+/// Waits until `mesita ps` shows a service with this status and this number of running instances.
+fn await_status(shop: &ComposeFolder, name: &str, status: &str, running: u64) {
+    wait_for(&format!("{name} to be {status} with {running} instances"), || {
+        let listed: Value = serde_json::from_str(&shop.says(&["ps", "--json"])).expect("JSON");
+        let is_meant = |one: &&Value| one["id"].as_str().is_some_and(|id| id.ends_with(&format!("/{name}")));
+        let service = listed["services"].as_array()?.iter().find(is_meant)?;
+        (service["status"] == status && service["running"] == running).then_some(())
+    });
+}
+
+/// Sends a signal to the process of the project's cluster, and waits for its end.
+fn end_cluster(shop: &ComposeFolder, signal: &str) {
+    let listed: Value = serde_json::from_str(&shop.says(&["projects", "--json"])).expect("JSON");
+    let pid = listed["projects"][0]["pid"].as_u64().expect("it runs");
+    signal_process(u32::try_from(pid).expect("a pid"), signal);
+    wait_for("the end of the cluster", || {
+        processes_of(&own_run_id()).iter().all(|line| !line.contains("--background")).then_some(())
+    });
+}
+
+#[test]
+fn a_stop_and_a_start_with_other_tools_concern_one_container_and_stay_in_effect() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let web = shop.service(SLEEP, json!({ "restart": "always", "scale": 2 }));
+    let worker = shop.service(SLEEP, json!({ "restart": "on-failure" }));
+    shop.save(&json!({ "services": { "web": web, "worker": worker } }));
+    shop.says(&["compose", "up", "-d"]);
+    let first = state(&shop, "web-1")["StartedAt"].take();
+    docker(&shop, "POST", "web-2/stop");
+    docker(&shop, "DELETE", "worker-1?force=true");
+    await_status(&shop, "web", "stopped", 1);
+    await_status(&shop, "worker", "stopped", 0);
+    assert!(shop.says(&["explain", "web"]).contains("was stopped outside of mesita"));
+
+    docker(&shop, "POST", "web-2/start");
+    let second = state(&shop, "web-2")["StartedAt"].take();
+    await_status(&shop, "web", "running", 2);
+    assert_eq!(state(&shop, "web-2")["StartedAt"], second, "the task keeps the container as it runs");
+    docker(&shop, "POST", "web-2/kill");
+    await_status(&shop, "web", "stopped", 1);
+    shop.says(&["compose", "up", "-d"]);
+    assert_eq!(
+        (state(&shop, "web-2")["Running"].take(), state(&shop, "worker-1")["Running"].take()),
+        (json!(true), json!(true))
+    );
+    assert_eq!(state(&shop, "web-1")["StartedAt"], first, "the other container has never stopped");
+}
+
+#[test]
+fn a_stop_ends_a_container_that_was_started_with_another_tool() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let needs = json!({ "depends_on": ["db"] });
+    shop.save(
+        &json!({ "services": { "db": shop.service(SLEEP, json!({})), "web": shop.service(SLEEP, needs) } }),
+    );
+    shop.says(&["compose", "up", "-d"]);
+    // Without its dependency, `web` may get no task.
+    for service in ["db", "web"] {
+        shop.says(&["compose", "stop"]);
+        docker(&shop, "POST", &format!("{service}-1/start"));
+        if service == "db" {
+            await_status(&shop, "db", "running", 1);
+        }
+        shop.says(&["compose", "stop"]);
+        assert_eq!(state(&shop, &format!("{service}-1"))["Running"], false, "{service}");
+    }
+}
+
+#[test]
+fn the_engine_restarts_a_service_that_crashes_until_its_user_stops_it() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let script =
+        "echo x >>/tmp/runs; set -- $(cat /tmp/runs); echo run $#; [ $# = 3 ] && exec sleep 1000; exit 3";
+    let always = json!({ "restart": "unless-stopped" });
+    let services =
+        json!({ "late": shop.service(script, always.clone()), "loop": shop.service("exit 3", always) });
+    shop.save(&json!({ "services": services }));
+    shop.says(&["compose", "up", "-d"]);
+    wait_for("the third run", || shop.says(&["logs", "late"]).contains("run 3").then_some(()));
+    await_status(&shop, "late", "running", 1);
+    assert_eq!(docker(&shop, "GET", "late-1/json")["RestartCount"], 2);
+    docker(&shop, "POST", "loop-1/stop");
+    await_status(&shop, "loop", "stopped", 0);
+    assert_eq!(state(&shop, "loop-1")["Status"], "exited");
+}
+
+#[test]
+fn services_outlive_a_shutdown_and_the_next_command_finds_them() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let with = |restart: &str| shop.service(SLEEP, json!({ "restart": restart }));
+    shop.save(
+        &json!({ "services": { "db": with("always"), "web": with("unless-stopped"), "tool": with("no") } }),
+    );
+    shop.says(&["compose", "up", "-d"]);
+    let policy = |name: &str| {
+        docker(&shop, "GET", &format!("{name}-1/json"))["HostConfig"]["RestartPolicy"]["Name"].take()
+    };
+    assert_eq!([policy("db"), policy("web")], ["always", "unless-stopped"]);
+    assert!(["no", ""].map(Value::from).contains(&policy("tool")));
+    let states = shop.path().with_file_name("state").join("mesita/projects");
+    let data = std::fs::read_dir(states)
+        .expect("a state")
+        .next()
+        .expect("one")
+        .expect("readable")
+        .path()
+        .join("data");
+    assert!(data.join("registry").exists() && !data.join("ballast").exists());
+
+    end_cluster(&shop, "TERM");
+    // The engine of this test cannot restart, so the test does what it would.
+    docker(&shop, "POST", "db-1/restart");
+    docker(&shop, "POST", "web-1/stop");
+    let started = state(&shop, "db-1")["StartedAt"].take();
+    await_status(&shop, "db", "running", 1);
+    await_status(&shop, "web", "stopped", 0);
+
+    end_cluster(&shop, "KILL");
+    docker(&shop, "DELETE", "tool-1?force=true");
+    shop.says(&["compose", "up", "-d"]);
+    assert!(["web-1", "tool-1"].iter().all(|container| state(&shop, container)["Running"] == true));
+    assert_eq!(state(&shop, "db-1")["StartedAt"], started);
+}
+
+#[test]
+fn a_published_port_answers_where_the_programs_of_this_machine_look_for_it() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let serve = "echo hello >/www/index.html; exec httpd -f -p 80 -h /www";
+    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    let [open, local] = free.map(|listener| listener.local_addr().expect("an address").port());
+    let api =
+        shop.service(serve, json!({ "ports": [format!("{open}:80"), format!("127.0.0.1:{local}:80")] }));
+    let caller = json!({ "profiles": ["tools"], "network_mode": "bridge", "extra_hosts": ["host.docker.internal:host-gateway"] });
+    shop.save(&json!({ "services": { "api": api, "caller": shop.service("true", caller) } }));
+    shop.says(&["compose", "up", "-d"]);
+    assert!(shop.says(&["compose", "port", "api", "80"]).starts_with("127.0.0.1:"));
+    let call = |port: u16| {
+        let url = format!("http://host.docker.internal:{port}/");
+        shop.run(&["compose", "run", "--rm", "caller", "timeout", "5", "wget", "-qO-", &url]).stdout
+    };
+    wait_for("an answer", || (call(open) == b"hello\n").then_some(()));
+    assert_eq!(call(local), b"", "a port with an address has only that one");
+    if Need::Ipv6.check(TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok()) {
+        assert!(TcpStream::connect((Ipv6Addr::LOCALHOST, open)).is_ok());
+    }
+}
+
+#[test]
+fn start_undoes_stop_whatever_the_file_says_by_then() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let save = |word: &str| {
+        let web = shop.service(SLEEP, json!({ "depends_on": ["db"], "environment": { "WORD": word } }));
+        shop.save(&json!({ "services": { "db": shop.service(SLEEP, json!({})), "web": web } }));
+    };
+    save("deployed");
+    shop.says(&["compose", "up", "-d", "--scale", "web=2"]);
+    assert_eq!(shop.says(&["stop"]), "stopped db\nstopped web\n");
+    assert_eq!((shop.says(&["ps", "-q"]), shop.containers("web").len()), (String::new(), 0));
+    save("edited");
+    let started = shop.run(&["start", "web"]);
+    let said = String::from_utf8_lossy(&started.stderr);
+    assert!(started.status.success() && said.contains("-web-2 Started"), "{said}");
+    assert_eq!((shop.containers("db").len(), shop.containers("web").len()), (1, 2));
+    assert_eq!(shop.says(&["exec", "web", "sh", "-c", "echo $WORD"]), "deployed\n");
+
+    shop.says(&["compose", "rm", "--stop", "--force", "web"]);
+    shop.says(&["start"]);
+    assert_eq!(shop.containers("web").len(), 0, "`rm` is not undone");
+    assert!(shop.says(&["deploy", "--dry-run"]).contains("web") && shop.containers("web").is_empty());
+}
