@@ -17,7 +17,7 @@ pub use {
 #[doc(hidden)]
 pub use {
     mesita_cli as cli, mesita_compose::apps as project, mesita_compose::reader as compose,
-    mesita_deploy::image_builder as images,
+    mesita_images as images,
 };
 
 #[doc(hidden)]

@@ -47,6 +47,9 @@ const PURE: &[&str] = &[
     "sim",
 ];
 
+/// The command line, and the library below it.
+const CLIENT_CRATES: [&str; 5] = ["cli", "client", "images", "project", "testkit"];
+
 /// The parts of those that are not pure.
 const NOT_PURE: &[&str] = &["api/build", "api/interfaces"];
 
@@ -265,7 +268,7 @@ fn pure_modules_are_pure() {
 fn imported_siblings(sources: &[Source]) -> BTreeMap<String, BTreeSet<String>> {
     let mut edges: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for source in
-        sources.iter().filter(|source| ["cli", "deploy"].iter().any(|name| is_below(&source.module, name)))
+        sources.iter().filter(|source| CLIENT_CRATES.iter().any(|name| is_below(&source.module, name)))
     {
         let from: Vec<&str> = source.module.split('/').collect();
         for (_, path) in imports(source) {
@@ -303,7 +306,7 @@ fn only_the_output_module_prints() {
     let may_print = ["cli/output", "cli/commands/demo_web"];
     let mut wrong = Vec::new();
     for source in sources() {
-        if !["cli", "deploy"].iter().any(|module| is_below(&source.module, module))
+        if !CLIENT_CRATES.iter().any(|module| is_below(&source.module, module))
             || may_print.iter().any(|module| source.module.starts_with(module))
         {
             continue;

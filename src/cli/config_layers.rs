@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use mesita_base::text;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{self, KEYS, Layer, Layers, Value};
 
 use crate::args::{Cli, Command};

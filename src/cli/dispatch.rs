@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::FromArgMatches as _;
 use clap::error::ErrorKind;
 use mesita_base::text::without_passwords;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::local::folder;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::local::folder;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
 
 use crate::args::{Cli, Command};
@@ -19,10 +19,10 @@ use crate::commands::{
 };
 use crate::options::global::Global;
 use crate::options::project;
-use crate::output::{Printer, Report};
+use crate::output::{self, Printer, Report};
 use crate::own_cluster::project_cluster;
 use crate::routing::{self, Route, documented_program};
-use crate::{compose, config_layers, output, own_log, suggestions};
+use crate::{compose, config_layers, own_log, suggestions};
 
 /// Runs the program and returns its exit code.
 #[must_use]

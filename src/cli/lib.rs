@@ -1,7 +1,7 @@
 //! The command line. `routing` tells mesita's own commands from those of `compose`. `args` lists the former, `dispatch`
 //! runs one, and each has a module in `commands` with its arguments.
 //! A command returns data or a [`ClientError`], and `output` prints it. What talks to a cluster or an engine
-//! is in the library `mesita_deploy`.
+//! is in the libraries `mesita_project` and `mesita_client`.
 //!
 //! To add a command, write `commands/NAME.rs`, and name it in `commands`, `args::Command` and `dispatch::dispatch`.
 //! `reference_tests` then writes its part of the manual.
@@ -26,4 +26,4 @@ mod service_logs;
 mod suggestions;
 
 pub use dispatch::main;
-pub use mesita_deploy::{ClientError, ClientError as CliError, Exit};
+pub use mesita_client::{ClientError, ClientError as CliError, Exit};

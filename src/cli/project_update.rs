@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use mesita_deploy::cluster::target::{self, Target};
-use mesita_deploy::deployments::wait;
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::project::cluster_search::ProjectCluster;
-use mesita_deploy::project::foreign_owner::RefusalWatch;
-use mesita_deploy::project::rollout::Rollout;
-use mesita_deploy::project::sources::Definitions;
-use mesita_deploy::project::start;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::watch::Watch;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::{self, Target};
+use mesita_client::local::project::Project;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit};
+use mesita_project::cluster_search::ProjectCluster;
+use mesita_project::deployments::wait;
+use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::rollout::Rollout;
+use mesita_project::sources::Definitions;
+use mesita_project::start;
+use mesita_project::watch::Watch;
 use serde_json::{Value, json};
 
 use crate::interaction::signals::Interrupt;

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::{Arg, Command};
-use mesita_deploy::Exit;
+use mesita_client::Exit;
 use mesita_node::settings::{Commands, KEYS, NodeCommand};
 
 use crate::options::project;

@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
-use mesita_deploy::local::folder::ProjectChoice;
+use mesita_client::local::folder::ProjectChoice;
 
 use crate::args::Cli;
 use crate::compose::entry::{self, Call};

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use mesita_api::faults::LinkEffect;
 use mesita_api::projects::ProjectStatus;
-use mesita_deploy::testing::{
+use mesita_testkit::{
     Checkpoint, Command, Link, LogMark, Outage, Output, Project, ProjectError, ProjectOptions, Service,
 };
 use tokio::runtime::Runtime;

@@ -129,9 +129,9 @@ pub use handle::Cluster;
 pub use mesita_api::config::Executor;
 #[cfg(feature = "compose")]
 pub use mesita_api::projects::{ProjectStatus, ServiceStatus};
+pub use mesita_node::{Event, Part, What};
 #[cfg(feature = "compose")]
-pub use mesita_deploy::testing::{
+pub use mesita_testkit::{
     Checkpoint, Command, Link, LogMark, Outage, Output, Project, ProjectError, ProjectOptions, Service,
 };
-pub use mesita_node::{Event, Part, What};
 pub use waits::WaitError;

@@ -1,10 +1,10 @@
-//! Compose projects in a cluster. `mesita_deploy::testing` does the work.
+//! Compose projects in a cluster. `mesita_testkit` does the work.
 
 use std::sync::Arc;
 
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::testing::{self, Outage, Project, ProjectError, ProjectOptions, TestCluster};
-use mesita_deploy::{ClientError, ProgressDisplay, Reporter, escape};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, ProgressDisplay, Reporter, escape};
+use mesita_testkit::{Outage, Project, ProjectError, ProjectOptions, TestCluster};
 
 use super::{Cluster, Executor};
 
@@ -26,7 +26,7 @@ impl Cluster {
             data_dir: self.root.clone(),
             reporter: Arc::new(TestOutput),
         };
-        Box::pin(testing::up(&cluster, options.into())).await
+        Box::pin(mesita_testkit::up(&cluster, options.into())).await
     }
 
     /// Ends the agent with this number, from 0, and all its containers, as if its machine had lost power. Healing the result
@@ -35,7 +35,7 @@ impl Cluster {
     /// # Errors
     /// The cluster has no such agent.
     pub async fn lose_agent(&self, number: usize) -> Result<Outage, ProjectError> {
-        testing::lose_agent(&self.target()?, number).await
+        mesita_testkit::lose_agent(&self.target()?, number).await
     }
 
     fn target(&self) -> Result<Target, ProjectError> {

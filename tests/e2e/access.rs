@@ -311,7 +311,7 @@ fn the_token_of_a_node_does_not_go_to_a_program_of_another_user() {
     theirs.args(["-c", script]).uid(NOBODY).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut theirs = theirs.spawn().expect("python3 runs");
     let port = crate::support::lines_of(&mut theirs).recv().expect("a port");
-    let refused = mesita_deploy::cluster::target::own_token(&format!("http://127.0.0.1:{port}"), &file);
+    let refused = mesita_client::cluster::target::own_token(&format!("http://127.0.0.1:{port}"), &file);
     drop(theirs.stdin.take());
     theirs.wait().expect("it ended");
     assert!(refused.expect_err("another user listens").contains("may belong to another user"));

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::testing::checkpoint;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit};
+use mesita_testkit::checkpoint;
 use serde_json::json;
 
 use super::fault::meant_project;

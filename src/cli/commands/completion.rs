@@ -1,7 +1,7 @@
 //! `mesita completion`: prints a script with which a shell completes commands and flags.
 
 use clap::Args;
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 use serde_json::json;
 
 use crate::output::Report;

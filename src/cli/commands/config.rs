@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{self, Commands, KEYS, Key, Layers, NodeCommand, Source};
 use serde_json::{Value, json};
 

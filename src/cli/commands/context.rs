@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use mesita_api::http_names::AUTHORITY_PATH;
-use mesita_deploy::cluster::contexts::{ClusterContext, Contexts, DEFAULT_CONTEXT};
-use mesita_deploy::cluster::replies::checked;
-use mesita_deploy::cluster::target::{Target, own_token};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::contexts::{ClusterContext, Contexts, DEFAULT_CONTEXT};
+use mesita_client::cluster::replies::checked;
+use mesita_client::cluster::target::{Target, own_token};
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Report, Table};

@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use clap::Args;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::containers::copy::{copy_in, copy_out, parent};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::instances::{choose, enter, running, tasks};
-use mesita_deploy::services::lookup::Purpose;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::instances::{choose, enter, running, tasks};
+use mesita_client::services::lookup::Purpose;
+use mesita_client::{ClientError, Exit};
+use mesita_project::containers::copy::{copy_in, copy_out, parent};
 
 use crate::output::Printer;
 

@@ -9,9 +9,9 @@ use axum::http::StatusCode;
 use axum::response::Html;
 use axum::routing::get;
 use clap::Args;
+use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 use crate::output::say;
 

@@ -1,16 +1,16 @@
 //! `mesita deploy`: deploys apps from files and waits until they are healthy.
 
 use clap::Args;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::wait;
-use mesita_deploy::project::cluster_search::ProjectCluster;
-use mesita_deploy::project::foreign_owner::RefusalWatch;
-use mesita_deploy::project::rollout::Rollout;
-use mesita_deploy::project::sources::{Definitions, no_definitions};
-use mesita_deploy::project::start::{Destination, Start, take_over};
-use mesita_deploy::project::{app_files, cluster_search};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit};
+use mesita_project::app_files;
+use mesita_project::cluster_search::{self, ProjectCluster};
+use mesita_project::deployments::wait;
+use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::rollout::Rollout;
+use mesita_project::sources::{Definitions, no_definitions};
+use mesita_project::start::{Destination, Start, take_over};
 use serde_json::json;
 
 use crate::interaction::signals;

@@ -9,14 +9,14 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use mesita_deploy::cluster::local_node::LocalNode;
-use mesita_deploy::deployments::wait::DEPLOY_TIMEOUT;
-use mesita_deploy::local::folder::ReadFiles;
-use mesita_deploy::project::leftovers;
-use mesita_deploy::project::start::{Destination, Start};
-use mesita_deploy::watch::Watch;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::local_node::LocalNode;
+use mesita_client::local::folder::ReadFiles;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::Settings;
+use mesita_project::deployments::wait::DEPLOY_TIMEOUT;
+use mesita_project::leftovers;
+use mesita_project::start::{Destination, Start};
+use mesita_project::watch::Watch;
 
 use crate::options::flags::{DevKeys, Flags};
 use crate::options::global::Global;

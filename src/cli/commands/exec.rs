@@ -2,11 +2,11 @@
 
 use clap::Args;
 use mesita_agent::containerizer::ExecCommand;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::instances::{self, choose, enter, running, tasks};
-use mesita_deploy::services::lookup::Purpose;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::instances::{self, choose, enter, running, tasks};
+use mesita_client::services::lookup::Purpose;
+use mesita_client::{ClientError, Exit};
 
 use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::terminal::{self, InputKind};

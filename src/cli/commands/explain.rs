@@ -1,11 +1,11 @@
 //! `mesita explain`: explains why a service is not running as it should.
 
 use clap::Args;
-use mesita_deploy::ClientError;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::explanation::explanation;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::lookup::{self, Purpose};
+use mesita_client::ClientError;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::lookup::{self, Purpose};
+use mesita_project::deployments::explanation::explanation;
 
 use crate::output::Report;
 

@@ -9,12 +9,12 @@ use mesita_api::docker::parse_bytes;
 use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault, NumberedAgent};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::local::folder;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::faults::FaultClient;
-use mesita_deploy::services::state::{Instance, Service};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::local::folder;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::faults::FaultClient;
+use mesita_client::services::state::{Instance, Service};
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::options::global::Global;

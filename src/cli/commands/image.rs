@@ -6,10 +6,10 @@ use mesita_api::docker::check_image;
 use mesita_api::interfaces::archives::ImageStatus;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_deploy::cluster::archives::{ClusterArchives, local_pin, no_image};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit, Reporter as _};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit, Reporter as _};
 use mesita_docker::engine::Engine;
+use mesita_images::archives::{ClusterArchives, local_pin, no_image};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table, ago};

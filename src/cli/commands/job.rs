@@ -8,10 +8,10 @@ use mesita_api::config::duration;
 use mesita_api::jobs::{AttemptTask, JobStatus, Outcome, Run};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::logs::reader::{LogReader, Stream};
-use mesita_deploy::services::jobs::JobClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::logs::reader::{LogReader, Stream};
+use mesita_client::services::jobs::JobClient;
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::interaction::signals::Interrupt;

@@ -2,9 +2,9 @@
 
 use mesita_api::interfaces::cluster::{ClusterStatus, LostMachine, PATH};
 use mesita_base::time::Timestamp;
-use mesita_deploy::ClientError;
-use mesita_deploy::cluster::replies::{checked, read};
-use mesita_deploy::cluster::target::Target;
+use mesita_client::ClientError;
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
 use serde_json::json;
 
 use crate::output::plain;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 /// Arguments of `man`.
 #[derive(Debug, Args)]

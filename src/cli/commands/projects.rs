@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::ClientError;
-use mesita_deploy::local::clusters::{self, RunningCluster};
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_state::ProjectState;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::state::Service;
+use mesita_client::ClientError;
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::project::Project;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::state::Service;
+use mesita_project::local::project_state::ProjectState;
 use serde_json::json;
 
 use crate::options::global::Global;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use mesita_api::resources::Scalar;
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_deploy::cluster::replies::{checked, read};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use mesita_agent::containerizer::Leftovers;
-use mesita_deploy::project::leftovers::{Findings, check_use, did};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use mesita_docker::containerizer::Reaper;
 use mesita_node::DirectoryUse;
 use mesita_os::cgroup;
+use mesita_project::leftovers::{Findings, check_use, did};
 use serde_json::json;
 
 use crate::output::{Printer, Report};

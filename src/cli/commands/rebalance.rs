@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::migration::{InstanceMove, RebalanceRequest, RebalancingStatus};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::operations::{OperationClient, POLL_INTERVAL};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table};

@@ -4,9 +4,9 @@ use clap::Args;
 use mesita_api::projects::{Release, ServiceAction, ServiceChange, Verdict};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::projects::ProjectClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Report, Table, ago, plain};

@@ -1,11 +1,11 @@
 //! `mesita restart`: replaces all instances of services.
 
 use clap::Args;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::wait;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::lookup::{self, Purpose};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::{ClientError, Exit};
+use mesita_project::deployments::wait;
 use serde_json::json;
 
 use crate::output::{Printer, Report};

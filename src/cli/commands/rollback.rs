@@ -2,10 +2,10 @@
 
 use clap::Args;
 use mesita_api::projects::{self, ProjectChange};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::wait;
-use mesita_deploy::services::projects::ProjectClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
+use mesita_project::deployments::wait;
 use serde_json::json;
 
 use super::releases::change_text;

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::names::with_short_names;
-use mesita_deploy::services::secret_value::read_value;
-use mesita_deploy::services::secrets::{path, store};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::names::with_short_names;
+use mesita_client::services::secret_value::read_value;
+use mesita_client::services::secrets::{path, store};
+use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use crate::interaction::data_loss;
@@ -223,7 +223,7 @@ impl Secrets {
 
 #[cfg(test)]
 mod tests {
-    use mesita_deploy::services::secrets::encoded;
+    use mesita_client::services::secrets::encoded;
 
     use super::*;
 

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::{stop, wait};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::lookup::{self, Purpose, ResolvedName};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::lookup::{self, Purpose, ResolvedName};
+use mesita_client::{ClientError, Exit};
+use mesita_project::deployments::{stop, wait};
 use serde_json::json;
 
 use crate::interaction::data_loss;

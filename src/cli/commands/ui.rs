@@ -3,8 +3,8 @@
 use std::process::Stdio;
 
 use clap::Args;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Printer, Report};

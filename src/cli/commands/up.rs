@@ -1,6 +1,6 @@
 //! `mesita up`: starts the project of the current folder, or updates it if it runs.
 //!
-//! If a cluster runs the project, or a node runs on this machine (`mesita_deploy::project::start`), [`update`] deploys to it, and
+//! If a cluster runs the project, or a node runs on this machine (`mesita_project::start`), [`update`] deploys to it, and
 //! without `--detach` shows the output.
 //! Otherwise, `up` does what `mesita dev` does, or with `--detach` starts a process for the project's cluster
 //! ([`start_cluster`], `background`) and deploys to that.
@@ -8,15 +8,15 @@
 use std::time::Duration;
 
 use clap::Args;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::local::project_state::ProjectState;
-use mesita_deploy::local::stop;
-use mesita_deploy::project::foreign_owner::RefusalWatch;
-use mesita_deploy::project::sources::{Definitions, no_definitions};
-use mesita_deploy::project::start::{Destination, Start};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{self, Settings};
+use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::local::project_state::ProjectState;
+use mesita_project::local::stop;
+use mesita_project::sources::{Definitions, no_definitions};
+use mesita_project::start::{Destination, Start};
 
 use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;

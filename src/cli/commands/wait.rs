@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::task_exit::TaskExit;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::logs::reader::LogReader;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::lookup::{self, Purpose, ResolvedName};
-use mesita_deploy::{ClientError, Exit, code_of};
+use mesita_client::cluster::target::Target;
+use mesita_client::logs::reader::LogReader;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::lookup::{self, Purpose, ResolvedName};
+use mesita_client::{ClientError, Exit, code_of};
 use serde_json::json;
 
 use crate::output::{Printer, Report};

@@ -2,11 +2,11 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use mesita_client::ClientError;
+use mesita_client::local::folder::{self, DiskFiles};
 use mesita_compose::reader::{self, Loaded, Request, Warning};
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ProjectContainers;
-use mesita_deploy::local::folder::{self, DiskFiles};
 use mesita_node::settings::Settings;
+use mesita_project::containers::ProjectContainers;
 
 use super::flags::ComposeFlags;
 use super::phrases;

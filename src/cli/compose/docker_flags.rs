@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 
 /// A variable of the environment, and its new value. `None` removes it.
 pub(super) type Change = (String, Option<OsString>);

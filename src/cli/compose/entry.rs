@@ -7,9 +7,9 @@ use std::process::ExitCode;
 use std::sync::atomic::AtomicBool;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser as _};
+use mesita_client::local::folder::DiskFiles;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader;
-use mesita_deploy::local::folder::DiskFiles;
-use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::{self, Layers, NodeCommand, Settings};
 use serde_json::json;
 

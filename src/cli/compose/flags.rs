@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use mesita_client::ClientError;
+use mesita_client::local::folder;
 use mesita_compose::reader::Request;
-use mesita_deploy::ClientError;
-use mesita_deploy::local::folder;
 
 use super::docker_flags::DockerFlags;
 use super::usage;

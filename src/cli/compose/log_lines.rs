@@ -4,8 +4,8 @@ use std::io::IsTerminal as _;
 
 use jiff::tz::TimeZone;
 use mesita_base::time::Timestamp;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{LogLine, ServiceContainer};
+use mesita_client::ClientError;
+use mesita_project::containers::{LogLine, ServiceContainer};
 
 use super::context::Context;
 use crate::output::formats::Color;

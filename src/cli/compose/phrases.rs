@@ -1,7 +1,7 @@
 //! Words the problems and warnings of compose files as Compose does, because scripts match those phrases.
 
+use mesita_client::ClientError;
 use mesita_compose::reader::{Definition, FileError, Problem, ProblemKind, Request, Warning, WarningKind};
-use mesita_deploy::ClientError;
 
 /// One error for all problems. mesita's own text follows each phrase, because it has the line and often the remedy.
 pub(super) fn error(problems: &[Problem], request: &Request) -> ClientError {

@@ -2,8 +2,8 @@
 
 use futures_util::StreamExt as _;
 use mesita_agent::containerizer::{InputWriter, Output, OutputStream, Session, SessionControl};
-use mesita_deploy::services::instances::start_error;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::services::instances::start_error;
+use mesita_client::{ClientError, Exit};
 use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};

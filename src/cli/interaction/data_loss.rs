@@ -8,11 +8,11 @@
 
 use std::io::{BufRead as _, IsTerminal as _};
 
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::state::Service;
+use mesita_client::services::volumes::VOLUMES_PATH;
+use mesita_client::{ClientError, Exit};
 use mesita_definitions::ids;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::state::Service;
-use mesita_deploy::services::volumes::VOLUMES_PATH;
-use mesita_deploy::{ClientError, Exit};
 use serde_json::Value;
 
 use crate::output::Printer;
@@ -127,7 +127,7 @@ impl DataLoss<'_> {
 
 #[cfg(test)]
 mod tests {
-    use mesita_deploy::services::state::Instance;
+    use mesita_client::services::state::Instance;
     use serde_json::json;
 
     use super::*;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_deploy::ClientError;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::followed_cluster::FollowedCluster;
+use mesita_client::ClientError;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::followed_cluster::FollowedCluster;
 
 use crate::output::{Paint, Printer, Report, Tint, ago};
 
@@ -89,8 +89,8 @@ pub(crate) fn draw(
 
 #[cfg(test)]
 mod tests {
-    use mesita_deploy::Exit;
-    use mesita_deploy::cluster::target::Target;
+    use mesita_client::Exit;
+    use mesita_client::cluster::target::Target;
 
     use super::*;
 

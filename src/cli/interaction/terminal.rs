@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Mutex, PoisonError};
 
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 use mesita_os::terminal::{Settings, WindowSize};
 use nix::unistd::{getpgrp, tcgetpgrp};
 

@@ -3,9 +3,9 @@
 use std::env;
 
 use clap::Args;
-use mesita_deploy::cluster::contexts::{Contexts, DEFAULT_CONTEXT};
-use mesita_deploy::cluster::options::ClusterOptions;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::contexts::{Contexts, DEFAULT_CONTEXT};
+use mesita_client::cluster::options::ClusterOptions;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{self, Settings};
 
 use super::flags::{Flags, GlobalKeys};

@@ -1,8 +1,8 @@
 //! The flags with which `mesita run` and `mesita compose run` change a service for one task.
 
 use clap::Args;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::OneOffChanges;
-use mesita_deploy::{ClientError, Exit};
 
 /// How the task differs from its service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args)]

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use mesita_deploy::local::folder::ProjectChoice;
+use mesita_client::local::folder::ProjectChoice;
 
 /// The heading of these flags in the help.
 pub(crate) const HEADING: &str = "Project";

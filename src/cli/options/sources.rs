@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mesita_deploy::project::sources::Sources;
+use mesita_project::sources::Sources;
 
 /// Arguments that choose the definitions.
 #[derive(Clone, Debug, Default, Args)]

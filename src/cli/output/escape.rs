@@ -4,8 +4,8 @@
 
 use std::fmt::Write as _;
 
-pub(crate) use mesita_deploy::escape::plain;
-use mesita_deploy::escape::{COLOUR_MARKS, is_dangerous};
+pub(crate) use mesita_client::escape::plain;
+use mesita_client::escape::{COLOUR_MARKS, is_dangerous};
 
 /// Marks the end of a colour until the line is printed.
 const PLAIN: char = *COLOUR_MARKS.start();

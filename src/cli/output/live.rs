@@ -6,7 +6,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
-use mesita_deploy::ProgressDisplay;
+use mesita_client::ProgressDisplay;
 
 use super::{plain, say};
 

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal as _;
 
-use mesita_deploy::logs::reader::line_text;
+use mesita_client::logs::reader::line_text;
 
 use super::escape::{plain, shown};
 

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 
 use mesita_base::text::without_passwords;
-use mesita_deploy::{ClientError, Exit, ProgressDisplay, Reporter};
+use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 use mesita_os::files;
 
 /// Writes a file that only its owner can read, or replaces an existing one.

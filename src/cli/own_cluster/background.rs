@@ -11,16 +11,16 @@ use std::io;
 use std::time::Duration;
 
 use mesita_api::config::{EngineSharing, HostAccess};
-use mesita_deploy::containers::{ProjectContainers, adoption};
-use mesita_deploy::local::clusters::RunningCluster;
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::local::project_state::ProjectState;
-use mesita_deploy::local::{clusters, folder};
-use mesita_deploy::services::projects::ProjectClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::folder;
+use mesita_client::local::project::Project;
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::Settings;
+use mesita_project::containers::{ProjectContainers, adoption};
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::local::project_state::ProjectState;
 
 use super::{ready, setup};
 use crate::interaction::signals::Interrupt;

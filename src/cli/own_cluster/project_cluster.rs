@@ -7,19 +7,19 @@
 use std::path::Path;
 use std::time::Duration;
 
-use mesita_deploy::ClientError;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::containers::ServiceContainer;
-use mesita_deploy::local::clusters::{self, RunningCluster};
-use mesita_deploy::local::folder;
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::local::project_state::ProjectState;
-use mesita_deploy::project::cluster_search::ProjectCluster;
-use mesita_deploy::project::{cluster_search, containers, leftovers, start};
-use mesita_deploy::services::projects::ProjectClient;
+use mesita_client::ClientError;
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::folder;
+use mesita_client::local::project::Project;
+use mesita_client::services::projects::ProjectClient;
 use mesita_node::DirectoryUse;
 use mesita_node::settings::{self, Settings};
+use mesita_project::cluster_search::{self, ProjectCluster};
+use mesita_project::containers::ServiceContainer;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::local::project_state::ProjectState;
+use mesita_project::{leftovers, owners, start};
 use serde_json::Value;
 
 use super::held_ports;
@@ -155,7 +155,7 @@ pub(crate) async fn of_current_folder(global: &Global, printer: Printer) -> Resu
     if let Some(record) = lost.and_then(|project| ProjectState::of(project).ok()?.started) {
         let state = ProjectState::of(record.project)?;
         let data_dir = state.data_dir().canonicalize().ok();
-        let running = containers::containers(&state.project.title()).await?;
+        let running = owners::containers(&state.project.title()).await?;
         if running.iter().any(|container| data_dir.as_deref().is_some_and(|own| container.has_data_dir(own)))
         {
             let _lock = ProjectLock::take(&state.project, WAIT_TIMEOUT, &printer).await?;

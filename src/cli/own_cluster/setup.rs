@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesita_api::config::{DataDir, NodeConfig};
-use mesita_deploy::ClientError;
-use mesita_deploy::local::folder;
+use mesita_client::ClientError;
+use mesita_client::local::folder;
 use mesita_node::settings::Settings;
 use mesita_node::{Node, settings};
 

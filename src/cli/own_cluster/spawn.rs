@@ -4,11 +4,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use mesita_deploy::ClientError;
-use mesita_deploy::local::clusters::{self, RunningCluster};
-use mesita_deploy::local::project_state::{ProjectState, last_lines};
+use mesita_client::ClientError;
+use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_os::files::private_options;
 use mesita_os::processes;
+use mesita_project::local::project_state::{ProjectState, last_lines};
 use nix::sys::signal::Signal;
 
 use super::setup;

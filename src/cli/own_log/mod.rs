@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use mesita_api::config::{KeptLog, LogHandle, ProgramLog};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use tracing_subscriber::filter::LevelFilter;

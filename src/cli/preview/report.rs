@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mesita_deploy::local::project::Project;
+use mesita_client::local::project::Project;
 use serde_json::{Value, json};
 
 use super::changes::FieldChange;

@@ -180,7 +180,7 @@ volumes: {data: }";
             project_name: Some("project".to_owned()),
             ..Request::default()
         };
-        let services = mesita_deploy::local::folder::load(&request).expect("valid").project.services;
+        let services = mesita_client::local::folder::load(&request).expect("valid").project.services;
         let web = ServiceSummary::of_service("web", "/project/web", &services["web"]);
         let here = folder.path().display();
         assert_eq!((web.image, web.build), (None, Some(format!("{here}/web"))));

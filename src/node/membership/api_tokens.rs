@@ -11,11 +11,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesita_api::ApiError;
 use mesita_api::access::{ADMIN, Permissions};
+use mesita_api::http_names::OWN_TOKEN;
 use mesita_api::interfaces::cluster::{ApiTokenRequest, ApiTokenStatus, CreatedToken};
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
-use mesita_client::http::OWN_TOKEN;
 use mesita_definitions::{ProjectAccess, ids, project_group};
 use mesita_os::files;
 use mesita_registry::core::{

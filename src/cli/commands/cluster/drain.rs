@@ -5,9 +5,9 @@ use std::time::Duration;
 use clap::Args;
 use mesita_api::interfaces::cluster::{Availability, ClusterStatus, DrainSettings, DrainStatus, PATH};
 use mesita_api::migration::{MachineSet, MigrationRequest, Route};
-use mesita_deploy::cluster::replies::{checked, read};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use super::{RETRY_DELAY, node_named};

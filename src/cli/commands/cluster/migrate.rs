@@ -6,9 +6,9 @@ use mesita_api::migration::{
     MachineSet, MigrationRequest, MigrationState, MigrationStatus, MigrationStep, Route, StepAction,
 };
 use mesita_api::transfers::{Machine, Phase};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::operations::{OperationClient, POLL_INTERVAL};
-use mesita_deploy::{ClientError, Exit, Reporter as _};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
+use mesita_client::{ClientError, Exit, Reporter as _};
 use serde_json::json;
 
 use crate::commands::volume::transfers;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use mesita_api::interfaces::cluster::{Availability, ClusterStatus, CreatedToken, JoinTokenRequest, PATH};
-use mesita_deploy::cluster::replies::{checked, read};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::lookup::ambiguous;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::lookup::ambiguous;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::Settings;
 use serde_json::json;
 

@@ -7,9 +7,9 @@ use clap::{Args, Subcommand};
 use mesita_api::interfaces::cluster::PATH;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit};
 use mesita_crypto::secrets::KEY_FILE;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
 use mesita_node::membership::{Contents, Recovery, Snapshot, check_empty, restore as restore_into};
 use mesita_node::settings::{self, Settings};
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ pub(crate) struct Confirmation {
 /// Saves a snapshot of the running cluster. Only the owner of the file can read it.
 pub(crate) async fn save(path: &Path, target: &Target) -> Result<Report, ClientError> {
     let reply =
-        mesita_deploy::cluster::replies::checked(target.client()?.get(&format!("{PATH}/snapshot")).await?)?;
+        mesita_client::cluster::replies::checked(target.client()?.get(&format!("{PATH}/snapshot")).await?)?;
     let broken = |problem: String| {
         ClientError::new(format!("the snapshot was damaged in transfer: {problem}; try again"))
     };

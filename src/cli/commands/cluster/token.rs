@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use mesita_api::interfaces::cluster::{ApiTokenRequest, ApiTokenStatus, CreatedToken, PATH};
-use mesita_deploy::cluster::replies::{checked, read};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Report, Table};

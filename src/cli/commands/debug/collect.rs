@@ -2,11 +2,11 @@
 
 use mesita_api::history;
 use mesita_api::interfaces::{AgentApi as _, cluster};
+use mesita_client::ClientError;
+use mesita_client::cluster::replies::checked;
+use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_deploy::ClientError;
-use mesita_deploy::cluster::replies::checked;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::instances::all_tasks;
+use mesita_client::services::instances::all_tasks;
 use mesita_node::settings::{KEYS, NodeCommand, Settings};
 use serde_json::{Map, Value, json};
 

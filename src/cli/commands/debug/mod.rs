@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 //! `facts` and `firewall` look at the machine and ask the cluster, and `findings` judges the facts.
 
 use mesita_api::node_health::Level;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand, Settings};
 use serde_json::{Value, json};
 

@@ -11,24 +11,24 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::task_labels::PROJECT;
-use mesita_deploy::cluster::local_node::LocalNode;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::stop;
-use mesita_deploy::local::clusters::{self, RunningCluster};
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::local::project_state::{DeploymentRecord, ProjectState};
-use mesita_deploy::local::record::EngineChoice;
-use mesita_deploy::local::stop::end_process;
-use mesita_deploy::project::cluster_search::{ProjectCluster, Search, uses_this_engine};
-use mesita_deploy::project::orphans::OrphanPolicy;
-use mesita_deploy::project::volumes::ProjectVolumes;
-use mesita_deploy::project::{cluster_search, containers, leftovers, orphans, volume_origin, volumes};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::faults;
-use mesita_deploy::services::state::Service;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::local_node::LocalNode;
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::project::Project;
+use mesita_client::local::record::EngineChoice;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::faults;
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit};
 use mesita_docker::containerizer::Reaper;
+use mesita_project::cluster_search::{self, ProjectCluster, Search, uses_this_engine};
+use mesita_project::deployments::stop;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::local::project_state::{DeploymentRecord, ProjectState};
+use mesita_project::local::stop::end_process;
+use mesita_project::orphans::{self, OrphanPolicy};
+use mesita_project::volumes::{self, ProjectVolumes};
+use mesita_project::{leftovers, owners, volume_origin};
 use serde_json::json;
 
 use self::subject::Subject;
@@ -313,7 +313,7 @@ async fn clean_up(
     outcome.stopped.extend(left);
     let mut is_used = false;
     if let Some(name) = &project.name {
-        let mut containers = containers::containers(name).await?;
+        let mut containers = owners::containers(name).await?;
         is_used = !containers.is_empty();
         if let Some(in_cluster) = outcome.in_cluster.as_ref().filter(|_| is_used) {
             // Services that the compose file no longer has go on, but have no other owner.
@@ -342,7 +342,7 @@ async fn clean_up(
 /// Removes the secrets and configs that were written for a cluster elsewhere, unless the project also runs here.
 async fn remove_generated_files(project: &Project) -> Result<(), ClientError> {
     let (Some(name), Ok(state)) = (&project.name, ProjectState::of(project.clone())) else { return Ok(()) };
-    if state.data_dir().exists() || !containers::containers(name).await?.is_empty() {
+    if state.data_dir().exists() || !owners::containers(name).await?.is_empty() {
         return Ok(());
     }
     state.remove(false)

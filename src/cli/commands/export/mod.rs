@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, ValueEnum};
 use mesita_api::task_labels::{DEPENDS_ON, HEALTH, HOST_IP, NETWORKS, RESTART};
+use mesita_client::services::client::{MarathonClient, absolute, unknown};
+use mesita_client::services::groups::{ListedGroup, ListedService};
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit};
 use mesita_definitions::{ids, is_in_group};
-use mesita_deploy::project::cluster_search;
-use mesita_deploy::services::client::{MarathonClient, absolute, unknown};
-use mesita_deploy::services::groups::{ListedGroup, ListedService};
-use mesita_deploy::services::state::Service;
-use mesita_deploy::{ClientError, Exit};
+use mesita_project::cluster_search;
 use serde_json::{Map, Value, json};
 
 use crate::options::global::Global;

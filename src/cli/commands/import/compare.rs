@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::marathon::App;
+use mesita_client::services::groups::{ListedGroup, ListedService};
 use mesita_definitions::{
     AppSpec, Apps, Group, Groups, check_together, ids, is_in_group, needed_apps, overlap_warning,
     virtual_address_warning,
 };
-use mesita_deploy::services::groups::{ListedGroup, ListedService};
 use serde_json::{Value, json};
 
 use super::destination::Destination;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, stream};
 use mesita_api::interfaces::{AgentApi as _, OperatorApi as _};
 use mesita_api::v1::{self, agent, master};
+use mesita_client::ClientError;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::groups::ListedGroup;
 use mesita_definitions::AppSpec;
-use mesita_deploy::ClientError;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::groups::ListedGroup;
 use mesita_marathon::core::{PlacementFailure, placement_failure_alone};
 
 use crate::output::Printer;

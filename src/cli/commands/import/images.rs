@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::instances::is_here;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::instances::is_here;
 use mesita_docker::engine::{Engine, PullError, RegistryLogins, check_source};
 
 use super::compare::MovePlan;

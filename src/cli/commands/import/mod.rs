@@ -1,6 +1,6 @@
 //! `mesita import marathon`: moves the services of a running Marathon to this cluster.
 //!
-//! 1. `mesita_deploy::services::groups` reads the groups of both sides, and [`destination`] what else this cluster has: agents, secrets.
+//! 1. `mesita_client::services::groups` reads the groups of both sides, and [`destination`] what else this cluster has: agents, secrets.
 //! 2. [`compare`] decides which services can move, in which order, and [`problems`] what keeps the others. With Docker,
 //!    `images` also looks for their images.
 //! 3. [`report`] shows the result for `--dry-run`. Otherwise, [`moving`] creates the services here, and stops the old ones
@@ -11,10 +11,10 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::client::{MarathonClient, absolute};
-use mesita_deploy::services::groups::ListedGroup;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::{MarathonClient, absolute};
+use mesita_client::services::groups::ListedGroup;
+use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use self::compare::{MovePlan, Options, PlannedMove};

@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use mesita_deploy::deployments::wait;
-use mesita_deploy::services::client::{Change, MarathonClient};
-use mesita_deploy::services::state::Service;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::services::client::{Change, MarathonClient};
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit};
+use mesita_project::deployments::wait;
 use serde_json::Value;
 
 use super::compare::{MovePlan, PlannedGroup, PlannedMove};

@@ -2,8 +2,8 @@
 
 use mesita_api::marathon::Detail;
 use mesita_api::resources::volume_directory;
+use mesita_client::services::groups::ListedService;
 use mesita_definitions::{AppSpec, data_on_host, needed_secrets};
-use mesita_deploy::services::groups::ListedService;
 
 use super::destination::Destination;
 use crate::preview::changes::{FieldChange, compare};

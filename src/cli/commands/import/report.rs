@@ -1,7 +1,7 @@
 //! The result of `mesita import`, for people and for programs.
 
+use mesita_client::ClientError;
 use mesita_definitions::ids;
-use mesita_deploy::ClientError;
 use serde_json::{Value, json};
 
 use super::compare::{MovePlan, PlannedMove};

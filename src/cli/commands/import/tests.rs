@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use mesita_api::resources::{Format, Resources, attributes};
 use mesita_api::v1;
-use mesita_deploy::ClientError;
-use mesita_deploy::services::groups::{ListedGroup, ListedService};
+use mesita_client::ClientError;
+use mesita_client::services::groups::{ListedGroup, ListedService};
 use serde_json::{Value, json};
 
 use super::compare::{MovePlan, Options, PlannedMove};

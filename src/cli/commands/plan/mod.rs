@@ -12,23 +12,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use mesita_api::marathon::App;
 use mesita_api::projects::ServiceAction;
+use mesita_client::local::folder;
+use mesita_client::local::project::Project;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::apps::{ImageFacts, Mapped, app_id};
 use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
 use mesita_definitions::{AppSpec, check_reserved, needed_secrets};
-use mesita_deploy::cluster::archives::ClusterArchives;
-use mesita_deploy::local::folder;
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_state::ProjectState;
-use mesita_deploy::project::cluster_search::Search;
-use mesita_deploy::project::rollout::Rollout;
-use mesita_deploy::project::several_machines::{Shipment, archives_of};
-use mesita_deploy::project::sources::{Definitions, no_definitions};
-use mesita_deploy::project::{app_files, cluster_search, orphans};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::client::changed_inputs::FILES_CHANGED_AT;
-use mesita_deploy::services::state::Service;
-use mesita_deploy::{ClientError, Exit};
+use mesita_images::archives::ClusterArchives;
+use mesita_project::cluster_search::{self, Search};
+use mesita_project::local::project_state::ProjectState;
+use mesita_project::rollout::Rollout;
+use mesita_project::several_machines::{Shipment, archives_of};
+use mesita_project::sources::{Definitions, no_definitions};
+use mesita_project::{app_files, orphans};
 use serde_json::{Value, json};
 
 use super::plan::pods::PodPlans;
@@ -325,7 +325,7 @@ async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Resu
     }
     let options = ProjectState::mapping_options(project)?;
     let mut mapped = apps::apps(project, &images, &options).map_err(|found| folder::problems(&found))?;
-    mesita_deploy::project::compose_apps::mounted_files::preview(project, &options, &mut mapped);
+    mesita_project::compose_apps::mounted_files::preview(project, &options, &mut mapped);
     // A new image can have a health check that the running one does not have.
     mapped.warnings.retain(|warning| match &warning.kind {
         WarningKind::NoHealthCheck { service } => known.contains_key(service),
@@ -336,13 +336,13 @@ async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Resu
 
 /// What the services inherit from those images that this machine has.
 async fn known_images(project: &reader::Project) -> BTreeMap<String, ImageFacts> {
-    mesita_deploy::image_builder::known(&project.name, &project.services).await
+    mesita_images::known(&project.name, &project.services).await
 }
 
 /// Leaves the volumes as they are that `deploy` would not change, and warns about them. Without an engine, there are none.
 async fn keep_existing_volumes(project: &mut reader::Project) -> Vec<String> {
     let engine = mesita_docker::engine::Engine::default();
-    let kept = mesita_deploy::project::compose_apps::kept_volumes::keep_existing(&engine, project).await;
+    let kept = mesita_project::compose_apps::kept_volumes::keep_existing(&engine, project).await;
     kept.inspect_err(|problem| tracing::debug!("volumes were not compared: {problem}")).unwrap_or_default()
 }
 

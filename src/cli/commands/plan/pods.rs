@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::marathon::App;
+use mesita_client::ClientError;
+use mesita_client::services::client::MarathonClient;
 use mesita_definitions::{AppSpec, check_reserved_by_pod};
-use mesita_deploy::ClientError;
-use mesita_deploy::project::app_files;
-use mesita_deploy::services::client::MarathonClient;
+use mesita_project::app_files;
 use serde_json::{Value, json};
 
 use crate::preview::changes::{FieldChange, INSTANCES, refused_change, replacement};

@@ -11,20 +11,20 @@ use std::time::Duration;
 
 use mesita_api::config::HostAccess;
 use mesita_api::task_labels::{DEPENDS_ON, SERVICE};
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::folder::{self, DiskFiles};
+use mesita_client::local::project::Project;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::{self, OneOffChanges};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::local::clusters::{self, RunningCluster};
-use mesita_deploy::local::folder::{self, DiskFiles};
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::project::foreign_owner::RefusalWatch;
-use mesita_deploy::project::rollout::Rollout;
-use mesita_deploy::project::sources::{ComposeServices, Definitions};
-use mesita_deploy::project::start::{Destination, Start};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::state::Service;
-use mesita_deploy::{ClientError, Exit};
 use mesita_node::settings::{NodeCommand, Settings};
+use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::rollout::Rollout;
+use mesita_project::sources::{ComposeServices, Definitions};
+use mesita_project::start::{Destination, Start};
 use serde_json::Value;
 
 use super::one_off::{run_app, task_of};
@@ -218,7 +218,7 @@ fn not_started(mut dependencies: Vec<Value>, list: &[Service]) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-    use mesita_deploy::services::state::{EndedInstance, Instance};
+    use mesita_client::services::state::{EndedInstance, Instance};
     use serde_json::json;
 
     use super::*;

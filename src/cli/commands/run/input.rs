@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use mesita_agent::containerizer::{InputWriter, RunningTask, TaskLocation};
 use mesita_api::v1;
-use mesita_deploy::ClientError;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::instances::enter_task;
+use mesita_client::ClientError;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::instances::enter_task;
 use mesita_os::terminal::PseudoTerminal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};

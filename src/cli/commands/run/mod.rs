@@ -15,17 +15,16 @@ use mesita_api::tasks::SPOOL_VARIABLE;
 use mesita_api::v1::scheduler::{call, event};
 use mesita_api::v1::{TaskState, master, scheduler};
 use mesita_api::{ApiError, v1};
-use mesita_client::{Framework, scalar_resource};
-use mesita_deploy::cluster::local_node::LocalNode;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::project::cluster_search;
-use mesita_deploy::project::sources::Definitions;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::lookup::Purpose;
-use mesita_deploy::services::{instances, lookup};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::local_node::LocalNode;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::instances;
+use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::{ClientError, Exit, Framework, scalar_resource};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
+use mesita_project::cluster_search;
+use mesita_project::sources::Definitions;
 
 use super::run::input::{PassedInput, TaskInput};
 use super::run::one_off::{run_app, task_of};
@@ -566,7 +565,7 @@ pub(crate) async fn run_service(
             let words = ["mesita", "run", "--", name].into_iter().chain(command.iter().map(String::as_str));
             error.hint(format!(
                 "`{}` runs a command without a service",
-                mesita_deploy::escape::shell_command(words)
+                mesita_client::escape::shell_command(words)
             ))
         }
         _ => error,

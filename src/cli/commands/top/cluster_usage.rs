@@ -7,11 +7,11 @@ use futures_util::StreamExt as _;
 use mesita_api::history::{ClusterHistory, HistorySample, PATH};
 use mesita_api::interfaces::AgentApi as _;
 use mesita_api::v1::agent;
-use mesita_deploy::cluster::replies::{checked, read};
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::state::{Instance, Service};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::state::{Instance, Service};
+use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 

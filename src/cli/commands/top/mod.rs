@@ -1,13 +1,13 @@
 //! `mesita top`: lists the processes of services, or shows the use of the cluster ([`cluster_usage`]).
 
 use clap::Args;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::agent_names::NamesOfAgents;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::instances::{enter, running, tasks};
-use mesita_deploy::services::lookup::Purpose;
-use mesita_deploy::services::names::{short_service, shown_id};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::agent_names::NamesOfAgents;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::instances::{enter, running, tasks};
+use mesita_client::services::lookup::Purpose;
+use mesita_client::services::names::{short_service, shown_id};
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::options::global::Global;

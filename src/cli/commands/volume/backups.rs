@@ -10,10 +10,10 @@ use mesita_api::transfers::{
 };
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::backup_files;
-use mesita_deploy::services::operations::OperationClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::backup_files;
+use mesita_client::services::operations::OperationClient;
+use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};

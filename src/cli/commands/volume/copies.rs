@@ -6,8 +6,8 @@ use mesita_api::copies::{KnownCopy, VolumeCopies};
 use mesita_api::transfers::TransferRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::services::operations::OperationClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::services::operations::OperationClient;
+use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use super::transfers::{self, StartArgs};

@@ -6,13 +6,13 @@ mod copies;
 pub(crate) mod transfers;
 
 use clap::Subcommand;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::services::agent_names::NamesOfAgents;
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::services::names::with_short_names;
-use mesita_deploy::services::operations::OperationClient;
-use mesita_deploy::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::agent_names::NamesOfAgents;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::names::with_short_names;
+use mesita_client::services::operations::OperationClient;
+use mesita_client::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
+use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use self::backups::{BackupArgs, BackupsArgs, RestoreArgs};
@@ -210,7 +210,7 @@ fn list(volumes: &Value, project: Option<&str>, agents: &NamesOfAgents) -> Repor
 
 #[cfg(test)]
 mod tests {
-    use mesita_deploy::services::volumes::path;
+    use mesita_client::services::volumes::path;
 
     use super::*;
 

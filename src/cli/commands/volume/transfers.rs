@@ -5,8 +5,8 @@ use indicatif::HumanBytes;
 use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_deploy::services::operations::OperationClient;
-use mesita_deploy::{ClientError, Reporter as _};
+use mesita_client::services::operations::OperationClient;
+use mesita_client::{ClientError, Reporter as _};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table, ago};

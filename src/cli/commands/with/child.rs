@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use mesita_os::ended::exit_code;
 use serde_json::Value;
 use tokio::process::{Child, Command};

@@ -13,10 +13,8 @@ use base64::prelude::BASE64_STANDARD;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use mesita_deploy::testing::{
-    self, Checkpoint, LogMark, Outage, Output, Project, ProjectError, Service, TestCluster,
-};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
+use mesita_testkit::{Checkpoint, LogMark, Outage, Output, Project, ProjectError, Service, TestCluster};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
@@ -95,7 +93,7 @@ impl Driver {
     async fn call(&self, request: Request) -> Result<Value, ProjectError> {
         Ok(match request {
             Request::Up(arguments) => {
-                let project = Box::pin(testing::up(&self.cluster, arguments.into())).await?;
+                let project = Box::pin(mesita_testkit::up(&self.cluster, arguments.into())).await?;
                 let services = Vec::from_iter(project.services().iter().map(|one| one.name().to_owned()));
                 let shown =
                     json!({ "name": project.name(), "services": services, "warnings": project.warnings() });
@@ -107,7 +105,7 @@ impl Driver {
                 Box::pin(remove(project.ok_or(ProjectError::Removed)?)).await?.into()
             }
             Request::LoseAgent { number } => {
-                self.keep(testing::lose_agent(&self.cluster.target, number).await?)
+                self.keep(mesita_testkit::lose_agent(&self.cluster.target, number).await?)
             }
             Request::Heal { fault } => {
                 let outage = self.outages.borrow().get(&fault).cloned();

@@ -3,7 +3,7 @@
 //! The cluster uses free ports and temporary directories. It stops when the command ends, when the process that
 //! started `with` ends, or, without a command, when standard input ends. So the caller never has to clean up.
 //!
-//! With `--isolate`, the project is that of a test (`deploy::testing`). With `--driver`, standard input carries the requests
+//! With `--isolate`, the project is that of a test (`mesita_testkit`). With `--driver`, standard input carries the requests
 //! of the Python package (`driver`).
 
 use std::path::PathBuf;
@@ -14,19 +14,19 @@ use std::time::Duration;
 use clap::Args;
 use mesita_api::config::{Executor, FAKE_RESOURCES, HostAccess, NodeConfig};
 use mesita_api::resources::Resources;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::deployments::wait::{self, DeploymentFailure};
-use mesita_deploy::project::foreign_owner::{RefusalWatch, Starter};
-use mesita_deploy::project::rollout::Rollout;
-use mesita_deploy::project::sources::{ComposeServices, Definitions, Sources};
-use mesita_deploy::project::volumes::TemporaryVolumes;
-use mesita_deploy::project::{foreign_owner, leftovers, volume_origin};
-use mesita_deploy::services::client::MarathonClient;
-use mesita_deploy::testing::{self, Project, ProjectOptions, TestCluster};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
 use mesita_os::watched::Parent;
+use mesita_project::deployments::wait::{self, DeploymentFailure};
+use mesita_project::foreign_owner::{self, RefusalWatch, Starter};
+use mesita_project::rollout::Rollout;
+use mesita_project::sources::{ComposeServices, Definitions, Sources};
+use mesita_project::volumes::TemporaryVolumes;
+use mesita_project::{leftovers, volume_origin};
+use mesita_testkit::{Project, ProjectOptions, TestCluster};
 use serde_json::{Value, json};
 use tokio::process::Child;
 use tokio::sync::oneshot;
@@ -280,7 +280,7 @@ async fn begin(
     let (cluster, timeout) = (test_cluster(node, printer), arguments.timeout);
     if let Some((first, others)) = arguments.files.split_first().filter(|_| arguments.isolate) {
         let options = others.iter().fold(ProjectOptions::new(first), ProjectOptions::file).timeout(timeout);
-        let project = Box::pin(testing::up(&cluster, options)).await?;
+        let project = Box::pin(mesita_testkit::up(&cluster, options)).await?;
         (line["project"], line["services"]) = (project.name().into(), addresses(&project));
         return Ok((line, Some(project)));
     }
@@ -301,7 +301,7 @@ async fn begin(
 
 /// For each service, the addresses of the TCP ports that this machine can reach.
 fn addresses(project: &Project) -> Value {
-    let of_service = |service: testing::Service| {
+    let of_service = |service: mesita_testkit::Service| {
         let reachable = |port: u16| Some((port.to_string(), json!(service.address(port).ok()?)));
         (service.name().to_owned(), Value::from_iter(service.ports().into_iter().filter_map(reachable)))
     };

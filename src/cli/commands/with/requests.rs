@@ -1,4 +1,4 @@
-//! The requests of the Python package. Each stands for the method of `deploy::testing` with the same name.
+//! The requests of the Python package. Each stands for the method of `mesita_testkit` with the same name.
 //!
 //! This protocol is not a supported interface: the wheel holds both of its ends. Times are in seconds, and bytes in Base64.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use mesita_api::faults::LinkEffect;
-use mesita_deploy::testing::{Command, ProjectOptions};
+use mesita_testkit::{Command, ProjectOptions};
 use serde::Deserialize;
 
 /// A call of the cluster, or of something in it.

@@ -4,8 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Command};
+use mesita_client::local::folder::{self, DiskFiles};
 use mesita_compose::reader::{self, Request, SkippedSteps};
-use mesita_deploy::local::folder::{self, DiskFiles};
 
 /// The last line of an answer if the shell must not add the names of files.
 const NO_FILES: &str = ":4";

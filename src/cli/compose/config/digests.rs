@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use mesita_api::docker::{registry, with_tag};
+use mesita_client::ClientError;
 use mesita_compose::reader::Canonical;
-use mesita_deploy::ClientError;
 use mesita_docker::engine::{Engine, RegistryLogins, digest_in_registry};
 use serde_json::{Value, json};
 

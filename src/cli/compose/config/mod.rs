@@ -11,7 +11,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 pub(super) use complete::complete;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 pub(super) use version::{Version, plugin_metadata};
 
 use super::context::Context;

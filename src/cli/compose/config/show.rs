@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use mesita_client::local::folder::DiskFiles;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::{self, Canonical, Description, Notation, SkippedSteps};
-use mesita_deploy::local::folder::DiskFiles;
-use mesita_deploy::project::compose_apps::config_hash;
-use mesita_deploy::{ClientError, Exit};
+use mesita_project::compose_apps::config_hash;
 
 use super::{digests, variables};
 use crate::compose::context::Context;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use mesita_client::ClientError;
 use mesita_compose::reader::{VariableUse, yaml_text};
-use mesita_deploy::ClientError;
 use serde::Serialize as _;
 use serde_json::ser::{PrettyFormatter, Serializer};
 use serde_json::{Value, json};

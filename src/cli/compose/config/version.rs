@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mesita_api::kept_container::COMPOSE_VERSION;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use crate::output::Printer;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use mesita_client::ClientError;
 use mesita_compose::reader::Project;
-use mesita_deploy::ClientError;
 
 use super::outcome::{Abort, Outcome};
 use crate::compose::log_lines::LineStyle;
@@ -146,8 +146,8 @@ impl Plan {
 
 #[cfg(test)]
 mod tests {
+    use mesita_client::local::folder;
     use mesita_compose::reader::Request;
-    use mesita_deploy::local::folder;
 
     use super::*;
 

@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use mesita_deploy::cluster::target::running_at;
-use mesita_deploy::containers::{
+use mesita_client::cluster::target::running_at;
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
+use mesita_docker::engine::{is_absent, is_conflict};
+use mesita_project::containers::{
     Activity, Monitor, ProjectContainers, ServiceContainer, Subjects, cluster_view, engine_error,
 };
-use mesita_deploy::services::projects::ProjectClient;
-use mesita_deploy::{ClientError, Exit};
-use mesita_docker::engine::{is_absent, is_conflict};
 use tokio::sync::{Notify, watch};
 
 use super::plan::Plan;

@@ -5,13 +5,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mesita_api::docker::parse_bytes;
+use mesita_client::ClientError;
+use mesita_client::local::folder::DiskFiles;
 use mesita_compose::reader::first_variables;
-use mesita_deploy::ClientError;
-use mesita_deploy::image_builder::{
-    BuildOverrides, BuildPurpose, ImageOptions, ImageRequest, bake_file, provide,
-};
-use mesita_deploy::local::folder::DiskFiles;
 use mesita_docker::engine::RegistryLogins;
+use mesita_images::{BuildOverrides, BuildPurpose, ImageOptions, ImageRequest, bake_file, provide};
 
 use super::display::ImageDisplay;
 use super::selection;

@@ -5,9 +5,9 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesita_deploy::ClientError;
-use mesita_deploy::image_builder::{ImageEvent, PrepareError};
+use mesita_client::ClientError;
 use mesita_docker::engine::PullProgress;
+use mesita_images::{ImageEvent, PrepareError};
 use serde_json::json;
 
 use crate::compose::progress::Progress;

@@ -8,7 +8,7 @@ mod registry;
 mod selection;
 
 use clap::Subcommand;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 pub(super) use self::preparation::{ImageFlags, PullFlag, prepare};
 use super::context::Context;

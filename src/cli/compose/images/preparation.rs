@@ -1,11 +1,11 @@
 //! The images for the commands that create containers: `up`, `create`, `run` and `scale`.
 
 use clap::ValueEnum;
+use mesita_client::ClientError;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::PullPolicy;
-use mesita_deploy::ClientError;
-use mesita_deploy::image_builder::{BuildPurpose, ImageOptions, ImageRequest, mark_provided, provide};
 use mesita_docker::engine::RegistryLogins;
+use mesita_images::{BuildPurpose, ImageOptions, ImageRequest, mark_provided, provide};
 
 use super::display::ImageDisplay;
 use super::selection;
@@ -56,7 +56,7 @@ pub(in crate::compose) async fn prepare(
     flags: ImageFlags,
 ) -> Result<(), ClientError> {
     mesita_compose::apps::check_services(project)
-        .map_err(|found| mesita_deploy::local::folder::problems(&found))?;
+        .map_err(|found| mesita_client::local::folder::problems(&found))?;
     let mut services = project.services.clone();
     if let Some(policy) = flags.pull.and_then(PullFlag::policy) {
         services.values_mut().for_each(|service| service.pull_policy = policy);

@@ -1,9 +1,9 @@
 //! `mesita compose pull` and `push`.
 
 use clap::Args;
-use mesita_deploy::ClientError;
-use mesita_deploy::image_builder::{PullRules, Transfers};
+use mesita_client::ClientError;
 use mesita_docker::engine::{Engine, RegistryLogins};
+use mesita_images::{PullRules, Transfers};
 
 use super::display::ImageDisplay;
 use super::preparation::PullFlag;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use mesita_client::ClientError;
 use mesita_compose::reader::{Project, needed_services, summaries};
-use mesita_deploy::ClientError;
-use mesita_deploy::image_builder::{BuilderChoice, ImageOptions};
+use mesita_images::{BuilderChoice, ImageOptions};
 
 use crate::compose::context::Context;
 

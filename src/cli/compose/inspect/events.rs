@@ -3,8 +3,8 @@
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use jiff::tz::TimeZone;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ContainerEvent;
+use mesita_client::ClientError;
+use mesita_project::containers::ContainerEvent;
 use serde_json::json;
 
 use super::layout::label_list;

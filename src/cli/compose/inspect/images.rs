@@ -6,9 +6,9 @@ use bollard::models::ImageInspect;
 use clap::Args;
 use futures_util::future::try_join_all;
 use mesita_base::time::Timestamp;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ServiceContainer;
+use mesita_client::ClientError;
 use mesita_docker::engine::{find_image, platform_of};
+use mesita_project::containers::ServiceContainer;
 use serde_json::{Value, json};
 
 use super::layout::{WIDE_COLUMNS, age, decimal_size, is_json, short_id};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 
 use super::template::{Row, Template};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{Activity, LogRange, Monitor, Subjects, cluster_view};
+use mesita_client::ClientError;
+use mesita_project::containers::{Activity, LogRange, Monitor, Subjects, cluster_view};
 
 use super::scope::{Scope, not_running, time};
 use crate::compose::context::Context;

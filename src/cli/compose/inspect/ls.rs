@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use mesita_api::kept_container::compose_labels;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ProjectContainers, ServiceContainer};
+use mesita_client::ClientError;
+use mesita_project::containers::{ProjectContainers, ServiceContainer};
 use regex::Regex;
 use serde_json::json;
 

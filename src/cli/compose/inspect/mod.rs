@@ -18,7 +18,7 @@ mod volumes;
 mod wait;
 
 use clap::Subcommand;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 use super::context::Context;
 use crate::interaction::signals::EndSignals;

@@ -1,7 +1,7 @@
 //! `mesita compose port`: prints where a port of a service is published.
 
 use clap::Args;
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 
 use super::ps::ports;
 use super::scope::{Scope, not_running};

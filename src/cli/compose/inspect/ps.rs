@@ -5,8 +5,8 @@ use clap::{ArgAction, Args};
 use futures_util::future::try_join_all;
 use jiff::tz::TimeZone;
 use mesita_base::time::Timestamp;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ServiceContainer;
+use mesita_client::ClientError;
+use mesita_project::containers::ServiceContainer;
 use serde_json::{Value, json};
 
 use super::layout::{RowFormat, age, label_list, short_id};

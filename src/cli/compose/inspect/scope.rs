@@ -2,13 +2,13 @@
 
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ProjectContainers, ServiceContainer, cluster_view};
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::{clusters, folder};
-use mesita_deploy::logs::since;
-use mesita_deploy::project::cluster_search::{self, ProjectCluster, Search};
-use mesita_deploy::services::projects::ProjectClient;
+use mesita_client::ClientError;
+use mesita_client::local::project::Project;
+use mesita_client::local::{clusters, folder};
+use mesita_client::logs::since;
+use mesita_client::services::projects::ProjectClient;
+use mesita_project::cluster_search::{self, ProjectCluster, Search};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, cluster_view};
 
 use crate::compose::context::{Context, NamedProject};
 

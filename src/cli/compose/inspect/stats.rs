@@ -8,9 +8,9 @@ use bollard::query_parameters::StatsOptions;
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ProjectContainers, ServiceContainer, engine_error};
+use mesita_client::ClientError;
 use mesita_docker::engine::{is_absent, is_conflict};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, engine_error};
 use serde_json::json;
 
 use super::layout::{RowFormat, binary_size, decimal_size, short_id};

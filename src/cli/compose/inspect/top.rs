@@ -2,9 +2,9 @@
 
 use clap::Args;
 use futures_util::future::join_all;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::engine_error;
+use mesita_client::ClientError;
 use mesita_docker::engine::{is_absent, is_conflict};
+use mesita_project::containers::engine_error;
 
 use super::layout::Columns;
 use super::scope::Scope;

@@ -7,8 +7,8 @@ use bollard::query_parameters::ListVolumesOptions;
 use clap::Args;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::engine_error;
+use mesita_client::ClientError;
+use mesita_project::containers::engine_error;
 use serde_json::json;
 
 use super::layout::{RowFormat, label_list};

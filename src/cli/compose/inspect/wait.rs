@@ -4,8 +4,8 @@ use bollard::errors::Error;
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use mesita_deploy::containers::{ProjectContainers, ServiceContainer, engine_error};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, engine_error};
 
 use super::scope::Scope;
 use crate::compose::context::Context;

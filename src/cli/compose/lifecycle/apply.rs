@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::LocalBoxFuture;
 use mesita_api::kept_container::{KeptContainer, compose_labels};
 use mesita_api::projects::{Apply, Goal, ProjectChange, Removal, ServiceAction};
+use mesita_client::ClientError;
+use mesita_client::local::project::Project;
+use mesita_client::services::projects::ProjectClient;
 use mesita_compose::reader::{self, Loaded};
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{
+use mesita_project::containers::{
     ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
 };
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::project::generated_files::GeneratedFiles;
-use mesita_deploy::project::release::{self, ReleaseOptions};
-use mesita_deploy::project::sources::Definitions;
-use mesita_deploy::project::{cluster_search, rollout, start, volume_origin};
-use mesita_deploy::services::projects::ProjectClient;
+use mesita_project::generated_files::GeneratedFiles;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::release::{self, ReleaseOptions};
+use mesita_project::sources::Definitions;
+use mesita_project::{cluster_search, rollout, start, volume_origin};
 
 use super::existing::{ExistingProject, finder};
 use super::follow::{self, Follower};

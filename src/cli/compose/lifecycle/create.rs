@@ -2,9 +2,9 @@
 
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
+use mesita_client::ClientError;
 use mesita_compose::reader::Loaded;
-use mesita_deploy::ClientError;
-use mesita_deploy::project::release::ReleaseOptions;
+use mesita_project::release::ReleaseOptions;
 
 use super::apply::{ApplyOptions, PreparedApply};
 use super::{scale, terminal};

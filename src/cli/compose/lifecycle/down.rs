@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use mesita_api::projects::{Leftovers, ProjectChange, Removal};
+use mesita_client::ClientError;
+use mesita_client::services::faults;
 use mesita_compose::apps::image_name;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ContainerChange, ResourceKind, ServiceContainer};
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::local::project_state::{DeploymentRecord, ProjectState};
-use mesita_deploy::local::stop::end_process;
-use mesita_deploy::project::{cluster_search, release, volume_origin};
-use mesita_deploy::services::faults;
 use mesita_docker::engine::find_image;
+use mesita_project::containers::{ContainerChange, ResourceKind, ServiceContainer};
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::local::project_state::{DeploymentRecord, ProjectState};
+use mesita_project::local::stop::end_process;
+use mesita_project::{cluster_search, release, volume_origin};
 
 use super::existing::ExistingProject;
 use super::steps::{REMOVE, STOP};

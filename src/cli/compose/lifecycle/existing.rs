@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, ServiceAction};
+use mesita_client::ClientError;
+use mesita_client::local::project::Project;
 use mesita_compose::reader;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
-use mesita_deploy::local::project::Project;
-use mesita_deploy::local::project_lock::ProjectLock;
-use mesita_deploy::project::{cluster_search, leftovers};
 use mesita_node::DirectoryUse;
+use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::{cluster_search, leftovers};
 
 use super::follow::Follower;
 use super::steps::{Member, RESTART, START, STOP};

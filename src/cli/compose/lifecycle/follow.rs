@@ -10,10 +10,10 @@ use futures_util::future::try_join_all;
 use mesita_api::projects::{FailureCause, ProjectChange, Receipt, ReleaseFailure, Verdict};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
+use mesita_client::ClientError;
+use mesita_client::services::projects::ProjectClient;
 use mesita_compose::reader::model::Condition;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ProjectContainers, ResourceKind, ServiceGraph};
-use mesita_deploy::services::projects::ProjectClient;
+use mesita_project::containers::{ProjectContainers, ResourceKind, ServiceGraph};
 
 use super::steps::{Line, Steps};
 use super::terminal;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use mesita_api::projects::{ProjectChange, Selection};
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 
 use super::existing::ExistingProject;
 use super::steps::KILL;

@@ -25,7 +25,7 @@ mod up;
 mod watch;
 
 use clap::Subcommand;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 pub(super) use self::follow::described;
 use super::context::Context;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use mesita_api::docker::OtherContainer;
 use mesita_api::projects::{ProjectStatus, TaskStatus};
+use mesita_client::ClientError;
 use mesita_compose::reader::model::{Condition, HealthTest, NetworkMode, Service, SharedNamespace};
 use mesita_compose::reader::{Loaded, Project};
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
-use mesita_deploy::project::release::{self, ReleaseOptions};
+use mesita_project::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
+use mesita_project::release::{self, ReleaseOptions};
 
 use crate::output::Printer;
 

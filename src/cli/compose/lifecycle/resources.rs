@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
+use mesita_client::ClientError;
 use mesita_compose::reader::Project;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{ProjectContainers, ResourceKind, Resources};
-use mesita_deploy::project::release;
+use mesita_project::containers::{ProjectContainers, ResourceKind, Resources};
+use mesita_project::release;
 
 use super::terminal;
 use crate::compose::context::Context;

@@ -1,8 +1,8 @@
 //! `mesita compose restart`.
 
 use clap::Args;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ContainerChange;
+use mesita_client::ClientError;
+use mesita_project::containers::ContainerChange;
 
 use super::existing::ExistingProject;
 use super::stop::StopTimeout;

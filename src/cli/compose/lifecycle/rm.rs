@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use mesita_api::projects::{Leftovers, ProjectChange, Removal};
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ContainerChange;
+use mesita_client::ClientError;
+use mesita_project::containers::ContainerChange;
 
 use super::existing::ExistingProject;
 use super::steps::{Member, REMOVE};

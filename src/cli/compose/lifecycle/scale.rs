@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use mesita_client::ClientError;
 use mesita_compose::reader::Project;
-use mesita_deploy::ClientError;
-use mesita_deploy::project::release::ReleaseOptions;
+use mesita_project::release::ReleaseOptions;
 
 use super::apply::{ApplyOptions, PreparedApply};
 use super::terminal;

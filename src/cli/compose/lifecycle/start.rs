@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::ContainerChange;
+use mesita_client::ClientError;
+use mesita_project::containers::ContainerChange;
 
 use super::existing::ExistingProject;
 use super::follow;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesita_api::projects::{ProjectStatus, ServiceAction};
 use mesita_compose::reader::model::Condition;
-use mesita_deploy::containers::{ResourceKind, ServiceContainer, ServiceGraph};
+use mesita_project::containers::{ResourceKind, ServiceContainer, ServiceGraph};
 
 pub(super) const STOP: [&str; 2] = ["Stopping", "Stopped"];
 pub(super) const START: [&str; 2] = ["Starting", "Started"];

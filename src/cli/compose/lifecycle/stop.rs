@@ -1,7 +1,7 @@
 //! `mesita compose stop`.
 
 use clap::Args;
-use mesita_deploy::ClientError;
+use mesita_client::ClientError;
 
 use super::existing::ExistingProject;
 use crate::compose::context::Context;

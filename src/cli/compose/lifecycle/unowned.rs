@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
+use mesita_client::ClientError;
 use mesita_compose::reader::model::Condition;
-use mesita_deploy::ClientError;
-use mesita_deploy::containers::{
+use mesita_project::containers::{
     ContainerChange, ProjectContainers, ResourceKind, ServiceContainer, ServiceGraph,
 };
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use tokio::sync::Notify;
 
 use super::apply::{ApplyOptions, PreparedApply};

@@ -5,12 +5,12 @@ use std::convert::Infallible;
 use clap::Args;
 use futures_util::future::try_join_all;
 use mesita_api::projects::Recreate;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::Loaded;
 use mesita_compose::reader::model::PullPolicy;
-use mesita_deploy::containers::{ContainerChange, ProjectContainers};
-use mesita_deploy::project::release;
-use mesita_deploy::watch::{ProjectWatch, WatchBatch, images_of, prune, start_command};
-use mesita_deploy::{ClientError, Exit};
+use mesita_project::containers::{ContainerChange, ProjectContainers};
+use mesita_project::release;
+use mesita_project::watch::{ProjectWatch, WatchBatch, images_of, prune, start_command};
 
 use super::apply::{ApplyOptions, PreparedApply};
 use super::existing::ExistingProject;

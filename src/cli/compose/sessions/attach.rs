@@ -1,9 +1,9 @@
 //! `mesita compose attach`: connects this terminal to the program of a running container.
 
 use clap::Args;
-use mesita_deploy::containers::engine_error;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use mesita_docker::containerizer::AttachRequest;
+use mesita_project::containers::engine_error;
 
 use super::target::{Index, Streams};
 use crate::compose::context::Context;

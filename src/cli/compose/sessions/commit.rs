@@ -1,7 +1,8 @@
 //! `mesita compose commit`: makes an image of a container.
 
 use clap::Args;
-use mesita_deploy::{ClientError, Exit, containers};
+use mesita_client::{ClientError, Exit};
+use mesita_project::containers;
 
 use super::target::Index;
 use crate::compose::context::Context;

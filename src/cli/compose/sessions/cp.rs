@@ -3,9 +3,9 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use futures_util::future::try_join_all;
-use mesita_deploy::containers::copy::{copy_in, copy_out};
-use mesita_deploy::containers::{ServiceContainer, choose};
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
+use mesita_project::containers::copy::{copy_in, copy_out};
+use mesita_project::containers::{ServiceContainer, choose};
 
 use super::target::{EnteredContainer, Index, containers};
 use crate::compose::context::Context;

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use mesita_agent::containerizer::ExecCommand;
+use mesita_client::escape::shell_command;
+use mesita_client::local::folder::DiskFiles;
+use mesita_client::services::instances::start_error;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader;
-use mesita_deploy::escape::shell_command;
-use mesita_deploy::local::folder::DiskFiles;
-use mesita_deploy::services::instances::start_error;
-use mesita_deploy::{ClientError, Exit};
 
 use super::target::{EnteredContainer, Index, Streams};
 use crate::compose::context::Context;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use mesita_agent::containerizer::Archive;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 use tokio::io::AsyncWriteExt as _;
 
 use super::target::Index;

@@ -10,7 +10,7 @@ mod run;
 mod target;
 
 use clap::Subcommand;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 use super::context::Context;
 

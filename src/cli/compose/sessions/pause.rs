@@ -2,7 +2,7 @@
 
 use clap::Args;
 use futures_util::future::join_all;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::{ClientError, Exit};
 
 use crate::compose::context::Context;
 

@@ -10,13 +10,13 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use mesita_agent::containerizer::Session;
 use mesita_api::projects::{FailureCause, OneOff, Verdict};
+use mesita_client::local::folder::{self, DiskFiles};
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::{self, OneOffChanges};
-use mesita_deploy::containers::ProjectContainers;
-use mesita_deploy::local::folder::{self, DiskFiles};
-use mesita_deploy::project::one_off::{OneOffTask, await_removal};
-use mesita_deploy::services::projects::ProjectClient;
-use mesita_deploy::{ClientError, Exit};
 use mesita_docker::containerizer::AttachRequest;
+use mesita_project::containers::ProjectContainers;
+use mesita_project::one_off::{OneOffTask, await_removal};
 
 use super::target::Streams;
 use crate::compose::context::Context;

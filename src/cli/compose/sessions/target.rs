@@ -4,12 +4,12 @@ use std::io::IsTerminal as _;
 
 use clap::Args;
 use mesita_agent::containerizer::RunningTask;
-use mesita_deploy::cluster::target::Target;
-use mesita_deploy::containers::{ProjectContainers, ServiceContainer};
-use mesita_deploy::project::cluster_search;
-use mesita_deploy::services::instances;
-use mesita_deploy::services::projects::ProjectClient;
-use mesita_deploy::{ClientError, Exit};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::instances;
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
+use mesita_project::cluster_search;
+use mesita_project::containers::{ProjectContainers, ServiceContainer};
 
 use crate::compose::context::Context;
 use crate::interaction::terminal::InputKind;

@@ -59,7 +59,7 @@ fn the_service_between_nodes_is_current() -> Outcome {
 /// BuildKit's services, and those that it uses during a build.
 #[test]
 fn the_services_of_buildkit_are_current() -> Outcome {
-    compare("../deploy/image_builder/generated", |out| {
+    compare("../images/generated", |out| {
         let session = [
             "buildkit/session.proto",
             "buildkit/health.proto",

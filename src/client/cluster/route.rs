@@ -1,0 +1,60 @@
+//! The encrypted ways to a cluster on another machine: TLS with the cluster's own authority, and SSH.
+
+use std::io;
+use std::sync::Arc;
+
+use mesita_api::interfaces::ByteStream;
+use mesita_base::future::BoxFuture;
+use mesita_transport::{Digest, connect_to_api};
+use tokio::net::TcpStream;
+
+use super::ssh::Ssh;
+use crate::Dialer;
+
+/// How a client reaches a cluster.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Route {
+    /// Plain HTTP, or whatever the URL of a Marathon says.
+    #[default]
+    Plain,
+    /// TLS, with a certificate from an authority that this machine trusts.
+    Tls,
+    /// TLS, with the certificate of a master.
+    PinnedTls(Arc<PinnedTls>),
+    /// Through an SSH server on the machine of a master.
+    Ssh(Arc<Ssh>),
+}
+
+impl Route {
+    /// What opens the connections, unless the HTTP client does.
+    pub(super) fn dialer(&self) -> Option<Arc<dyn Dialer>> {
+        match self {
+            Self::Plain | Self::Tls => None,
+            Self::PinnedTls(tls) => Some(Arc::clone(tls) as _),
+            Self::Ssh(ssh) => Some(Arc::clone(ssh) as _),
+        }
+    }
+}
+
+/// Connects to a master of the cluster that has a certain authority.
+#[derive(Debug)]
+pub(super) struct PinnedTls {
+    /// `host:port`.
+    pub(super) address: String,
+    pub(super) authority: Digest,
+}
+
+impl Dialer for PinnedTls {
+    fn dial(&self) -> BoxFuture<'_, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            let stream = TcpStream::connect(&self.address).await?;
+            stream.set_nodelay(true)?;
+            connect_to_api(self.authority, Box::new(stream)).await
+        })
+    }
+}
+
+/// Reads the digest of an authority from its hexadecimal digits.
+pub(super) fn parse_authority(text: &str) -> Option<Digest> {
+    mesita_transport::unhex(&text.to_ascii_lowercase())?.try_into().ok()
+}

@@ -1,0 +1,620 @@
+//! A client for services, through `/v2`. `state` reads the
+//! replies.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::projects::{Apply, Receipt};
+use mesita_api::secrets::SECRETS_PATH;
+use mesita_api::task_labels::PROJECT;
+use mesita_definitions::AppSpec;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::names::{container_of, with_short_names};
+use super::state::{Deployment, Instance, Service};
+use crate::cluster::target::Target;
+use crate::http::{HttpClient, Reply};
+use crate::{ClientError, Exit, Reporter};
+
+pub mod changed_inputs;
+
+/// A change that the cluster accepted: its deployment, and the state that each service should reach.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The ID of its deployment.
+    pub deployment: String,
+    /// The services by ID, each with the state that the change asks for.
+    pub wanted: Vec<(String, Wanted)>,
+    /// The services among them that had completed their work before. They will probably do so again.
+    pub completed_before: Vec<String>,
+    /// Set if the change is a release that the cluster monitors.
+    pub monitored: Option<MonitoredRelease>,
+}
+
+/// A release whose verdict a command waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MonitoredRelease {
+    /// Its project.
+    pub project: String,
+    /// Its number there.
+    pub number: u64,
+    /// The longest time for which one of its services must stay healthy.
+    pub period: Duration,
+}
+
+impl MonitoredRelease {
+    /// `None` if the cluster does not monitor the release.
+    pub(crate) fn of(project: &str, receipt: &Receipt) -> Option<Self> {
+        let longest = receipt.monitoring.as_ref()?.periods_ms.values().copied().max().unwrap_or(0);
+        Some(Self {
+            project: project.to_owned(),
+            number: receipt.release,
+            period: Duration::from_millis(longest),
+        })
+    }
+}
+
+/// The state that a service should have after a deployment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wanted {
+    /// The service has one of these versions: the new one, or the previous one if its definition did not change.
+    Versions(Vec<String>),
+    /// The service is removed.
+    Absent,
+}
+
+impl Change {
+    fn new(body: &Value, ids: Vec<(String, Option<String>)>) -> Result<Self, ClientError> {
+        let missing = || {
+            ClientError::new("the reply of the cluster contains no deployment ID")
+                .hint("check that this is the address of a mesita cluster or of Marathon")
+        };
+        let deployment = body["deploymentId"].as_str().map(str::to_owned).ok_or_else(missing)?;
+        let version = body["version"].as_str().map(str::to_owned);
+        let versions = |before| Wanted::Versions(version.clone().into_iter().chain(before).collect());
+        let wanted = ids.into_iter().map(|(id, before)| (id, versions(before))).collect();
+        Ok(Self { deployment, wanted, completed_before: Vec::new(), monitored: None })
+    }
+}
+
+/// A client of Marathon's API.
+#[derive(Clone, Debug)]
+pub struct MarathonClient {
+    client: HttpClient,
+    target: Target,
+}
+
+impl MarathonClient {
+    /// Creates a client for a cluster.
+    ///
+    /// # Errors
+    /// The address is not valid.
+    pub fn new(target: &Target) -> Result<Self, ClientError> {
+        Ok(Self { client: target.client()?, target: target.clone() })
+    }
+
+    /// The compose project of the current folder.
+    pub fn project(&self) -> Option<&str> {
+        self.target.project()
+    }
+
+    /// The cluster that this client talks to.
+    pub fn target(&self) -> &Target {
+        &self.target
+    }
+
+    /// Lists all services.
+    pub async fn list(&self) -> Result<Vec<Service>, ClientError> {
+        let body = self.get("/v2/apps?embed=apps.counts&embed=apps.deployments&embed=podsAsApps").await?;
+        let apps = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let mut list: Vec<Service> = apps.iter().map(Service::from_json).collect();
+        for service in &mut list {
+            self.add_details(service).await?;
+        }
+        Ok(list)
+    }
+
+    /// Adds the tasks that ended and are not started again, and the launches of instances that were no restarts.
+    async fn add_details(&self, service: &mut Service) -> Result<(), ClientError> {
+        let may_have_ended = service.may_end && service.running < service.instances;
+        if !may_have_ended && !service.has_persistent_volumes {
+            return Ok(());
+        }
+        match self.explain(&service.id).await {
+            Ok(json) => {
+                service.ended = Vec::deserialize(&json["ended"]).unwrap_or_default();
+                // Masters of earlier versions do not know these.
+                service.earlier_launches =
+                    BTreeMap::deserialize(&json["earlierLaunches"]).unwrap_or_default();
+            }
+            // The service was removed meanwhile.
+            Err(error) if error.exit == Exit::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Finds a service by its ID.
+    pub async fn find(&self, id: &str) -> Result<Option<Service>, ClientError> {
+        match self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await {
+            Ok(body) => {
+                let mut service = Service::from_json(&body["app"]);
+                self.add_details(&mut service).await?;
+                Ok(Some(service))
+            }
+            Err(error) if error.exit == Exit::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The definition of a service, in Marathon's JSON.
+    pub async fn definition(&self, id: &str) -> Result<Value, ClientError> {
+        let mut app = self.get(&format!("/v2/apps{id}")).await?["app"].take();
+        drop_container_state(&mut app);
+        Ok(app)
+    }
+
+    /// The definition of a pod. `None` if there is none with this ID.
+    pub async fn pod(&self, id: &str) -> Result<Option<Value>, ClientError> {
+        match self.get(&format!("/v2/pods{id}")).await {
+            Ok(pod) => Ok(Some(pod)),
+            Err(error) if error.exit == Exit::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Lists all services with their instances.
+    pub async fn with_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+        let mut list = self.with_live_instances().await?;
+        for (service, _) in &mut list {
+            self.add_details(service).await?;
+        }
+        Ok(list)
+    }
+
+    /// Like [`Self::with_instances`], but without the ended tasks of the services. This always takes one request, so
+    /// commands that follow a cluster use it.
+    pub async fn with_live_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+        let embed =
+            ["tasks", "counts", "deployments", "lastTaskFailure"].map(|part| format!("embed=apps.{part}"));
+        let body = self.get(&format!("/v2/apps?{}&embed=podsAsApps", embed.join("&"))).await?;
+        let apps = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default();
+        Ok(apps.iter().map(Instance::of_app).collect())
+    }
+
+    /// Lists the instances of a service. A service that does not exist has none.
+    pub async fn instances(&self, id: &str) -> Result<Vec<Instance>, ClientError> {
+        match self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await {
+            Ok(body) => Ok(Instance::of_app(&body["app"]).1),
+            Err(error) if error.exit == Exit::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Stops single instances as one deployment, and lowers the numbers of instances of their services.
+    pub async fn end_instances(&self, ended: &[(Service, Instance)]) -> Result<Change, ClientError> {
+        let ids: Vec<&str> = ended.iter().map(|(_, instance)| instance.task_id.as_str()).collect();
+        let reply =
+            self.client.post("/v2/tasks/delete?scale=true&force=true", &json!({ "ids": ids })).await?;
+        let changed = ended.iter().map(|(service, _)| (service.id.clone(), Some(service.version.clone())));
+        let mut changed: Vec<_> = changed.collect();
+        changed.sort_unstable();
+        changed.dedup();
+        Change::new(&self.check(reply)?, changed)
+    }
+
+    /// Creates or replaces services as one deployment.
+    pub async fn deploy(
+        &self,
+        apps: &[Value],
+        force: bool,
+        reporter: &dyn Reporter,
+    ) -> Result<Change, ClientError> {
+        let list = self.list().await?;
+        let body = apps.iter().map(changed_inputs::without_change_time).collect();
+        let mut path = format!("/v2/apps?partialUpdate=false&force={force}");
+        let mut restart = self.apps_with_rebuilt_images(apps, &list).await?;
+        restart.extend(self.apps_with_ended_tasks(apps, &list).await?);
+        restart.extend(self.apps_with_changed_files(apps, &list).await?);
+        restart.extend(self.apps_with_changed_secrets(apps, &list).await?);
+        restart.sort_unstable();
+        restart.dedup();
+        if !restart.is_empty() {
+            path.push_str(&format!("&restart={}", restart.join(",")));
+        }
+        self.put_apps(&path, &body, apps, &list, reporter).await
+    }
+
+    /// Does the same with a release of the project at `path`. `list` has the services of the cluster.
+    pub async fn apply(
+        &self,
+        path: &str,
+        apply: &Apply,
+        list: &[Service],
+        reporter: &dyn Reporter,
+    ) -> Result<Change, ClientError> {
+        let apps: Vec<Value> = apply.services.iter().map(|service| service.app.clone()).collect();
+        self.put_apps(path, &json!(apply), &apps, list, reporter).await
+    }
+
+    /// Sends a request that deploys `apps`.
+    async fn put_apps(
+        &self,
+        path: &str,
+        body: &Value,
+        apps: &[Value],
+        list: &[Service],
+        reporter: &dyn Reporter,
+    ) -> Result<Change, ClientError> {
+        let before =
+            |id: &str| list.iter().find(|service| service.id == id).map(|service| service.version.clone());
+        let ids = apps.iter().filter_map(|app| app["id"].as_str());
+        let ids: Vec<_> = ids.map(|id| (id.to_owned(), before(id))).collect();
+        let completed =
+            list.iter().filter(|service| service.has_completed()).map(|service| service.id.clone());
+        let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
+        let warnings = self.unapplied_changes(apps, list).await?;
+        let reply = self.client.put(path, body).await?;
+        // Only the answers of the API for projects are receipts.
+        let receipt = serde_json::from_value::<Receipt>(reply.json()).ok();
+        let project = apps.first().and_then(|app| app["labels"][PROJECT].as_str());
+        let monitored =
+            project.zip(receipt).and_then(|(project, receipt)| MonitoredRelease::of(project, &receipt));
+        let change = self.changed(reply, ids, "mesita deploy --force FILE").await?;
+        warnings.iter().for_each(|warning| reporter.warning(warning));
+        Ok(Change { completed_before, monitored, ..change })
+    }
+
+    /// The services of a change that have kept their version: the deployment does nothing with them.
+    pub async fn unchanged(&self, change: &Change) -> Result<Vec<String>, ClientError> {
+        let list = self.list().await?;
+        let is_unchanged = |(id, wanted): &&(String, Wanted)| {
+            let Wanted::Versions(versions) = wanted else { return false };
+            let [_, before] = versions.as_slice() else { return false };
+            list.iter().any(|service| service.id == *id && service.version == *before)
+        };
+        Ok(change.wanted.iter().filter(is_unchanged).map(|(id, _)| id.clone()).collect())
+    }
+
+    /// Lets apps whose tasks failed start again at once. The user may have removed the cause without changing a
+    /// definition, for example in a mounted file.
+    pub async fn end_launch_delays(&self, apps: &[Value]) -> Result<(), ClientError> {
+        let body = self.get("/v2/queue").await?;
+        for item in body["queue"].as_array().into_iter().flatten() {
+            let id = &item["app"]["id"];
+            let is_delayed = item["delay"]["overdue"] == false;
+            let Some(own) = id.as_str().filter(|_| is_delayed && apps.iter().any(|app| app["id"] == *id))
+            else {
+                continue;
+            };
+            let reply = self.client.delete(&format!("/v2/queue{own}/delay")).await?;
+            // An app that has started meanwhile is no longer in the queue.
+            if reply.status() != 404 {
+                self.check(reply)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The apps with a task that ended and is not started again by itself. The next deployment starts it again, as
+    /// `docker compose up` does, even if the definition of the app is unchanged.
+    pub async fn apps_with_ended_tasks(
+        &self,
+        apps: &[Value],
+        list: &[Service],
+    ) -> Result<Vec<String>, ClientError> {
+        let is_wanted = |id: &Value| apps.iter().any(|app| app["id"] == *id);
+        // Marathon has no such apps, and does not know this request.
+        if !list.iter().any(|service| service.may_end && is_wanted(&json!(service.id))) {
+            return Ok(Vec::new());
+        }
+        let body = self.get("/v2/explain").await?;
+        let explained = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default().iter();
+        let has_ended = |app: &&Value| app["ended"].as_array().is_some_and(|ended| !ended.is_empty());
+        let ended = explained.filter(has_ended).map(|app| &app["id"]).filter(|id| is_wanted(id));
+        Ok(ended.filter_map(|id| id.as_str().map(str::to_owned)).collect())
+    }
+
+    /// Reads the reply to a change of services. If running deployments prevent the change, the error names them, and
+    /// `command`, which replaces them. `changed` has the ID and the previous version of each service.
+    async fn changed(
+        &self,
+        reply: Reply,
+        changed: Vec<(String, Option<String>)>,
+        command: &str,
+    ) -> Result<Change, ClientError> {
+        let body = reply.json();
+        let Some(holders) = body["deployments"].as_array().filter(|_| reply.status() == 409) else {
+            return Change::new(&self.check(reply)?, changed);
+        };
+        let mut deployments = self.deployments().await?;
+        deployments.retain(|deployment| holders.iter().any(|holder| holder["id"] == deployment.id.as_str()));
+        let error = locked_by(&deployments, changed.iter().map(|(id, _)| id.as_str()), command);
+        let message = with_short_names(&error.message, self.project());
+        let hint = error.hint.map(|hint| with_short_names(&hint, self.project()));
+        Err(ClientError { message, hint, ..error })
+    }
+
+    /// The apps that must restart although their definition is unchanged: their containers run on this machine, and
+    /// their image was rebuilt under the same name.
+    pub async fn apps_with_rebuilt_images(
+        &self,
+        apps: &[Value],
+        list: &[Service],
+    ) -> Result<Vec<String>, ClientError> {
+        let (mut images, mut owners) = (BTreeMap::new(), BTreeMap::new());
+        for app in apps {
+            let has_image = AppSpec::of_document(app).is_ok_and(|app| app.images().next().is_some());
+            let Some(id) = app["id"].as_str().filter(|_| has_image) else { continue };
+            if list.iter().any(|service| service.id == id && service.running > 0) {
+                for instance in self.instances(id).await? {
+                    let Some(image) = image_of_task(app, &instance.task_id) else { continue };
+                    owners.insert(instance.task_id.clone(), id.to_owned());
+                    images.insert(instance.task_id, image.to_owned());
+                }
+            }
+        }
+        if images.is_empty() {
+            return Ok(Vec::new());
+        }
+        let tasks = mesita_docker::containerizer::rebuilt(&images).await;
+        let ids: BTreeSet<String> = tasks.iter().filter_map(|task| owners.get(task).cloned()).collect();
+        Ok(ids.into_iter().collect())
+    }
+
+    /// Sets the number of instances.
+    pub async fn scale(&self, service: &Service, instances: u32, force: bool) -> Result<Change, ClientError> {
+        let path = format!("/v2/apps{}?force={force}", service.id);
+        let reply = self.client.put(&path, &json!({ "instances": instances })).await?;
+        let changed = vec![(service.id.clone(), Some(service.version.clone()))];
+        self.changed(reply, changed, &format!("mesita scale --force {} {instances}", service.id)).await
+    }
+
+    /// Ends all instances of several services as one deployment. Each service ends before those that it depends on.
+    pub async fn suspend(&self, list: &[Service]) -> Result<Change, ClientError> {
+        let apps = list.iter().map(|service| json!({ "id": service.id, "instances": 0 })).collect();
+        let body = self.check(self.client.put("/v2/apps?force=true", &Value::Array(apps)).await?)?;
+        let versions = list.iter().map(|service| (service.id.clone(), Some(service.version.clone())));
+        Change::new(&body, versions.collect())
+    }
+
+    /// Replaces all instances of one or more services as one deployment, as an upgrade does.
+    pub async fn restart(&self, ids: &[String], force: bool) -> Result<Change, ClientError> {
+        let reply = match ids {
+            [id] => self.client.post(&format!("/v2/apps{id}/restart?force={force}"), &json!({})).await?,
+            _ => {
+                let path = format!("/v2/apps?force={force}&restart={}", ids.join(","));
+                self.client.put(&path, &json!([])).await?
+            }
+        };
+        let changed = ids.iter().map(|id| (id.clone(), None)).collect();
+        self.changed(reply, changed, &format!("mesita restart --force {}", ids.join(" "))).await
+    }
+
+    /// Removes a service: an app or a pod.
+    pub async fn remove(&self, id: &str) -> Result<Change, ClientError> {
+        let wanted = vec![(id.to_owned(), Wanted::Absent)];
+        let reply = self.client.delete(&format!("/v2/apps{id}?force=true")).await?;
+        let of_pod = format!("/v2/pods{id}?force=true");
+        if reply.status() == 404 && self.client.delete(&of_pod).await?.is_success() {
+            let deployment = self.deployment_of(id).await?;
+            return Ok(Change { deployment, wanted, completed_before: Vec::new(), monitored: None });
+        }
+        let change = Change::new(&self.check(reply)?, Vec::new())?;
+        Ok(Change { wanted, ..change })
+    }
+
+    /// Creates or replaces a pod.
+    pub async fn put_pod(&self, pod: &Value) -> Result<Change, ClientError> {
+        let id = pod["id"].as_str().unwrap_or_default().to_owned();
+        let before = self.find(&id).await?.map(|service| service.version);
+        let changed = self.check(self.client.put(&format!("/v2/pods{id}"), pod).await?)?;
+        let version = changed["version"].as_str().map(str::to_owned);
+        let deployment = self.deployment_of(&id).await?;
+        let wanted = Wanted::Versions(version.into_iter().chain(before).collect());
+        Ok(Change { deployment, wanted: vec![(id, wanted)], completed_before: Vec::new(), monitored: None })
+    }
+
+    /// The ID of the deployment that changes a pod: only a header of the reply names it. Empty if it has ended already.
+    async fn deployment_of(&self, pod: &str) -> Result<String, ClientError> {
+        let mut running = self.deployments().await?.into_iter();
+        let found = running.find(|deployment| deployment.services.iter().any(|service| service == pod));
+        Ok(found.map(|deployment| deployment.id).unwrap_or_default())
+    }
+
+    /// Returns all groups with the definitions of their apps and pods, and the tasks of the apps if `has_tasks`.
+    pub async fn groups(&self, has_tasks: bool) -> Result<Value, ClientError> {
+        let tasks = if has_tasks { "&embed=group.apps.tasks" } else { "" };
+        let mut root = self
+            .get(&format!("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods{tasks}"))
+            .await?;
+        drop_container_state(&mut root);
+        Ok(root)
+    }
+
+    /// Creates a group, or changes its settings. Its apps and groups stay the same.
+    pub async fn put_group(&self, path: &str, settings: &Value) -> Result<(), ClientError> {
+        let reply = self.client.put(&format!("/v2/groups{path}"), settings).await?;
+        self.check(reply).map(drop)
+    }
+
+    /// Lists the secrets by name.
+    pub async fn secret_names(&self) -> Result<Vec<String>, ClientError> {
+        let names = self.get(&format!("{SECRETS_PATH}?list=true")).await?;
+        let names = names["array"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    /// Returns the version and the settings of the server.
+    pub async fn info(&self) -> Result<Value, ClientError> {
+        self.get("/v2/info").await
+    }
+
+    /// Lists the running deployments.
+    pub async fn deployments(&self) -> Result<Vec<Deployment>, ClientError> {
+        let body = self.get("/v2/deployments").await?;
+        Ok(body.as_array().map(Vec::as_slice).unwrap_or_default().iter().map(Deployment::from_json).collect())
+    }
+
+    /// Asks the cluster why a service is not running as it should.
+    pub async fn explain(&self, id: &str) -> Result<Value, ClientError> {
+        self.get(&format!("/v2/explain{id}")).await
+    }
+
+    /// The services that cannot start a new instance until the user acts: their IDs, with the reason and the remedy.
+    pub async fn remedies(&self) -> Result<Vec<(String, String)>, ClientError> {
+        let body = match self.get("/v2/explain").await {
+            Ok(body) => body,
+            // Marathon does not know this request.
+            Err(error) if error.exit == Exit::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(error),
+        };
+        let remedy = |app: &Value| {
+            let text = format!("{}: {}", app["blocked"].as_str()?, app["remedy"].as_str()?);
+            Some((app["id"].as_str()?.to_owned(), with_short_names(&text, self.project())))
+        };
+        Ok(body["apps"].as_array().into_iter().flatten().filter_map(remedy).collect())
+    }
+
+    /// ID of the framework that runs the services, once it has registered.
+    pub async fn framework_id(&self) -> Result<Option<String>, ClientError> {
+        Ok(self.info().await?["frameworkId"].as_str().map(str::to_owned))
+    }
+
+    /// Sends a request that only reads.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or refuses.
+    pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
+        self.check(self.client.get(path).await?)
+    }
+
+    /// Returns the body of a successful reply. Turns any other reply into an error with the message of the API.
+    pub fn check(&self, reply: Reply) -> Result<Value, ClientError> {
+        if reply.is_success() {
+            return Ok(reply.json());
+        }
+        let body = reply.json();
+        let mut message = body["message"].as_str().map_or_else(|| reply.problem(), str::to_owned);
+        for detail in body["details"].as_array().into_iter().flatten() {
+            let errors: Vec<&str> =
+                detail["errors"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+            message.push_str(&format!(
+                "\n  {}: {}",
+                detail["path"].as_str().unwrap_or("/"),
+                errors.join("; ")
+            ));
+        }
+        if let Some(text) = body["details"].as_str() {
+            message.push_str(&format!(": {text}"));
+        }
+        Err(match reply.status() {
+            401 | 403 => ClientError::with(Exit::NotAuthorized, message),
+            404 => ClientError::with(Exit::NotFound, message),
+            502 | 503 => ClientError::no_leader(message),
+            _ => ClientError::new(message),
+        })
+    }
+}
+
+/// Removes what the cluster has noted about the containers of an app, or of all apps in a group. It is no part of a definition.
+fn drop_container_state(app_or_group: &mut Value) {
+    if let Some(labels) = app_or_group.get_mut("labels").and_then(Value::as_object_mut) {
+        labels.shift_remove(KEPT_CONTAINER);
+    }
+    for key in ["apps", "groups"] {
+        app_or_group
+            .get_mut(key)
+            .and_then(Value::as_array_mut)
+            .into_iter()
+            .flatten()
+            .for_each(drop_container_state);
+    }
+}
+
+/// The error for a change of services that these deployments are still changing. `command` replaces the deployments.
+fn locked_by<'a>(
+    deployments: &[Deployment],
+    changed: impl Iterator<Item = &'a str> + Clone,
+    command: &str,
+) -> ClientError {
+    let lines = deployments.iter().map(|deployment| {
+        let is_held = |id: &&str| deployment.services.iter().any(|held| held == id);
+        let held: Vec<&str> = changed.clone().filter(is_held).collect();
+        // A deployment also holds the services that depend on those that it changes.
+        let held = if held.is_empty() { deployment.services.join(", ") } else { held.join(", ") };
+        format!("the deployment {} is still changing {held}", deployment.id)
+    });
+    let lines: Vec<String> = lines.collect();
+    if lines.is_empty() {
+        return ClientError::new(
+            "another deployment was changing the same services, and has ended meanwhile",
+        )
+        .hint("try again");
+    }
+    let them = if lines.len() == 1 { "it" } else { "them" };
+    ClientError::new(lines.join("\n")).hint(format!("`{command}` replaces {them}"))
+}
+
+/// Adds the leading slash, which users may omit.
+pub fn absolute(name: &str) -> String {
+    format!("/{}", name.trim_matches('/'))
+}
+
+/// The error for an unknown name. Its hint names a service with this prefix, or the one with the most similar name.
+pub fn unknown<'a>(typed: &str, known: impl Iterator<Item = &'a str>) -> ClientError {
+    let error = ClientError::with(Exit::NotFound, format!("no service or instance is called {typed}"));
+    let plain = |name: &str| name.trim_matches('/').to_owned();
+    let typed = plain(typed);
+    let distance = |known: &&str| {
+        let id = plain(known);
+        // Users may leave out the groups: `web` for `/shop/web`.
+        let name = id.rsplit('/').next().unwrap_or_default();
+        let distance = |name: &str| strsim::damerau_levenshtein(name, &typed);
+        let nearest = distance(&id).min(distance(name));
+        // Among equal ones, services of the project come first: their names have no slash.
+        (!id.starts_with(&typed), nearest, known.starts_with('/'))
+    };
+    match known.min_by_key(distance) {
+        Some(known) => error.hint(format!("the nearest name is {known}; `mesita ps` lists all")),
+        None => error.hint("no service is deployed; `mesita deploy FILE` adds one"),
+    }
+}
+
+/// The image in the definition of an app, or of the container of a pod, that this task runs.
+fn image_of_task<'a>(definition: &'a Value, task_id: &str) -> Option<&'a str> {
+    let Some(name) = container_of(task_id) else {
+        return definition["container"]["docker"]["image"].as_str();
+    };
+    let mut containers = definition["containers"].as_array().into_iter().flatten();
+    containers.find(|container| container["name"] == name)?["image"]["id"].as_str()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearest_name_may_be_in_a_group() {
+        let hint = |typed: &str| {
+            let known = ["/dep/x", "/shop/db/store", "/web"].into_iter();
+            unknown(typed, known).hint.unwrap_or_default()
+        };
+        assert!(hint("/store").contains("nearest name is /shop/db/store;"), "{}", hint("/store"));
+        assert!(hint("wbe").contains("nearest name is /web;"), "{}", hint("wbe"));
+    }
+
+    #[test]
+    fn a_locked_service_is_named_with_its_deployment() {
+        let list = json!([{ "id": "d1", "affectedApps": ["/a", "/b"], "currentActions": [{ "app": "/b" }] }]);
+        let deployments: Vec<Deployment> =
+            list.as_array().into_iter().flatten().map(Deployment::from_json).collect();
+        assert_eq!(deployments[0].current, ["/b"]);
+        let error = locked_by(&deployments, ["/b", "/c"].into_iter(), "mesita deploy --force FILE");
+        assert_eq!(error.message, "the deployment d1 is still changing /b");
+        assert_eq!(error.hint.as_deref(), Some("`mesita deploy --force FILE` replaces it"));
+        assert!(locked_by(&[], ["/b"].into_iter(), "").message.contains("has ended"));
+    }
+}

@@ -1,0 +1,116 @@
+//! A client for scheduled jobs, through `/mesita/v1/jobs`.
+
+use mesita_api::jobs::{JobStatus, PATH, Run};
+use mesita_base::nearest::similar;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::client::MarathonClient;
+use super::outage::through_outage;
+use super::projects::author_query;
+use crate::cluster::target::Target;
+use crate::http::HttpClient;
+use crate::{ClientError, Exit};
+
+/// Lists and runs the jobs of a cluster.
+#[derive(Clone, Debug)]
+pub struct JobClient {
+    services: MarathonClient,
+    client: HttpClient,
+}
+
+impl JobClient {
+    /// A client for the cluster of a target. If that has a project, the client lists only its jobs.
+    ///
+    /// # Errors
+    /// The address is not valid.
+    pub fn new(target: &Target) -> Result<Self, ClientError> {
+        Ok(Self { services: MarathonClient::new(target)?, client: target.client()? })
+    }
+
+    /// The name of a job for people: that of its service in the project of the client, or else the id of its app.
+    pub fn name_of<'a>(&self, job: &'a JobStatus) -> &'a str {
+        let is_own = job.project.as_deref() == self.services.project();
+        job.service.as_deref().filter(|_| is_own).unwrap_or(&job.id)
+    }
+
+    /// The jobs, each with its open runs and the last one that has ended.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or has no API for jobs.
+    pub async fn list(&self) -> Result<Vec<JobStatus>, ClientError> {
+        let mut jobs = self.all().await?;
+        jobs.retain(|job| self.services.project().is_none_or(|own| job.project.as_deref() == Some(own)));
+        Ok(jobs)
+    }
+
+    async fn all(&self) -> Result<Vec<JobStatus>, ClientError> {
+        match self.services.get(PATH).await {
+            Err(error) if error.exit == Exit::NotFound => {
+                Err(ClientError::new("this cluster does not know scheduled jobs").hint("upgrade its masters"))
+            }
+            answer => read(answer?["jobs"].take()),
+        }
+    }
+
+    /// Finds a job by the name of its service, or by the id of its app.
+    ///
+    /// # Errors
+    /// There is no such job, or the cluster does not answer.
+    pub async fn find(&self, name: &str) -> Result<JobStatus, ClientError> {
+        let jobs = self.all().await?;
+        let by_id = || jobs.iter().find(|job| job.id.strip_prefix('/') == Some(name) || job.id == name);
+        if let Some(job) = jobs.iter().find(|job| self.name_of(job) == name).or_else(by_id) {
+            return self.status(&job.id).await;
+        }
+        let hint = match similar(name, jobs.iter().map(|job| self.name_of(job))) {
+            Some(nearest) => format!("did you mean {nearest}?"),
+            None => "`mesita job ls` lists the jobs; `x-mesita.schedule` makes a service one".to_owned(),
+        };
+        Err(ClientError::with(Exit::NotFound, format!("there is no job {name}")).hint(hint))
+    }
+
+    /// A job with all runs that the cluster remembers. Waits for a leader.
+    ///
+    /// # Errors
+    /// There is no job with this app, or the cluster does not answer.
+    pub async fn status(&self, id: &str) -> Result<JobStatus, ClientError> {
+        let path = format!("{PATH}{id}");
+        read(through_outage(|| self.services.get(&path)).await?)
+    }
+
+    /// Asks for a run outside of the schedule. The cluster carries it through, whatever becomes of this client.
+    ///
+    /// # Errors
+    /// The cluster refuses, for example because an earlier run is open.
+    pub async fn run(&self, id: &str) -> Result<Run, ClientError> {
+        let reply = self.client.post(&format!("{PATH}{id}?{}", author_query()), &json!({})).await?;
+        read(self.services.check(reply)?)
+    }
+
+    /// Removes the apps of a job's open attempts, which cancels their runs. Returns the numbers of these runs.
+    ///
+    /// # Errors
+    /// The job has no task, or the cluster refuses.
+    pub async fn cancel(&self, job: &JobStatus) -> Result<Vec<u64>, ClientError> {
+        let mut cancelled = Vec::new();
+        for run in &job.runs {
+            let Some(attempt) = run.attempts.last().filter(|attempt| attempt.end.is_none()) else { continue };
+            match self.services.remove(&attempt.app_id).await {
+                Ok(_) => cancelled.push(run.number),
+                // The attempt has ended meanwhile.
+                Err(error) if error.exit == Exit::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if cancelled.is_empty() {
+            return Err(ClientError::with(Exit::NotFound, format!("{} has no task now", self.name_of(job))));
+        }
+        Ok(cancelled)
+    }
+}
+
+pub(super) fn read<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {
+    serde_json::from_value(answer)
+        .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
+}

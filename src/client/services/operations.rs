@@ -1,0 +1,243 @@
+//! A client for the operations that the cluster carries through: transfers of volumes, migrations and rebalancing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mesita_api::copies::{COPIES_PATH, VolumeCopies};
+use mesita_api::migration::{
+    MIGRATION_PATH, MigrationRequest, MigrationStatus, REBALANCING_PATH, RebalanceRequest, RebalancingStatus,
+};
+use mesita_api::transfers::{
+    BACKUPS_PATH, SCHEDULES_PATH, ScheduleRequest, TRANSFERS_PATH, Transfer, TransferRequest,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::client::MarathonClient;
+use super::jobs::read;
+use super::outage::through_outage;
+use super::volumes::VOLUMES_PATH;
+use crate::cluster::target::Target;
+use crate::http::HttpClient;
+use crate::{ClientError, Exit};
+
+/// Interval between two looks at an operation.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Attempts of a request, which another step of the cluster or an election may overtake.
+const MAX_ATTEMPTS: u32 = 25;
+
+/// Begins and follows operations. They go on whatever becomes of this client.
+///
+/// An operation can change the leader. So once the cluster has answered this client, each read outlasts an outage.
+#[derive(Clone, Debug)]
+pub struct OperationClient {
+    services: MarathonClient,
+    client: HttpClient,
+    has_answered: Arc<AtomicBool>,
+}
+
+enum WriteRequest {
+    Post(Value),
+    Put(Value),
+    Delete,
+}
+
+fn schedules_path(volume: &str) -> String {
+    format!("{SCHEDULES_PATH}/{}", String::from_iter(form_urlencoded::byte_serialize(volume.as_bytes())))
+}
+
+impl OperationClient {
+    /// A client for the cluster of a target.
+    ///
+    /// # Errors
+    /// The address is not valid. All other functions fail if the cluster refuses, or does not answer.
+    pub fn new(target: &Target) -> Result<Self, ClientError> {
+        Ok(Self {
+            services: MarathonClient::new(target)?,
+            client: target.client()?,
+            has_answered: Arc::default(),
+        })
+    }
+
+    /// The name of a volume in the cluster. In a project, users may type the one of the compose file.
+    pub async fn volume_name(&self, typed: &str) -> Result<String, ClientError> {
+        let Some(project) = self.services.project() else { return Ok(typed.to_owned()) };
+        let (volumes, backups) = (self.get(VOLUMES_PATH).await?, self.backups().await?);
+        let list = |document: &Value, key: &str| document[key].as_array().cloned().unwrap_or_default();
+        let mut names: Vec<Value> =
+            list(&volumes, "volumes").iter().map(|volume| volume["name"].clone()).collect();
+        names.extend(list(&backups, "backups").iter().flat_map(|backup| list(backup, "volumes")));
+        names.extend(self.copies().await?.into_iter().map(|volume| json!(volume.name)));
+        let own = format!("{project}_{typed}");
+        Ok(if names.contains(&json!(own)) && !names.contains(&json!(typed)) { own } else { typed.to_owned() })
+    }
+
+    /// Begins a transfer, or with `is_dry_run` only returns it.
+    pub async fn begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Transfer, ClientError> {
+        self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), WriteRequest::Post(json!(request)))
+            .await
+    }
+
+    /// The open transfers, and the last ones that have ended.
+    pub async fn transfers(&self) -> Result<Vec<Transfer>, ClientError> {
+        read(self.get(TRANSFERS_PATH).await?["transfers"].take())
+    }
+
+    /// One of these transfers.
+    pub async fn transfer(&self, number: u64) -> Result<Transfer, ClientError> {
+        read(self.get(&format!("{TRANSFERS_PATH}/{number}")).await?)
+    }
+
+    /// Waits for the end of a transfer, also through a change of the leader. `show` gets each state that it finds.
+    pub async fn follow(
+        &self,
+        number: u64,
+        mut show: impl FnMut(&Transfer),
+    ) -> Result<Transfer, ClientError> {
+        loop {
+            let transfer = self.transfer(number).await?;
+            show(&transfer);
+            if !transfer.phase.is_open() {
+                return Ok(transfer);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Cancels a transfer.
+    pub async fn cancel(&self, number: u64) -> Result<(), ClientError> {
+        self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
+    }
+
+    /// The document with the `backups` and their `schedules`.
+    pub async fn backups(&self) -> Result<Value, ClientError> {
+        self.get(BACKUPS_PATH).await
+    }
+
+    /// The copies of all volumes. Empty for a cluster of an earlier version, and for the token of a project.
+    pub async fn copies(&self) -> Result<Vec<VolumeCopies>, ClientError> {
+        match self.get(COPIES_PATH).await {
+            Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
+            listed => read(listed?["volumes"].take()),
+        }
+    }
+
+    /// Checks that the cluster has a version that knows the copies of volumes.
+    pub async fn check_has_copies(&self) -> Result<(), ClientError> {
+        match self.get(COPIES_PATH).await {
+            Err(error) if error.exit == Exit::NotFound => {
+                Err(ClientError::new("the cluster has an earlier version, which cannot do that")
+                    .hint("upgrade its masters"))
+            }
+            listed => listed.map(drop),
+        }
+    }
+
+    /// Says which old copies stay of volumes that were removed.
+    pub async fn staying_copies(&self, removed: &[String]) -> Result<Vec<String>, ClientError> {
+        let volumes = self.copies().await?.into_iter().filter(|volume| removed.contains(&volume.name));
+        let described = volumes.filter_map(|VolumeCopies { name, copies }| {
+            // The cluster lists the removed copy as given up until its node has reported.
+            let old = copies.iter().filter(|copy| copy.replaced_in.is_some() || copy.is_set_aside);
+            let nodes: BTreeSet<&str> = old.map(|copy| copy.machine.name.as_str()).collect();
+            let nodes = Some(Vec::from_iter(nodes).join(", ")).filter(|nodes| !nodes.is_empty())?;
+            Some(format!("old copies of {name} stay on {nodes}, and no service starts on them; `mesita volume copies {name}` lists them"))
+        });
+        Ok(described.collect())
+    }
+
+    /// Removes a backup, and waits until its archive is gone. Returns a warning if the cluster has only forgotten it.
+    pub async fn remove_backup(&self, number: u64) -> Result<Option<String>, ClientError> {
+        let answer: Value = self.change(&format!("{BACKUPS_PATH}/{number}"), WriteRequest::Delete).await?;
+        loop {
+            let listed = self.backups().await?;
+            let mut backups = listed["backups"].as_array().into_iter().flatten();
+            if let Some(backup) = backups.find(|backup| backup["number"] == number) {
+                let failure = backup["removalFailure"].as_str().unwrap_or("the cluster still lists it");
+                return Err(ClientError::new(format!("the backup {number} stays: {failure}")));
+            }
+            if !listed["removals"].as_array().is_some_and(|open| open.contains(&json!(number))) {
+                return Ok(answer["warning"].as_str().map(str::to_owned));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Adds a schedule of backups to a volume, or changes the one with the same times and the same store.
+    pub async fn set_schedule(&self, volume: &str, schedule: &ScheduleRequest) -> Result<(), ClientError> {
+        self.change::<Value>(&schedules_path(volume), WriteRequest::Put(json!(schedule))).await.map(drop)
+    }
+
+    /// Removes the schedule of a volume with this number, or all its schedules.
+    pub async fn remove_schedule(&self, volume: &str, number: Option<u32>) -> Result<(), ClientError> {
+        let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
+        self.change::<Value>(&format!("{}{query}", schedules_path(volume)), WriteRequest::Delete)
+            .await
+            .map(drop)
+    }
+
+    /// Plans, begins or changes the migration.
+    pub async fn migrate(&self, request: &MigrationRequest) -> Result<MigrationStatus, ClientError> {
+        let request = match request {
+            // A second attempt must not reverse the reversal.
+            MigrationRequest::Reverse => {
+                &MigrationRequest::ReverseOf(self.migration().await?.migration.route)
+            }
+            other => other,
+        };
+        self.change(MIGRATION_PATH, WriteRequest::Post(json!(request))).await
+    }
+
+    /// The last migration.
+    pub async fn migration(&self) -> Result<MigrationStatus, ClientError> {
+        read(self.get(MIGRATION_PATH).await?)
+    }
+
+    /// Begins the rebalancing, or changes it.
+    pub async fn rebalance(&self, request: &RebalanceRequest) -> Result<RebalancingStatus, ClientError> {
+        self.change(REBALANCING_PATH, WriteRequest::Post(json!(request))).await
+    }
+
+    /// What the rebalancing does, or would do.
+    pub async fn rebalancing(&self) -> Result<RebalancingStatus, ClientError> {
+        read(self.get(REBALANCING_PATH).await?)
+    }
+
+    async fn get(&self, path: &str) -> Result<Value, ClientError> {
+        let ask = || self.services.get(path);
+        if self.has_answered.load(Ordering::Relaxed) {
+            through_outage(ask).await
+        } else {
+            self.through_election(ask).await
+        }
+    }
+
+    async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T, ClientError> {
+        let ask = || async {
+            let reply = match &change {
+                WriteRequest::Post(body) => self.client.post(path, body).await,
+                WriteRequest::Put(body) => self.client.put(path, body).await,
+                WriteRequest::Delete => self.client.delete(path).await,
+            };
+            self.services.check(reply?)
+        };
+        read(self.through_election(ask).await?)
+    }
+
+    /// Repeats a request while the cluster has no leader. A cluster that does not answer is an error at once.
+    async fn through_election<F>(&self, ask: impl Fn() -> F) -> Result<Value, ClientError>
+    where
+        F: Future<Output = Result<Value, ClientError>>,
+    {
+        let mut attempts = 1;
+        loop {
+            match ask().await {
+                Err(error) if error.exit == Exit::NoLeader && attempts < MAX_ATTEMPTS => attempts += 1,
+                answer => return answer.inspect(|_| self.has_answered.store(true, Ordering::Relaxed)),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}

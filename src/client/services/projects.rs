@@ -1,0 +1,176 @@
+//! A client for projects, through `/mesita/v1/projects`.
+
+use mesita_api::projects::{PATH, ProjectChange, ProjectStatus, Receipt, Release, Verdict};
+use mesita_os::{host, users};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::cluster::target::Target;
+use crate::http::{HttpClient, Reply};
+use crate::services::client::MarathonClient;
+use crate::{ClientError, Exit};
+
+/// Changes one project of a cluster, and asks for its state.
+#[derive(Clone, Debug)]
+pub struct ProjectClient {
+    services: MarathonClient,
+    client: HttpClient,
+    path: String,
+}
+
+impl ProjectClient {
+    /// A client for the project with this name.
+    ///
+    /// # Errors
+    /// The address is not valid.
+    pub fn new(target: &Target, project: &str) -> Result<Self, ClientError> {
+        let (services, client) = (MarathonClient::new(target)?, target.client()?);
+        Ok(Self { services, client, path: format!("{PATH}/{project}") })
+    }
+
+    /// The project of a target and a client for it, for commands that need the API for projects.
+    ///
+    /// # Errors
+    /// The target has no project, or its cluster does not answer or does not have the API.
+    pub async fn of_target(target: &Target) -> Result<(&str, Self), ClientError> {
+        let project = target.project().ok_or_else(|| {
+            ClientError::with(Exit::Usage, "neither this folder nor one above has a compose file")
+                .hint("name the project with --project-name")
+        })?;
+        let client = Self::new(target, project)?;
+        match client.is_supported().await? {
+            true => Ok((project, client)),
+            false => Err(ClientError::new("this cluster keeps no releases").hint("upgrade all its masters")),
+        }
+    }
+
+    /// The client for `/v2` of the same cluster.
+    pub fn services(&self) -> &MarathonClient {
+        &self.services
+    }
+
+    /// The path and the query with which this user applies services.
+    pub fn apply_path(&self) -> String {
+        format!("{}?{}", self.path, author_query())
+    }
+
+    /// Whether the cluster has this API. Clusters of earlier versions, and Marathon, only have `/v2`.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn is_supported(&self) -> Result<bool, ClientError> {
+        let reply = self.client.get(PATH).await?;
+        if [404, 501].contains(&reply.status()) {
+            return Ok(false);
+        }
+        self.services.check(reply).map(|_| true)
+    }
+
+    /// The state of the project. `None` if the cluster does not have it.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn status(&self) -> Result<Option<ProjectStatus>, ClientError> {
+        match self.read(self.client.get(&self.path).await?) {
+            Err(error) if error.exit == Exit::NotFound => Ok(None),
+            status => status.map(Some),
+        }
+    }
+
+    /// Whether the cluster has no project, no app and no pod.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn is_cluster_empty(&self) -> Result<bool, ClientError> {
+        let has_projects = self.services.get(PATH).await?["projects"].get(0).is_some();
+        Ok(!has_projects && self.services.list().await?.is_empty())
+    }
+
+    /// Whether the cluster remembers the first release of the project, also if that is deleted.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn has_first_release(&self) -> Result<bool, ClientError> {
+        match self.services.get(&format!("{}/releases/1", self.path)).await {
+            Err(error) if error.exit == Exit::NotFound => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
+    /// Asks for a change. The cluster then carries it through, whatever becomes of this client.
+    ///
+    /// # Errors
+    /// The cluster refuses. [`Exit::NotFound`]: it does not have the project.
+    pub async fn change(&self, change: &ProjectChange) -> Result<Receipt, ClientError> {
+        self.send(change, &format!("?{}", author_query())).await
+    }
+
+    /// Asks what a change would do.
+    ///
+    /// # Errors
+    /// The same as those of [`ProjectClient::change`].
+    pub async fn dry_run(&self, change: &ProjectChange) -> Result<Receipt, ClientError> {
+        self.send(change, "?dryRun=true").await
+    }
+
+    async fn send(&self, change: &ProjectChange, query: &str) -> Result<Receipt, ClientError> {
+        let (operation, body) = match change {
+            ProjectChange::Apply(apply) => {
+                return self.read(self.client.put(&format!("{}{query}", self.path), &json!(apply)).await?);
+            }
+            ProjectChange::Start(selection) => ("start", json!(selection)),
+            ProjectChange::Stop(selection) => ("stop", json!(selection)),
+            ProjectChange::Restart(selection) => ("restart", json!(selection)),
+            ProjectChange::Remove(removal) => ("remove", json!(removal)),
+            ProjectChange::Delete(removal) => ("delete", json!(removal)),
+            ProjectChange::Rollback(rollback) => ("rollback", json!(rollback)),
+        };
+        self.read(self.client.post(&format!("{}/{operation}{query}", self.path), &body).await?)
+    }
+
+    /// Waits until the cluster has reached a verdict on a release, however long that takes.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or does not know the release.
+    pub async fn verdict(&self, release: u64) -> Result<Verdict, ClientError> {
+        loop {
+            if let Some(verdict) = self.release(release).await?.verdict {
+                return Ok(verdict);
+            }
+        }
+    }
+
+    /// A release. The answer waits some seconds for its verdict.
+    pub async fn release(&self, number: u64) -> Result<Release, ClientError> {
+        self.read(self.client.get(&format!("{}/releases/{number}", self.path)).await?)
+    }
+
+    /// Tells the cluster that the client of a one-off task still runs.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or no longer has the task.
+    pub async fn renew(&self, one_off: &str) -> Result<(), ClientError> {
+        let reply = self.client.put(&format!("{}/leases/{one_off}", self.path), &json!({})).await?;
+        self.services.check(reply).map(drop)
+    }
+
+    fn read<T: DeserializeOwned>(&self, reply: Reply) -> Result<T, ClientError> {
+        serde_json::from_value(self.services.check(reply)?)
+            .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
+    }
+}
+
+/// The parameter that names this user and this machine in the cluster's records.
+pub(super) fn author_query() -> String {
+    let author = format!("{}@{}", users::short_name(users::own().uid), host::name());
+    form_urlencoded::Serializer::new(String::new()).append_pair("author", &author).finish()
+}
+
+/// `None` if the caller may not change projects. A token for reading still serves `plan`, and a caller in a container may
+/// still change ordinary services through `/v2`.
+pub fn if_allowed<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(error) if error.exit == Exit::NotAuthorized => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,40 @@
+//! Instances on other machines. Their sessions go to the master that the command talks to, and from there over the cluster's
+//! own link.
+
+use async_trait::async_trait;
+use mesita_agent::containerizer::remote::{Connector, RemoteTask};
+use mesita_api::ApiError;
+use mesita_api::interfaces::sessions::{PATH, SessionStream, SessionTask};
+
+use crate::ClientError;
+use crate::cluster::target::Target;
+use crate::http::HttpClient;
+
+/// The way into a task through its node. Nothing is sent yet. An earlier request to `target` must have found its token.
+///
+/// # Errors
+/// The address of the cluster is not valid.
+pub fn remote_task(target: &Target, task: &SessionTask, is_docker: bool) -> Result<RemoteTask, ClientError> {
+    let pairs = [("agent", &task.agent), ("framework", &task.framework), ("task", &task.task)];
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
+    let connector = ThroughMaster { client: target.client()?, path: format!("{PATH}?{query}") };
+    // An image may not know the kind of this terminal, so the engine chooses one for containers.
+    Ok(RemoteTask::new(Box::new(connector), std::env::var("TERM").ok().filter(|_| !is_docker)))
+}
+
+struct ThroughMaster {
+    client: HttpClient,
+    path: String,
+}
+
+#[async_trait]
+impl Connector for ThroughMaster {
+    async fn open(&self, input: SessionStream) -> Result<SessionStream, String> {
+        self.client.exchange(&self.path, input).await.map_err(|error| match error {
+            ApiError::NotFound(text) if !text.contains("agent") => {
+                "this master does not lead to other machines: upgrade it, or type the command on the machine of the instance".to_owned()
+            }
+            error => error.to_string(),
+        })
+    }
+}

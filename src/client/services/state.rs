@@ -1,0 +1,488 @@
+//! The state of services, their instances and their deployments, as the cluster reports it in Marathon's JSON.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::marathon::ServiceFacts;
+use mesita_api::task_exit::{exceeded_memory, was_stopped_in_engine};
+use mesita_api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
+use mesita_api::tasks::{instance_of, launch_of};
+use mesita_base::time::Timestamp;
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::cluster::target::url_host;
+
+/// A service, with the number of its instances in each state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Service {
+    /// Its absolute ID, such as `/shop/web`.
+    pub id: String,
+    /// The compose project that it belongs to.
+    pub project: Option<String>,
+    /// Its name in the compose file, or else its ID.
+    pub name: String,
+    /// Number of instances that it should have.
+    pub instances: u64,
+    /// Number of instances that run.
+    pub running: u64,
+    /// Number of instances that are starting.
+    pub staged: u64,
+    /// Number of instances that pass their health checks.
+    pub healthy: u64,
+    /// Number of instances that fail a health check.
+    pub unhealthy: u64,
+    /// Whether it has health checks.
+    pub has_checks: bool,
+    /// Whether it is a scheduled job.
+    pub is_job: bool,
+    /// Whether a deployment is changing it.
+    pub deploying: bool,
+    /// Its service ports.
+    pub ports: Vec<u32>,
+    /// The version of its definition.
+    pub version: String,
+    /// Number of tasks that still run an earlier configuration. 0 if the reply of the cluster contained no tasks.
+    outdated: u64,
+    /// When the configuration last changed. A change of the number of instances does not count.
+    pub configured_at: Option<Timestamp>,
+    /// The task that failed last. `None` if the reply of the cluster did not contain it.
+    last_failure: Option<FailedTask>,
+    /// Whether its tasks can end without a restart.
+    pub(crate) may_end: bool,
+    /// The tasks that ended and are not started again.
+    pub ended: Vec<EndedInstance>,
+    /// Whether its instances have persistent volumes, and so keep their IDs when a user changes the service.
+    pub has_persistent_volumes: bool,
+    /// The launches of such instances that do not count as restarts, by instance ID.
+    pub(crate) earlier_launches: BTreeMap<String, u64>,
+}
+
+/// A task that ended and is not started again, because of the restart policy of its service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EndedInstance {
+    /// The ID of the task.
+    pub task_id: String,
+    /// Whether it completed its work.
+    pub succeeded: bool,
+    /// Its exit code, unless a signal ended it.
+    pub exit_code: Option<i32>,
+    /// The signal that ended it.
+    pub signal: Option<i32>,
+    /// When it ended (RFC 3339).
+    pub ended_at: String,
+    /// What its agent said about its end.
+    #[serde(default)]
+    pub message: String,
+}
+
+/// A task of a service that failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct FailedTask {
+    task_id: String,
+    /// Whether the task ran the present configuration of its service.
+    is_current: bool,
+    /// Why it failed. Empty if its agent did not say.
+    message: String,
+}
+
+impl EndedInstance {
+    /// How the task ended, in a few words.
+    pub fn state_name(&self) -> String {
+        match (self.succeeded, self.exit_code, self.signal) {
+            (true, ..) => "completed".to_owned(),
+            _ if was_stopped_in_engine(&self.message) => "stopped".to_owned(),
+            _ if exceeded_memory(&self.message) => "out of memory".to_owned(),
+            (false, Some(code), _) => format!("exited {code}"),
+            (false, None, Some(signal)) => format!("signal {signal}"),
+            (false, None, None) => "failed".to_owned(),
+        }
+    }
+}
+
+impl Service {
+    fn facts(&self) -> ServiceFacts {
+        let ended = |succeeded| self.ended.iter().filter(|task| task.succeeded == succeeded).count() as u64;
+        ServiceFacts {
+            is_deploying: self.deploying,
+            is_job: self.is_job,
+            has_checks: self.has_checks,
+            instances: self.instances,
+            running: self.running,
+            healthy: self.healthy,
+            unhealthy: self.unhealthy,
+            completed: ended(true),
+            failed: ended(false),
+            stopped: self.ended.iter().filter(|task| was_stopped_in_engine(&task.message)).count() as u64,
+            outdated: self.outdated,
+        }
+    }
+
+    /// Whether all instances run, healthy if the service has health checks, and no deployment is in progress.
+    pub fn is_settled(&self) -> bool {
+        self.facts().is_settled()
+    }
+
+    /// Whether all instances run the present configuration, healthy if the service has health checks. The deployment may
+    /// still work on other services.
+    pub fn is_up_to_date(&self) -> bool {
+        self.outdated == 0 && self.has_all_instances()
+    }
+
+    /// Whether all instances run, healthy if the service has health checks, or have completed their work.
+    pub fn has_all_instances(&self) -> bool {
+        self.facts().has_all_instances()
+    }
+
+    /// Whether all instances have completed their work.
+    pub fn has_completed(&self) -> bool {
+        self.instances > 0 && self.facts().completed == self.instances
+    }
+
+    /// Whether instances of an earlier configuration run, and no deployment replaces them: the new ones have failed.
+    pub fn is_outdated(&self) -> bool {
+        !self.deploying && self.outdated > 0
+    }
+
+    /// Its name for people in the folder of a compose project: short if it belongs to that project, else its ID.
+    pub fn short_name(&self, project: Option<&str>) -> &str {
+        if self.is_in(project) { &self.name } else { &self.id }
+    }
+
+    /// Whether it belongs to this compose project.
+    pub fn is_in(&self, project: Option<&str>) -> bool {
+        project.is_some() && self.project.as_deref() == project
+    }
+
+    /// The status of the service in one word.
+    pub fn status(&self) -> &'static str {
+        self.facts().status()
+    }
+
+    /// How often the instances of the service were started again. An instance that waits for its next start counts,
+    /// too, if it is the one that failed last.
+    pub fn restarts(&self, instances: &[Instance]) -> u64 {
+        // A pod has several tasks for each instance.
+        let tasks = instances.iter().map(|one| one.task_id.as_str());
+        let by_instance: BTreeMap<&str, u64> =
+            tasks.map(|task_id| (instance_of(task_id), self.restarts_of(task_id))).collect();
+        let is_waiting = |failed: &&FailedTask| {
+            let is_back = by_instance.contains_key(instance_of(&failed.task_id));
+            failed.is_current && !is_back && (by_instance.len() as u64) < self.instances
+        };
+        let waiting = self.last_failure.as_ref().filter(is_waiting);
+        by_instance.values().sum::<u64>() + waiting.map_or(0, |failed| self.restarts_of(&failed.task_id))
+    }
+
+    /// Why the last task of the present configuration failed.
+    pub fn failure_message(&self) -> Option<&str> {
+        let failed = self.last_failure.as_ref().filter(|failed| failed.is_current)?;
+        Some(failed.message.as_str()).filter(|message| !message.is_empty())
+    }
+
+    /// How often the instance with this task was started again. Launches after a change by a user are no restarts.
+    pub fn restarts_of(&self, task_id: &str) -> u64 {
+        let (instance, launches) = launch_of(task_id);
+        let earlier = self.earlier_launches.get(instance).copied().unwrap_or(0);
+        launches.saturating_sub(earlier).saturating_sub(1)
+    }
+
+    /// Reads a service from an app in Marathon's JSON.
+    pub fn from_json(app: &Value) -> Self {
+        let count = |key: &str| app[key].as_u64().unwrap_or_default();
+        let definitions = app["portDefinitions"].as_array().map(|list| (list, "port"));
+        let mappings = app["container"]["portMappings"].as_array().map(|list| (list, "servicePort"));
+        let ports = definitions.or(mappings).map_or_else(Vec::new, |(list, key)| {
+            list.iter()
+                .filter_map(|port| port[key].as_u64().and_then(|port| u32::try_from(port).ok()))
+                .collect()
+        });
+        let time = |value: &Value| value.as_str().and_then(|text| Timestamp::parse_rfc3339(text).ok());
+        let configured_at = time(&app["versionInfo"]["lastConfigChangeAt"]);
+        let tasks = app["tasks"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let outdated = tasks.iter().filter(|task| time(&task["version"]) < configured_at).count();
+        let label = |name: &str| app["labels"][name].as_str();
+        let id = app["id"].as_str().unwrap_or_default();
+        let volumes = app["container"]["volumes"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let has_persistent_volumes = volumes.iter().any(|volume| volume["persistent"].is_object());
+        Self {
+            id: id.to_owned(),
+            project: label(PROJECT).map(str::to_owned),
+            name: label(SERVICE).unwrap_or(id).to_owned(),
+            is_job: app["labels"][mesita_api::jobs::SCHEDULE].is_string(),
+            // A user may stop a kept container whatever its restart policy is.
+            may_end: label(KEPT_CONTAINER).is_some()
+                || label(RESTART).is_some_and(|policy| !["always", "unless-stopped"].contains(&policy)),
+            ended: Vec::new(),
+            has_persistent_volumes,
+            earlier_launches: BTreeMap::new(),
+            instances: count("instances"),
+            running: count("tasksRunning"),
+            staged: count("tasksStaged"),
+            healthy: count("tasksHealthy"),
+            unhealthy: count("tasksUnhealthy"),
+            has_checks: app["healthChecks"].as_array().is_some_and(|checks| !checks.is_empty()),
+            deploying: app["deployments"].as_array().is_some_and(|deployments| !deployments.is_empty()),
+            ports,
+            version: app["version"].as_str().unwrap_or_default().to_owned(),
+            outdated: outdated as u64,
+            configured_at,
+            last_failure: app.get("lastTaskFailure").and_then(|failure| {
+                let is_current = time(&failure["version"]) >= configured_at;
+                let message = failure["message"].as_str().unwrap_or_default().to_owned();
+                Some(FailedTask { task_id: failure["taskId"].as_str()?.to_owned(), is_current, message })
+            }),
+        }
+    }
+}
+
+/// A running deployment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Deployment {
+    /// Its absolute ID, such as `/shop/web`.
+    pub id: String,
+    /// IDs of all services that the deployment changes.
+    pub services: Vec<String>,
+    /// IDs of the services that its present step changes.
+    pub current: Vec<String>,
+}
+
+impl Deployment {
+    /// Reads a deployment from Marathon's JSON.
+    pub fn from_json(deployment: &Value) -> Self {
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let list = |key: &str| deployment[key].as_array().map(Vec::as_slice).unwrap_or_default().iter();
+        let target = |action: &Value| {
+            let kind = if action["pod"].is_string() { "pod" } else { "app" };
+            text(&action[kind])
+        };
+        Self {
+            id: text(&deployment["id"]),
+            services: list("affectedApps").chain(list("affectedPods")).map(text).collect(),
+            current: list("currentActions").map(target).collect(),
+        }
+    }
+}
+
+/// The health of an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// The instance passes all its health checks.
+    Healthy,
+    /// The instance fails a health check.
+    Unhealthy,
+    /// The instance has health checks, but no result yet.
+    Unknown,
+    /// The instance has no health checks.
+    Unchecked,
+}
+
+impl Health {
+    /// The word for a table.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Unhealthy => "unhealthy",
+            Self::Unknown => "unknown",
+            Self::Unchecked => "-",
+        }
+    }
+}
+
+/// A task of a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Instance {
+    /// The ID of the task.
+    pub task_id: String,
+    /// The ID of its service.
+    pub service: String,
+    /// Its state in Mesos, such as `TASK_RUNNING`.
+    pub state: String,
+    /// The result of its health checks.
+    pub health: Health,
+    /// The name of its machine.
+    pub host: String,
+    /// The agent of that machine.
+    pub agent_id: String,
+    /// Its ports on that machine.
+    pub ports: Vec<u64>,
+    /// For each port, whether it is a UDP port.
+    is_udp: Vec<bool>,
+    /// For each port, the only address at which it is open. It is the same on every machine.
+    bound_to: Vec<Option<IpAddr>>,
+    /// When it was launched (RFC 3339).
+    pub staged_at: Option<String>,
+    /// When it began to run (RFC 3339).
+    pub started_at: Option<String>,
+}
+
+impl Instance {
+    /// Whether its state is `TASK_RUNNING`.
+    pub fn is_running(&self) -> bool {
+        self.state == "TASK_RUNNING"
+    }
+
+    /// The task state in lower case, without `TASK_`.
+    pub fn state_name(&self) -> &str {
+        match self.state.as_str() {
+            "TASK_STAGING" => "staging",
+            "TASK_STARTING" => "starting",
+            "TASK_RUNNING" => "running",
+            "TASK_KILLING" => "killing",
+            "TASK_UNREACHABLE" => "unreachable",
+            other => other,
+        }
+    }
+
+    /// `host:port` for each port on the host, followed by `/udp` for UDP ports. A port that is open only at a certain
+    /// address has this one.
+    pub fn addresses(&self) -> Vec<String> {
+        let protocols = self.is_udp.iter().map(|is_udp| if *is_udp { "/udp" } else { "" });
+        let ports = self.ports.iter().zip(protocols.chain(std::iter::repeat("")));
+        let address = |(index, (port, protocol)): (usize, (&u64, &str))| {
+            let bound_to = self.bound_to.get(index).copied().flatten();
+            let host = bound_to.map_or_else(|| self.host.clone(), |address| address.to_string());
+            format!("{}:{port}{protocol}", url_host(&host))
+        };
+        ports.enumerate().map(address).collect()
+    }
+
+    /// The time at which the task started, or was launched if it has not started yet.
+    pub fn since(&self) -> &str {
+        self.started_at.as_deref().or(self.staged_at.as_deref()).unwrap_or("-")
+    }
+
+    /// Reads a service and its instances from an app in Marathon's JSON, which must include the tasks.
+    pub fn of_app(app: &Value) -> (Service, Vec<Self>) {
+        let service = Service::from_json(app);
+        let ports = [&app["portDefinitions"], &app["container"]["portMappings"]];
+        let ports = ports.iter().filter_map(|ports| ports.as_array()).flatten();
+        // Tasks do not list ports that are not mapped to the host.
+        let ports = ports.filter(|port| port.get("port").is_some() || !port["hostPort"].is_null());
+        let host_ip = |port: &Value| host_address(port["labels"][HOST_IP].as_str()?).ok();
+        let (is_udp, bound_to): (Vec<bool>, Vec<Option<IpAddr>>) = ports
+            .map(|port| {
+                (port["protocol"] == "udp", host_ip(port).filter(|address| !address.is_unspecified()))
+            })
+            .unzip();
+        let tasks = app["tasks"].as_array().map(Vec::as_slice).unwrap_or_default();
+        let instances = tasks.iter().map(|task| Self {
+            is_udp: is_udp.clone(),
+            bound_to: bound_to.clone(),
+            ..Self::from_json(task, service.has_checks)
+        });
+        let instances = instances.collect();
+        (service, instances)
+    }
+
+    fn from_json(task: &Value, has_checks: bool) -> Self {
+        let text = |key: &str| task[key].as_str().map(str::to_owned);
+        let results = task["healthCheckResults"].as_array();
+        let health = match results {
+            Some(results) if !results.is_empty() => {
+                if results.iter().all(|result| result["alive"] == true) {
+                    Health::Healthy
+                } else {
+                    Health::Unhealthy
+                }
+            }
+            // Containers of pods without a check have no list.
+            Some(_) if has_checks => Health::Unknown,
+            _ => Health::Unchecked,
+        };
+        Self {
+            task_id: text("id").unwrap_or_default(),
+            service: text("appId").unwrap_or_default(),
+            state: text("state").unwrap_or_default(),
+            health,
+            host: text("host").unwrap_or_default(),
+            agent_id: text("slaveId").unwrap_or_default(),
+            ports: task["ports"]
+                .as_array()
+                .map_or_else(Vec::new, |ports| ports.iter().filter_map(Value::as_u64).collect()),
+            is_udp: Vec::new(),
+            bound_to: Vec::new(),
+            staged_at: text("stagedAt"),
+            started_at: text("startedAt"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_service_settles_when_every_instance_is_healthy() {
+        let app = json!({ "id": "/a", "instances": 2, "tasksRunning": 2, "tasksHealthy": 1, "healthChecks": [{}], "deployments": [] });
+        let service = Service::from_json(&app);
+        assert_eq!((service.is_settled(), service.status()), (false, "waiting"));
+        let service = Service { healthy: 2, ..service };
+        assert_eq!((service.is_settled(), service.status()), (true, "running"));
+        let service = Service { deploying: true, ..service };
+        assert!(!service.is_settled() && service.is_up_to_date());
+        let service = Service { outdated: 1, ..service };
+        assert!(!service.is_up_to_date() && !service.is_outdated(), "the deployment replaces it");
+        assert_eq!(Service { deploying: false, ..service }.status(), "outdated");
+    }
+
+    #[test]
+    fn restarts_are_those_of_the_present_configuration() {
+        let app = |tasks: &[&str], failed: &str, version: &str| {
+            let tasks: Vec<Value> = tasks.iter().map(|id| json!({ "id": id })).collect();
+            let app = json!({
+                "id": "/a", "instances": 2, "tasks": tasks,
+                "versionInfo": { "lastConfigChangeAt": "2026-01-02T00:00:00.000Z" },
+                "lastTaskFailure": { "taskId": failed, "version": version },
+            });
+            let (service, instances) = Instance::of_app(&app);
+            service.restarts(&instances)
+        };
+        let (old, new) = ("2026-01-01T00:00:00.000Z", "2026-01-02T00:00:00.000Z");
+        assert_eq!(app(&["a.instance-1._app.3", "a.instance-2._app.1"], "a.instance-1._app.2", new), 2);
+        assert_eq!(
+            app(&["a.instance-2._app.1"], "a.instance-1._app.5", new),
+            4,
+            "it waits for its next start"
+        );
+        assert_eq!(app(&["a.instance-2._app.1"], "a.instance-1._app.5", old), 0);
+        assert_eq!(app(&["a.marathon-1"], "", new), 0);
+    }
+
+    #[test]
+    fn upgrades_of_instances_with_persistent_volumes_are_no_restarts() {
+        let volume = json!({ "containerPath": "data", "persistent": { "size": 1 } });
+        let app = json!({
+            "id": "/db", "instances": 1, "container": { "volumes": [volume] },
+            "tasks": [{ "id": "db.instance-1._app.4" }],
+        });
+        let (mut service, instances) = Instance::of_app(&app);
+        assert!(service.has_persistent_volumes);
+        service.earlier_launches = [("db.instance-1".to_owned(), 2)].into();
+        assert_eq!(service.restarts(&instances), 1, "two launches, an upgrade, and a restart");
+        assert_eq!(service.restarts_of(&instances[0].task_id), 1);
+    }
+
+    #[test]
+    fn an_instance_is_unhealthy_when_one_check_fails() {
+        let task = json!({ "id": "t", "ports": [1, 2], "host": "h", "healthCheckResults": [{ "alive": true }, { "alive": false }] });
+        let instance = Instance::from_json(&task, true);
+        assert_eq!(instance.health, Health::Unhealthy);
+        assert_eq!(instance.addresses(), ["h:1", "h:2"]);
+        let mappings =
+            json!([{ "containerPort": 7 }, { "hostPort": 0, "protocol": "udp" }, { "hostPort": 0 }]);
+        let app = json!({ "id": "/a", "container": { "portMappings": mappings }, "tasks": [task] });
+        assert_eq!(Instance::of_app(&app).1[0].addresses(), ["h:1/udp", "h:2"]);
+        let bound = |address: &str| json!({ "hostPort": 0, "labels": { "mesita/host-ip": address } });
+        let mappings = json!([bound("127.0.0.1"), bound("0.0.0.0")]);
+        let app = json!({ "id": "/a", "container": { "portMappings": mappings }, "tasks": [task] });
+        assert_eq!(Instance::of_app(&app).1[0].addresses(), ["127.0.0.1:1", "h:2"]);
+        let without_result = Instance::from_json(&json!({ "healthCheckResults": [] }), true);
+        assert_eq!(without_result.health, Health::Unknown);
+        assert_eq!(Instance::from_json(&json!({}), true).health, Health::Unchecked, "a container of a pod");
+    }
+}

@@ -1,8 +1,0 @@
-//! Reads the output of tasks from their agents.
-
-pub(crate) mod line_splitter;
-pub(crate) mod read_times;
-pub mod reader;
-pub mod since;
-pub mod stream_merger;
-pub(crate) mod task_sandboxes;

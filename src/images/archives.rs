@@ -1,0 +1,267 @@
+//! Sends images and files of this machine to the masters of a cluster, which keep them for all machines.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesita_api::archives::{ArchiveId, pinned_image};
+use mesita_api::docker::with_tag;
+use mesita_api::interfaces::archives::{
+    ArchivesStatus, DescribeImageRequest, IMAGES_PATH, ImageDescription, ImageStatus, PATH, ReceivedArchive,
+};
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::Target;
+use mesita_client::http::HttpClient;
+use mesita_client::{ClientError, Exit, ProgressDisplay};
+use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
+use mesita_node::archive_store::identify;
+use serde_json::{Value, json};
+
+/// Bytes of an archive in one request. Masters take requests of up to 4 MiB.
+const PART_BYTES: u64 = 2 << 20;
+/// Number of failures in a row after which a transfer is given up. Meanwhile the masters may elect a leader.
+const MAX_FAILURES: u32 = 10;
+/// Pause after a failure.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// A client of the masters that keep archives.
+pub struct ClusterArchives {
+    client: HttpClient,
+    /// What the masters kept when this client was created.
+    pub status: ArchivesStatus,
+    /// The images that this client has sent since then, with their archives.
+    sent: Mutex<Vec<(String, String)>>,
+}
+
+impl ClusterArchives {
+    /// Asks the cluster what it keeps. `None` if it keeps nothing, because other machines cannot join it.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn of(target: &Target) -> Result<Option<Self>, ClientError> {
+        let client = target.client()?;
+        let reply = client.get(PATH).await?;
+        // Neither Marathon nor the cluster of `mesita dev` has this path.
+        if [404, 405, 501].contains(&reply.status()) {
+            return Ok(None);
+        }
+        let status = read(&checked(reply)?)?;
+        Ok(Some(Self { client, status, sent: Mutex::default() }))
+    }
+
+    /// Asks the leading master to describe an image.
+    ///
+    /// # Errors
+    /// [`Exit::NotFound`]: it cannot have the image, or runs an earlier version.
+    pub(crate) async fn describe(
+        &self,
+        request: &DescribeImageRequest,
+    ) -> Result<ImageDescription, ClientError> {
+        let reply = self.client.post(IMAGES_PATH, &json!(request)).await?;
+        if reply.status() == 405 {
+            return Err(ClientError::with(
+                Exit::NotFound,
+                "it runs an earlier version of mesita; upgrade it",
+            ));
+        }
+        read(&checked(reply)?)
+    }
+
+    /// The image to which a user gave this name.
+    pub fn image_with_alias(&self, image: &str) -> Option<&ImageStatus> {
+        let alias = with_tag(image);
+        self.status.images.iter().find(|kept| kept.aliases.contains(&alias))
+    }
+
+    /// The images of the apps that have a running task. Each has a tag.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn running_images(&self) -> Result<BTreeSet<String>, ClientError> {
+        let listed: Value = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
+        let apps = listed["apps"].as_array().into_iter().flatten();
+        let running = apps.filter(|app| app["tasksRunning"].as_u64() > Some(0));
+        let names = running.filter_map(|app| app.pointer("/container/docker/image")?.as_str());
+        Ok(names.map(with_tag).collect())
+    }
+
+    /// Gives the masters an image of the local engine, unless they have it. Returns the name under which every machine has
+    /// exactly this image.
+    ///
+    /// # Errors
+    /// The engine does not have the image, or the masters cannot take it.
+    pub async fn keep_image(
+        &self,
+        engine: &Engine,
+        image: &str,
+        aliases: &[String],
+        display: &mut dyn ProgressDisplay,
+    ) -> Result<String, ClientError> {
+        let client = engine.client().await.map_err(ClientError::new)?;
+        let pinned = local_pin(engine, image).await?.ok_or_else(|| no_image(image))?;
+        // The archive contains only this name, and tasks on this machine need it, too.
+        tag_image(client, image, &pinned).await.map_err(ClientError::new)?;
+        let kept = archive_with(&pinned, &self.status.images, &self.sent());
+        if let Some(archive) = kept
+            && self.record_image(&pinned, &archive, aliases).await?
+        {
+            return Ok(pinned);
+        }
+        display.set(image, "writing the image to a temporary file");
+        let mut file = tempfile::tempfile().map_err(|error| no_copy(&error))?;
+        let copy = file.try_clone().map_err(|error| no_copy(&error))?;
+        save_image(client, &pinned, copy).await.map_err(ClientError::new)?;
+        let archive = archive_of(&mut file)?;
+        let megabytes = |bytes: u64| bytes.div_ceil(1_000_000);
+        let total = megabytes(archive.size_bytes);
+        display.set(image, &format!("sending {total} MB to the cluster"));
+        let mut show = |sent: u64| {
+            // Without a terminal, each text would be another line.
+            if display.replaces_texts() {
+                display.set(image, &format!("sending to the cluster: {} of {total} MB", megabytes(sent)));
+            }
+        };
+        self.send(archive, &mut file, &mut show).await?;
+        if !self.record_image(&pinned, &archive.to_string(), aliases).await? {
+            let problem = format!("another master leads since {image} was sent, and does not have it yet");
+            return Err(ClientError::new(problem).hint("try again"));
+        }
+        display.set(image, "the cluster keeps the image");
+        self.sent().push((pinned.clone(), archive.to_string()));
+        // They only take space on the disk.
+        if let Err(problem) = remove_older_pins(client, &pinned).await {
+            tracing::warn!(%problem, "earlier versions of {image} stay in the Docker engine of this machine");
+        }
+        Ok(pinned)
+    }
+
+    fn sent(&self) -> MutexGuard<'_, Vec<(String, String)>> {
+        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records an image. Returns false if the leading master does not have its archive.
+    async fn record_image(&self, name: &str, archive: &str, aliases: &[String]) -> Result<bool, ClientError> {
+        let image = json!({ "name": name, "archive": archive, "aliases": aliases });
+        let reply = self.client.put(IMAGES_PATH, &image).await?;
+        if reply.status() == 409 {
+            return Ok(false);
+        }
+        checked(reply).map(|_| true)
+    }
+
+    /// Removes an image, or a name that a user gave it.
+    ///
+    /// # Errors
+    /// The masters do not keep it.
+    pub async fn remove_image(&self, name: &str) -> Result<(), ClientError> {
+        let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
+        checked(self.client.delete(&format!("{IMAGES_PATH}?name={name}")).await?).map(drop)
+    }
+
+    /// Gives the leading master an archive, unless it has it. A transfer that broke off continues where it ended.
+    ///
+    /// # Errors
+    /// The master refuses the archive, or does not answer for a while.
+    pub async fn send(
+        &self,
+        archive: ArchiveId,
+        file: &mut File,
+        on_progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<(), ClientError> {
+        let path = format!("{PATH}/{archive}");
+        let (mut offset, mut failures) = (None, 0);
+        loop {
+            let reply = match offset {
+                None => self.client.get(&path).await,
+                Some(offset) => {
+                    let part = part_at(file, offset).map_err(|error| no_copy(&error))?;
+                    self.client.put_bytes(&format!("{path}?offset={offset}"), part.into()).await
+                }
+            };
+            // Another master may lead by now, and have less of the archive.
+            let is_temporary = reply.as_ref().map_or(true, |reply| reply.status() == 503);
+            if is_temporary && failures < MAX_FAILURES {
+                (offset, failures) = (None, failures + 1);
+                tokio::time::sleep(RETRY_DELAY).await;
+                continue;
+            }
+            let received: ReceivedArchive = read(&checked(reply?)?)?;
+            on_progress(received.received_bytes);
+            if received.is_complete {
+                return Ok(());
+            }
+            (offset, failures) = (Some(received.received_bytes), 0);
+        }
+    }
+}
+
+/// The archive with the content of a pinned image, if the masters have it. Services that are built alike have images with
+/// the same content under different names.
+fn archive_with(pinned: &str, kept: &[ImageStatus], sent: &[(String, String)]) -> Option<String> {
+    let kept = kept.iter().map(|image| (&image.name, &image.archive));
+    let mut all = sent.iter().map(|(name, archive)| (name, archive)).chain(kept);
+    all.find(|(name, _)| has_same_content(name, pinned)).map(|(_, archive)| archive.clone())
+}
+
+/// The name under which every machine would have exactly this image of the local engine. `None` if the engine does not have
+/// it.
+///
+/// # Errors
+/// The engine does not answer.
+pub async fn local_pin(engine: &Engine, image: &str) -> Result<Option<String>, ClientError> {
+    let client = engine.client().await.map_err(ClientError::new)?;
+    let found = find_image(client, image).await.map_err(ClientError::new)?;
+    Ok(found.and_then(|found| pinned_image(image, &found.id?)))
+}
+
+/// The error for an image that the local engine does not have.
+pub fn no_image(image: &str) -> ClientError {
+    ClientError::with(Exit::NotFound, format!("the Docker engine of this machine has no image {image}"))
+        .hint("`docker images` lists its images")
+}
+
+/// The ID of a file as an archive.
+///
+/// # Errors
+/// The file cannot be read, or is empty.
+pub fn archive_of(file: &mut File) -> Result<ArchiveId, ClientError> {
+    let identified = file.rewind().and_then(|()| identify(file));
+    let archive = identified.map_err(|error| no_copy(&error))?;
+    archive.ok_or_else(|| ClientError::new("there is nothing to send: the archive is empty"))
+}
+
+fn part_at(file: &mut File, offset: u64) -> io::Result<Vec<u8>> {
+    file.seek(SeekFrom::Start(offset))?;
+    let mut part = Vec::new();
+    file.take(PART_BYTES).read_to_end(&mut part)?;
+    Ok(part)
+}
+
+fn no_copy(error: &io::Error) -> ClientError {
+    ClientError::new(format!("a temporary file cannot be used: {error}"))
+        .hint("make room in the directory for temporary files, or name another one with TMPDIR")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_serves_all_images_with_its_content() {
+        let name = |repository: &str, digit: &str| format!("{repository}:mesita-{}", digit.repeat(16));
+        let kept = [ImageStatus {
+            name: name("shop-web", "1"),
+            aliases: Vec::new(),
+            archive: "first".to_owned(),
+            stored_at: "2026-01-01T00:00:00.000Z".to_owned(),
+        }];
+        let sent = [(name("shop-api", "2"), "second".to_owned())];
+        let archive = |repository: &str, digit: &str| archive_with(&name(repository, digit), &kept, &sent);
+        assert_eq!(archive("shop-web", "1").as_deref(), Some("first"));
+        assert_eq!(archive("shop-worker", "1").as_deref(), Some("first"));
+        assert_eq!(archive("shop-jobs", "2").as_deref(), Some("second"), "sent by the same deployment");
+        assert_eq!(archive("shop-web", "3"), None, "it was built anew");
+    }
+}

@@ -1,0 +1,217 @@
+//! Why an image is not there.
+
+use std::path::PathBuf;
+
+use mesita_client::ClientError;
+use mesita_docker::engine::PullError;
+
+/// The images of a project cannot be prepared. [`PrepareError::remedy`] says what the user can do.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PrepareError {
+    /// The Docker engine does not answer, or not as expected.
+    #[error("{problem}")]
+    Engine {
+        /// What happened, and what to do.
+        problem: String,
+    },
+    /// An image cannot be pulled.
+    #[error(transparent)]
+    Pull(#[from] PullError),
+    /// An image is missing and must not be pulled.
+    #[error("the image {image:?} of {services} is not there, and its pull_policy is never")]
+    Missing {
+        /// The image.
+        image: String,
+        /// The services that need it, with commas.
+        services: String,
+    },
+    /// The engine has an image only for another platform, and it cannot or must not be pulled.
+    #[error("{services}: the engine has the image {image:?} for {found}, not for {wanted}, and {obstacle}")]
+    OtherPlatform {
+        /// The image.
+        image: String,
+        /// The services that need it, with commas.
+        services: String,
+        /// The platform of the engine's image.
+        found: String,
+        /// The platform of the services.
+        wanted: String,
+        /// Why the right image is not pulled.
+        obstacle: Box<str>,
+    },
+    /// Services build different images with one name.
+    #[error("{services} build different images with the same name {image:?}")]
+    SameName {
+        /// The name.
+        image: String,
+        /// The services, with commas.
+        services: String,
+    },
+    /// An image cannot be pushed.
+    #[error("cannot push the image {image:?}: {problem}")]
+    Push {
+        /// The image.
+        image: String,
+        /// Why.
+        problem: String,
+    },
+    /// An image is missing and must not be built.
+    #[error("No such image: {image}")]
+    NotBuilt {
+        /// The image.
+        image: String,
+    },
+    /// The `platform` of a service is not among those of its build.
+    #[error(
+        "service.build.platforms MUST include service.platform {platform:?}, but those of {service} do not"
+    )]
+    PlatformNotBuilt {
+        /// The service.
+        service: String,
+        /// Its platform.
+        platform: String,
+    },
+    /// The platform that the environment chooses is not among those of a build.
+    #[error(
+        "service {service:?} build.platforms does not support value set by DOCKER_DEFAULT_PLATFORM: {platform}"
+    )]
+    DefaultPlatformNotBuilt {
+        /// The service.
+        service: String,
+        /// The platform.
+        platform: String,
+    },
+    /// Builds need each other's images.
+    #[error("the builds of {services} wait for each other's images")]
+    Circular {
+        /// The services, with commas.
+        services: String,
+    },
+    /// An image cannot be built.
+    #[error("cannot build the image of {services}: {failure}")]
+    Build {
+        /// The services that need it, with commas.
+        services: String,
+        /// Why.
+        failure: BuildFailure,
+    },
+}
+
+/// An image cannot be built.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BuildFailure {
+    /// The build context is no folder.
+    #[error("the build context {} is no folder", .0.display())]
+    NoContext(PathBuf),
+    /// There is no Dockerfile.
+    #[error("there is no Dockerfile at {}", .0.display())]
+    NoDockerfile(PathBuf),
+    /// The Dockerfile is in the compose file, but the context is not on this machine.
+    #[error("`dockerfile_inline` needs a folder as build context, not {0}")]
+    InlineForRemote(String),
+    /// The engine cannot be asked to build.
+    #[error("{0}")]
+    Engine(String),
+    /// The image on which the new one is based cannot be pulled.
+    #[error(transparent)]
+    Base(PullError),
+    /// A step of the Dockerfile failed.
+    #[error("{step} failed: {problem}")]
+    Step {
+        /// The step, such as `[2/4] RUN make`.
+        step: String,
+        /// Why.
+        problem: String,
+        /// Its last lines of output, at most 20.
+        output: Vec<String>,
+    },
+    /// The engine refused the Dockerfile or the options.
+    #[error("{0}")]
+    Refused(String),
+    /// Only `docker buildx` can do what the build asks for, and it is not installed.
+    #[error("{feature} needs `docker buildx`, which is not installed")]
+    NeedsBuildx {
+        /// The key or the flag.
+        feature: &'static str,
+        /// What the user can do instead of installing it.
+        alternative: &'static str,
+    },
+}
+
+impl PrepareError {
+    /// What the user can do, as a sentence without its full stop. None if the error says it.
+    #[must_use]
+    pub fn remedy(&self) -> Option<String> {
+        match self {
+            Self::Pull(error) | Self::Build { failure: BuildFailure::Base(error), .. } => {
+                Some(error.remedy.clone())
+            }
+            Self::Missing { image, .. } => {
+                Some(format!("Bring it to this machine with `docker pull {image}`"))
+            }
+            Self::OtherPlatform { image, wanted, .. } => Some(format!(
+                "Bring it to this machine with `docker pull --platform {wanted} {image}`, or change `platform`"
+            )),
+            Self::SameName { .. } => Some("Give each of them an `image` of its own".to_owned()),
+            Self::Build { failure, .. } => failure.remedy(),
+            Self::NotBuilt { .. } => Some("Build it first, or leave out `--no-build`".to_owned()),
+            Self::PlatformNotBuilt { platform, .. } | Self::DefaultPlatformNotBuilt { platform, .. } => {
+                Some(format!("Add {platform} to `build.platforms`"))
+            }
+            Self::Circular { .. } => Some("Check their `additional_contexts` and `depends_on`".to_owned()),
+            Self::Engine { .. } | Self::Push { .. } => None,
+        }
+    }
+
+    /// The error of the command. With `repeats_output`, it ends with [`PrepareError::output`].
+    #[must_use]
+    pub fn for_client(&self, repeats_output: bool) -> ClientError {
+        let output = self.output().iter().filter(|_| repeats_output);
+        let output: String = output.map(|line| format!("\n  {line}")).collect();
+        let shown = ClientError::new(format!("{self}{output}"));
+        match self.remedy() {
+            Some(remedy) => shown.hint(remedy),
+            None => shown,
+        }
+    }
+
+    /// The last lines of output of the build step that failed.
+    #[must_use]
+    pub fn output(&self) -> &[String] {
+        match self {
+            Self::Build { failure: BuildFailure::Step { output, .. }, .. } => output,
+            _ => &[],
+        }
+    }
+}
+
+impl BuildFailure {
+    fn remedy(&self) -> Option<String> {
+        let text = match self {
+            Self::NoContext(_) => "Check `build.context` in the compose file",
+            Self::NoDockerfile(_) => {
+                "Check `build.dockerfile` in the compose file. Its path starts at the context"
+            }
+            Self::InlineForRemote(_) => {
+                "Put the Dockerfile into the repository, and name it with `dockerfile`"
+            }
+            // Engines know the syntax of their own time, and fetch a newer one for this line.
+            Self::Refused(problem) if has_unknown_syntax(problem) => {
+                "If the Dockerfile is right, its syntax is newer than the engine. Then begin it with the line `# syntax=docker/dockerfile:1`"
+            }
+            Self::NeedsBuildx { alternative, .. } => {
+                return Some(format!(
+                    "Install the package docker-buildx-plugin or docker-buildx, or {alternative}"
+                ));
+            }
+            Self::Engine(_) | Self::Base(_) | Self::Step { .. } | Self::Refused(_) => return None,
+        };
+        Some(text.to_owned())
+    }
+}
+
+/// Whether the engine does not know an instruction or a flag in the Dockerfile. Its texts differ in upper case.
+fn has_unknown_syntax(problem: &str) -> bool {
+    let problem = problem.to_lowercase();
+    ["unknown instruction", "unknown flag"].iter().any(|text| problem.contains(text))
+}

@@ -1,0 +1,270 @@
+//! Finds the cluster that runs a project.
+//!
+//! [`search`] first looks for a cluster that was started for the project. Otherwise it asks the other clusters of this
+//! machine for services of the project: those that announced themselves (`local::clusters`), and the one at the default port,
+//! which may be the node of another user. [`of_current_folder`] gives most commands their target. Commands that deploy
+//! use `start`.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use mesita_api::interfaces::cluster::{ClusterStatus, PATH};
+use mesita_api::task_labels::PROJECT;
+use mesita_client::cluster::options::ClusterOptions;
+use mesita_client::cluster::replies::{checked, read};
+use mesita_client::cluster::target::{self, Target};
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::folder;
+use mesita_client::local::project::Project;
+use mesita_client::local::record::EngineChoice;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit, Reporter};
+use mesita_compose::apps::app_id;
+use mesita_os::host;
+use serde_json::Value;
+
+use super::owners;
+use crate::local::project_state::DeploymentRecord;
+
+/// Maximum time that a cluster gets to say whether it runs a project.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A cluster that runs a project.
+#[derive(Debug)]
+pub struct ProjectCluster {
+    /// Its address, with the token and the name of the project.
+    pub target: Target,
+    /// Its announcement, if it was started for the project.
+    pub own: Option<RunningCluster>,
+}
+
+/// The result of [`search`].
+#[derive(Debug)]
+pub enum Search {
+    /// This cluster runs the project.
+    Found(Box<ProjectCluster>),
+    /// The cluster at this address has a project with the same name, but on another engine.
+    OtherEngine(Target),
+    /// A node may run the project, but has no leader or does not answer in time.
+    Undecided(ClientError),
+    /// No cluster that this user can ask runs the project.
+    Absent,
+}
+
+/// A cluster that was not started for the project.
+struct Candidate {
+    target: Target,
+    /// Address of its engine, if it has announced that.
+    engine: Option<String>,
+    /// Whether it can be a node, which serves many projects.
+    may_be_node: bool,
+}
+
+/// The target of a command that has no definitions: the cluster that the user names, else the one that runs the project
+/// of the current folder, else the one that [`Target::find`] chooses.
+///
+/// # Errors
+/// The address is malformed, the choice is ambiguous, or the project only runs on another engine.
+pub async fn of_current_folder(
+    options: &ClusterOptions,
+    reporter: &dyn Reporter,
+) -> Result<Target, ClientError> {
+    let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
+    let Some(project) = project else {
+        return Ok(Target::find(options.addr.as_deref())?
+            .with_token(options.token()?)
+            .with_current_project());
+    };
+    let Search::Found(cluster) = search(&project, options).await? else { return fallback(&project, options) };
+    if let Some(origin) = cluster.origin(&project).filter(|origin| project.is_copy_of(origin)) {
+        reporter.warning(&project.copy_warning(&origin));
+    }
+    Ok(cluster.target)
+}
+
+/// The target for a project that no cluster is known to run.
+///
+/// # Errors
+/// The choice is ambiguous, or it is the cluster of a project with the same name on another engine.
+pub fn fallback(project: &Project, options: &ClusterOptions) -> Result<Target, ClientError> {
+    let target = Target::find(options.addr.as_deref())?;
+    let engine = EngineChoice::current();
+    let namesake = target::running_at(&target).filter(|cluster| {
+        let is_meant =
+            options.addr.is_none() && project.name.is_some() && cluster.project.name == project.name;
+        is_meant && engine.differs_from(cluster.engine.as_deref())
+    });
+    match namesake {
+        Some(_) => Err(on_other_engine(project, &target)),
+        None => Ok(target.with_token(options.token()?).with_project(project)),
+    }
+}
+
+/// The error for a project that does not run on the engine of this command, but in the cluster `other`.
+pub fn on_other_engine(project: &Project, other: &Target) -> ClientError {
+    let (title, address) = (project.title(), other.address());
+    let message =
+        format!("{title} does not run on this Docker engine; the {title} at {address} uses another one");
+    ClientError::with(Exit::NotFound, message).hint(format!("`--addr {address}` names that cluster"))
+}
+
+/// Looks for the cluster that runs a project. An address that the user names plays no part in this.
+///
+/// # Errors
+/// The token cannot be read.
+pub async fn search(project: &Project, options: &ClusterOptions) -> Result<Search, ClientError> {
+    let token = options.token()?;
+    if let Some(own) = clusters::of_project(project) {
+        let target = own.target().with_token(token).with_project(project);
+        return Ok(Search::Found(Box::new(ProjectCluster { target, own: Some(own) })));
+    }
+    if project.name.is_none() {
+        return Ok(Search::Absent);
+    }
+    let asking = candidates().into_iter().map(|candidate| {
+        let target = candidate.target.with_token(token.clone()).with_project(project);
+        Box::pin(Candidate { target, ..candidate }.ask(project, token.is_some()))
+    });
+    let best = join_all(asking).await.into_iter().min_by_key(|answer| match answer {
+        Search::Found(_) => 0,
+        Search::Undecided(_) => 1,
+        Search::OtherEngine(_) => 2,
+        Search::Absent => 3,
+    });
+    Ok(best.unwrap_or(Search::Absent))
+}
+
+/// Whether the containers of a cluster may be in the engine of this command.
+pub fn uses_this_engine(target: &Target) -> bool {
+    match target::running_at(target) {
+        Some(cluster) => !EngineChoice::current().differs_from(cluster.engine.as_deref()),
+        None => host::is_own(target.host()),
+    }
+}
+
+/// Whether a cluster has other engines than this command, or is reached as from another machine.
+pub fn is_remote(target: &Target) -> bool {
+    target.is_encrypted() || !uses_this_engine(target)
+}
+
+/// The clusters on this machine that this user can know of.
+fn candidates() -> Vec<Candidate> {
+    let of = |cluster: RunningCluster, may_be_node| Candidate {
+        target: cluster.target(),
+        engine: cluster.engine,
+        may_be_node,
+    };
+    let nodes = clusters::nodes().into_iter().map(|node| of(node, true));
+    let mut all: Vec<Candidate> =
+        nodes.chain(clusters::list().into_iter().map(|one| of(one, false))).collect();
+    let target = Target::at_default_port();
+    if !all.iter().any(|candidate| candidate.target.is_at(&target)) {
+        all.push(Candidate { target, engine: None, may_be_node: true });
+    }
+    all
+}
+
+impl Candidate {
+    async fn ask(self, project: &Project, has_token: bool) -> Search {
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, self.runs_here(project, has_token)).await;
+        let answer = answer.unwrap_or_else(|_| Err(ClientError::with(Exit::TimedOut, "it does not answer")));
+        match answer {
+            Ok(Some(true)) => Search::Found(Box::new(ProjectCluster { target: self.target, own: None })),
+            Ok(Some(false)) => Search::OtherEngine(self.target),
+            Ok(None) => Search::Absent,
+            Err(error) if self.may_hide_project(&error).await => {
+                let (address, title) = (self.target.address(), project.title());
+                let message = format!("the cluster at {address} cannot say whether it runs {title}: {error}");
+                Search::Undecided(ClientError { message, ..error })
+            }
+            // Nothing listens there, or another program, or the cluster of another user.
+            Err(error) => {
+                tracing::debug!("{} is not searched for {}: {error}", self.target.address(), project.title());
+                Search::Absent
+            }
+        }
+    }
+
+    /// Whether this can be a node that runs the project, although it answers with an error.
+    async fn may_hide_project(&self, error: &ClientError) -> bool {
+        if !self.may_be_node || EngineChoice::current().differs_from(self.engine.as_deref()) {
+            return false;
+        }
+        match error.exit {
+            // Any web server can be unavailable, but a master tells its status also without a leader.
+            Exit::NoLeader => self.engine.is_some() || self.status().await.is_ok(),
+            exit => exit == Exit::TimedOut,
+        }
+    }
+
+    async fn status(&self) -> Result<ClusterStatus, ClientError> {
+        read(&checked(self.target.client()?.get(PATH).await?)?)
+    }
+
+    /// Whether the cluster runs the project with the engine of this command. `None` if it does not have the project.
+    async fn runs_here(&self, project: &Project, has_token: bool) -> Result<Option<bool>, ClientError> {
+        let name = project.name.as_deref().unwrap_or_default();
+        let apps = apps_of(&MarathonClient::new(&self.target)?, name).await?;
+        if apps.is_empty() {
+            return Ok(None);
+        }
+        if let Some(engine) = &self.engine {
+            return Ok(Some(*engine == EngineChoice::current().address));
+        }
+        if owners::has_container_here(name, &self.target).await? {
+            return Ok(Some(true));
+        }
+        let status = self.status().await?;
+        let has_containers =
+            apps.iter().any(|app| app["container"]["docker"].is_object() && app["tasksRunning"] != 0);
+        let peers: Vec<&str> = status
+            .masters
+            .iter()
+            .filter_map(|master| Some(master.peer_address.rsplit_once(':')?.0))
+            .collect();
+        // The port may be a tunnel to another machine. Without a given token, only a node of this machine answers.
+        let is_here = !has_token
+            || peers.is_empty()
+            || peers.iter().any(|peer| host::is_own(peer.trim_matches(['[', ']'])));
+        let has_several_machines = peers.len() + status.agent_node_count > 1;
+        Ok(Some(is_here && (has_several_machines || !has_containers)))
+    }
+}
+
+/// The apps of a compose project in a cluster, each with its numbers of tasks and the task that failed last.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn apps_of(services: &MarathonClient, project: &str) -> Result<Vec<Value>, ClientError> {
+    let path = format!("/v2/apps?id={}&embed=apps.counts&embed=apps.lastTaskFailure", app_id(project, ""));
+    let mut body = services.get(&path).await?;
+    let mut apps = body.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default();
+    apps.retain(|app| app["labels"][PROJECT] == project);
+    Ok(apps)
+}
+
+impl ProjectCluster {
+    /// The cluster at an address that the user names.
+    ///
+    /// # Errors
+    /// The address is malformed, or the token cannot be read.
+    pub fn named(address: &str, project: &Project, options: &ClusterOptions) -> Result<Self, ClientError> {
+        let target = Target::find(Some(address))?.with_token(options.token()?).with_project(project);
+        // The address overrides the choice of the engine.
+        let own = target::running_at(&target).filter(|cluster| {
+            let has_same_name = project.name.is_some() && cluster.project.name == project.name;
+            has_same_name || cluster.record().is(project, &EngineChoice::current())
+        });
+        Ok(Self { target, own })
+    }
+
+    /// The project as it was deployed to this cluster last, with its folder then. `None` if that is not recorded.
+    pub fn origin(&self, project: &Project) -> Option<Project> {
+        if let Some(own) = &self.own {
+            return Some(own.project.clone());
+        }
+        let deployed = DeploymentRecord::of(project)
+            .filter(|deployed| self.target.is_at(&Target::at(&deployed.address)));
+        deployed.map(|deployed| deployed.record.project)
+    }
+}

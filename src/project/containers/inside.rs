@@ -1,0 +1,127 @@
+//! Chooses one container of a service, and works with its processes and files.
+
+use std::time::Duration;
+
+use bollard::models::ContainerConfig;
+use bollard::query_parameters::CommitContainerOptions;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use mesita_agent::containerizer::Archive;
+use mesita_client::{ClientError, Exit};
+use mesita_docker::containerizer::TaskContainer;
+use mesita_docker::engine::explain;
+
+use super::list::{ProjectContainers, ServiceContainer, engine_error};
+
+/// How long the engine may take to export or to commit the files of a container.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+
+/// What a new image says about itself, besides the files of a container.
+#[derive(Clone, Debug, Default)]
+pub struct Commit {
+    /// `REPOSITORY[:TAG]`.
+    pub reference: Option<String>,
+    /// Its author.
+    pub author: Option<String>,
+    /// Its entry in the history.
+    pub message: Option<String>,
+    /// Instructions of a Dockerfile that change its configuration.
+    pub changes: Vec<String>,
+    /// Whether the container is paused while the engine reads its files.
+    pub pauses: bool,
+}
+
+/// The container of a service with this number, or else the first one. One-off containers have no number, and come last.
+///
+/// # Errors
+/// `listed`, from [`ProjectContainers::list`], has no such container.
+pub fn choose(
+    listed: Vec<ServiceContainer>,
+    service: &str,
+    number: Option<u32>,
+) -> Result<ServiceContainer, ClientError> {
+    let number = number.filter(|number| *number > 0);
+    let mut own = listed.into_iter().filter(|container| container.service == service);
+    let found =
+        own.find(|container| number.is_none_or(|number| !container.is_one_off && container.number == number));
+    found.ok_or_else(|| {
+        let which = number.map(|number| format!(" container #{number}")).unwrap_or_default();
+        ClientError::with(Exit::NotFound, format!("service {service:?} is not running{which}"))
+    })
+}
+
+impl ProjectContainers {
+    /// Does what [`choose`] does, among the containers that run.
+    ///
+    /// # Errors
+    /// The engine does not answer, or no such container runs.
+    pub async fn running_one(
+        &self,
+        service: &str,
+        number: Option<u32>,
+    ) -> Result<ServiceContainer, ClientError> {
+        let mut listed = self.list().await?;
+        listed.retain(ServiceContainer::is_running);
+        choose(listed, service, number)
+    }
+
+    /// The way to the processes and files of a container, by its id.
+    pub fn enter(&self, id: &str) -> TaskContainer {
+        TaskContainer::with_id(self.client.clone(), id)
+    }
+
+    /// Freezes the processes of a container, or lets them go on.
+    ///
+    /// # Errors
+    /// The container is in that state already.
+    pub async fn set_paused(&self, id: &str, is_paused: bool) -> Result<(), ClientError> {
+        let changed = if is_paused {
+            self.client.pause_container(id).await
+        } else {
+            self.client.unpause_container(id).await
+        };
+        changed.map_err(engine_error)
+    }
+
+    /// The files of a container, as a tar archive.
+    pub fn export(&self, id: &str) -> Archive {
+        let chunks = self.client.clone().with_timeout(SNAPSHOT_TIMEOUT).export_container(id);
+        chunks.map_err(|error| std::io::Error::other(explain(&error))).boxed()
+    }
+
+    /// Makes an image of a container, and returns the id of the image.
+    ///
+    /// # Errors
+    /// The engine refuses the name or an instruction.
+    pub async fn commit(&self, id: &str, commit: Commit) -> Result<String, ClientError> {
+        let (repo, tag) = commit.reference.as_deref().map(split_tag).unzip();
+        let options = CommitContainerOptions {
+            container: Some(id.to_owned()),
+            repo: repo.map(str::to_owned),
+            tag: tag.map(str::to_owned),
+            comment: commit.message,
+            author: commit.author,
+            pause: commit.pauses,
+            changes: (!commit.changes.is_empty()).then(|| commit.changes.join("\n")),
+        };
+        let client = self.client.clone().with_timeout(SNAPSHOT_TIMEOUT);
+        let created = client.commit_container(options, ContainerConfig::default()).await;
+        Ok(created.map_err(engine_error)?.id)
+    }
+}
+
+/// Splits the name of an image. A colon before a slash belongs to the port of a registry.
+fn split_tag(reference: &str) -> (&str, &str) {
+    reference.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((reference, "latest"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_port_of_a_registry_is_no_tag() {
+        assert_eq!(split_tag("web:1"), ("web", "1"));
+        assert_eq!(split_tag("host:5000/web"), ("host:5000/web", "latest"));
+        assert_eq!(split_tag("host:5000/web:1"), ("host:5000/web", "1"));
+    }
+}

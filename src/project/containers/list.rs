@@ -1,0 +1,168 @@
+//! Lists the containers of a project.
+
+use std::collections::HashMap;
+
+use bollard::Docker;
+use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnum};
+use bollard::query_parameters::ListContainersOptionsBuilder;
+use mesita_api::kept_container::compose_labels;
+use mesita_client::ClientError;
+use mesita_docker::engine::{Engine, explain, is_absent};
+
+/// Label of every container that an agent has created: its compose project.
+const OWN_PROJECT: &str = "mesita.project";
+
+/// The label with the service in that project.
+const OWN_SERVICE: &str = "mesita.service";
+
+/// Marks the container of a one-off task.
+const OWN_ONE_OFF: &str = "mesita.one-off";
+
+/// Marks a container that only holds a name.
+const OWN_CLAIM: &str = "mesita.claim";
+
+/// The label with the data directory of the node that has created a container.
+const OWN_DATA_DIR: &str = "mesita.owner";
+
+/// The error for a request that the engine has refused.
+pub fn engine_error(error: bollard::errors::Error) -> ClientError {
+    ClientError::new(explain(&error))
+}
+
+/// A container of a service, or of a one-off task.
+#[derive(Clone, Debug)]
+pub struct ServiceContainer {
+    /// Its id in the engine.
+    pub id: String,
+    /// Its name, without a slash.
+    pub name: String,
+    /// Its service.
+    pub service: String,
+    /// Its number among the containers of the service, from 1.
+    pub number: u32,
+    /// Whether `run` has created it.
+    pub is_one_off: bool,
+    /// Whether an agent has created it, and not Docker Compose.
+    pub is_managed: bool,
+    /// What the engine says about it.
+    pub summary: ContainerSummary,
+}
+
+impl ServiceContainer {
+    /// `None` for a container that has only inherited labels from its image, or that only holds a name.
+    pub(super) fn read(summary: ContainerSummary) -> Option<Self> {
+        let labels = summary.labels.as_ref().filter(|labels| !labels.contains_key(OWN_CLAIM))?;
+        let of_compose =
+            || labels.get(compose_labels::CONFIG_HASH).and_then(|_| labels.get(compose_labels::SERVICE));
+        let mut names = summary.names.iter().flatten().map(|name| name.trim_start_matches('/'));
+        Some(Self {
+            id: summary.id.clone()?,
+            name: names.find(|name| !name.contains('/'))?.to_owned(),
+            service: labels.get(OWN_SERVICE).or_else(of_compose)?.clone(),
+            number: labels
+                .get(compose_labels::CONTAINER_NUMBER)
+                .and_then(|text| text.parse().ok())
+                .unwrap_or(1),
+            is_one_off: labels.contains_key(OWN_ONE_OFF)
+                || labels.get(compose_labels::ONE_OFF).is_some_and(|text| text == "True"),
+            is_managed: labels.contains_key(OWN_PROJECT),
+            summary,
+        })
+    }
+
+    /// Whether it has processes, paused or not.
+    pub fn is_running(&self) -> bool {
+        use ContainerSummaryStateEnum::{PAUSED, RESTARTING, RUNNING};
+        matches!(self.summary.state, Some(RUNNING | PAUSED | RESTARTING))
+    }
+
+    /// Its project.
+    pub fn project(&self) -> Option<&str> {
+        self.label(OWN_PROJECT).or_else(|| self.label(compose_labels::PROJECT))
+    }
+
+    /// Its state as the engine names it, such as `running`.
+    pub fn state(&self) -> String {
+        self.summary.state.map(|state| state.to_string()).unwrap_or_default()
+    }
+
+    /// The data directory of the node that has created it.
+    pub fn data_dir(&self) -> Option<&std::path::Path> {
+        self.label(OWN_DATA_DIR).filter(|_| self.is_managed).map(std::path::Path::new)
+    }
+
+    /// The value of one of its labels.
+    pub fn label(&self, name: &str) -> Option<&str> {
+        self.summary.labels.as_ref()?.get(name).map(String::as_str)
+    }
+}
+
+/// The way to the containers of a project.
+#[derive(Clone, Debug)]
+pub struct ProjectContainers {
+    /// The engine.
+    pub client: Docker,
+    /// The name of the project.
+    pub project: String,
+}
+
+impl ProjectContainers {
+    /// Connects to the engine.
+    ///
+    /// # Errors
+    /// No engine answers.
+    pub async fn connect(project: &str) -> Result<Self, ClientError> {
+        let client =
+            Engine::default().client().await.map_err(|error| ClientError::new(error.to_string()))?.clone();
+        Ok(Self { client, project: project.to_owned() })
+    }
+
+    /// All containers, running or not, in the order of their services and numbers. Those that were deployed through `/v2` have
+    /// none of Compose's labels, and are among them.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn list(&self) -> Result<Vec<ServiceContainer>, ClientError> {
+        let (mut listed, more) =
+            tokio::try_join!(self.with_label(compose_labels::PROJECT), self.with_label(OWN_PROJECT))?;
+        listed.extend(more);
+        let mut found: Vec<ServiceContainer> =
+            listed.into_iter().filter_map(ServiceContainer::read).collect();
+        found.retain(|container| container.label(OWN_PROJECT).is_none_or(|own| own == self.project));
+        found.sort_by_cached_key(|one| (one.service.clone(), one.is_one_off, one.number, one.name.clone()));
+        found.dedup_by(|one, other| one.id == other.id);
+        Ok(found)
+    }
+
+    /// The containers of all projects on the engine.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn of_all_projects(&self, with_stopped: bool) -> Result<Vec<ServiceContainer>, ClientError> {
+        let options = ListContainersOptionsBuilder::new().all(with_stopped).build();
+        let listed = self.client.list_containers(Some(options)).await.map_err(engine_error)?;
+        let found = listed.into_iter().filter_map(ServiceContainer::read);
+        Ok(found.filter(|container| container.project().is_some_and(|name| !name.is_empty())).collect())
+    }
+
+    /// The details of the state of a container. `None` if it was removed.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn state_of(
+        &self,
+        container: &ServiceContainer,
+    ) -> Result<Option<ContainerState>, ClientError> {
+        match self.client.inspect_container(&container.id, None).await {
+            Ok(found) => Ok(found.state),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(engine_error(error)),
+        }
+    }
+
+    async fn with_label(&self, label: &str) -> Result<Vec<ContainerSummary>, ClientError> {
+        let filters = HashMap::from([("label", vec![format!("{label}={}", self.project)])]);
+        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+        self.client.list_containers(Some(options)).await.map_err(engine_error)
+    }
+}

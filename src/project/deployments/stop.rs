@@ -1,0 +1,137 @@
+//! Stops services in the order of their dependencies.
+
+use std::time::Duration;
+
+use mesita_api::projects::{Leftovers, ProjectChange, Removal, Verdict};
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::projects::{ProjectClient, if_allowed};
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit, Reporter};
+use mesita_compose::apps::app_id;
+
+use super::wait;
+
+/// Stops and removes services. Each one ends before those that it depends on.
+///
+/// # Errors
+/// The cluster refuses, or the services do not end in time.
+pub async fn stop_in_order(
+    services: &MarathonClient,
+    list: &[Service],
+    timeout: Duration,
+    reporter: &dyn Reporter,
+) -> Result<(), ClientError> {
+    if let [service] = list {
+        let change = services.remove(&service.id).await?;
+        return wait::settled(services, &change, timeout, reporter).await;
+    }
+    if !list.is_empty() {
+        let change = services.suspend(list).await?;
+        wait::settled(services, &change, timeout, reporter).await?;
+    }
+    // Their tasks have ended, so this takes no time that is worth showing.
+    for service in list {
+        let change = services.remove(&service.id).await?;
+        wait::settled_silently(services, &change, timeout, reporter).await?;
+    }
+    Ok(())
+}
+
+/// Does the same without waiting.
+///
+/// # Errors
+/// The cluster refuses.
+pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<(), ClientError> {
+    // Once all of them are stopping, each one ends before those that it depends on.
+    if list.len() > 1 {
+        services.suspend(list).await?;
+    }
+    for service in list {
+        services.remove(&service.id).await?;
+    }
+    Ok(())
+}
+
+/// Has the cluster remove services of one compose project, and keep their definitions for `mesita start`. Returns the release.
+/// `None` if the list has other services, or if the cluster or the token is of a version without such a release.
+///
+/// # Errors
+/// The cluster refuses.
+pub async fn shelve(
+    services: &MarathonClient,
+    list: &[Service],
+) -> Result<Option<(ProjectClient, u64)>, ClientError> {
+    let project = list.first().and_then(|first| first.project.as_deref());
+    let is_member =
+        |one: &Service| one.is_in(project) && project.is_some_and(|own| one.id == app_id(own, &one.name));
+    let Some(project) = project.filter(|_| list.iter().all(is_member)) else { return Ok(None) };
+    let client = ProjectClient::new(services.target(), project)?;
+    let names = list.iter().map(|service| service.name.clone()).collect();
+    let removal = Removal { services: Some(names), keeps_definitions: true, ..Removal::default() };
+    if !client.is_supported().await? {
+        return Ok(None);
+    }
+    match if_allowed(client.change(&ProjectChange::Remove(removal)).await) {
+        Err(error) if error.message.contains("unknown field `keepsDefinitions`") => Ok(None),
+        receipt => Ok(receipt?.map(|receipt| (client, receipt.release))),
+    }
+}
+
+/// Removes services of a compose project as one release, which the cluster finishes even if this program ends. A cluster
+/// without the API for projects gets the requests of [`stop_in_order`], and so does a list with other services.
+///
+/// # Errors
+/// The cluster refuses, or the services do not end in time.
+pub async fn delete_project(
+    services: &MarathonClient,
+    project: Option<&str>,
+    list: &[Service],
+    timeout: Duration,
+    reporter: &dyn Reporter,
+) -> Result<(), ClientError> {
+    let project = project.filter(|_| !list.is_empty() && list.iter().all(|service| service.is_in(project)));
+    let client = match project.map(|project| ProjectClient::new(services.target(), project)).transpose()? {
+        Some(client) if client.is_supported().await? => client,
+        _ => return stop_in_order(services, list, timeout, reporter).await,
+    };
+    let names = list.iter().map(|service| service.name.clone()).collect();
+    let leftovers = Leftovers { one_offs: true, ..Leftovers::default() };
+    let removal = Removal { services: Some(names), leftovers, ..Removal::default() };
+    let Some(receipt) = if_allowed(client.change(&ProjectChange::Delete(removal)).await)? else {
+        return stop_in_order(services, list, timeout, reporter).await;
+    };
+    await_removal(&client, receipt.release, list, timeout, reporter).await
+}
+
+/// Waits for the verdict on a release that removes the services in `list`.
+///
+/// # Errors
+/// The services do not end in time, or one was deployed again.
+pub async fn await_removal(
+    client: &ProjectClient,
+    release: u64,
+    list: &[Service],
+    timeout: Duration,
+    reporter: &dyn Reporter,
+) -> Result<(), ClientError> {
+    let mut progress = reporter.progress();
+    list.iter().for_each(|service| progress.set(&service.name, "stopping"));
+    let verdict = tokio::time::timeout(timeout, client.verdict(release)).await;
+    progress.finish();
+    let late = |_| {
+        let message =
+            format!("not everything has ended after {} s; the cluster goes on with it", timeout.as_secs());
+        ClientError::with(Exit::TimedOut, message)
+    };
+    match verdict.map_err(late)?? {
+        Verdict::Succeeded => Ok(()),
+        Verdict::Superseded => {
+            Err(ClientError::with(Exit::DeploymentFailed, "a service was deployed again meanwhile"))
+        }
+        // The services have ended, and only something on a machine stays.
+        Verdict::Failed(failure) => {
+            reporter.warning(&failure.message);
+            Ok(())
+        }
+    }
+}

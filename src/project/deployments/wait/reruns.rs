@@ -1,0 +1,52 @@
+//! Waits for services that had completed their work, and that a deployment starts again.
+//!
+//! The cluster itself waits for those that another service needs completed. For the others, nothing in their definition
+//! says that they end: a server, too, may have exited with 0. So a command waits for them only for a short time.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mesita_client::Reporter;
+use mesita_client::services::client::Change;
+use mesita_client::services::state::Service;
+use tokio::time::Instant;
+
+/// Maximum time to wait for their end after the end of the deployment.
+const MAX_WAIT: Duration = Duration::from_secs(10);
+
+/// The services of a change whose end a command still expects.
+pub(super) struct Reruns {
+    ids: BTreeSet<String>,
+    /// When the command stops waiting. `None` while the deployment goes on.
+    deadline: Option<Instant>,
+}
+
+impl Reruns {
+    pub(super) fn of(change: &Change) -> Self {
+        Self { ids: change.completed_before.iter().cloned().collect(), deadline: None }
+    }
+
+    /// Lets a service count as deploying while its end is expected. Warns when the time for that is over.
+    pub(super) fn hold(
+        &mut self,
+        service: &mut Service,
+        name: &str,
+        is_deployment_running: bool,
+        reporter: &dyn Reporter,
+    ) {
+        if service.running == 0 || !self.ids.contains(&service.id) {
+            return;
+        }
+        let now = Instant::now();
+        // The deployment may have ended since the caller asked for it.
+        if is_deployment_running || now < *self.deadline.get_or_insert(now + MAX_WAIT) {
+            service.deploying = true;
+            return;
+        }
+        self.ids.remove(&service.id);
+        reporter.warning(&format!(
+            "{name} completed last time, and still runs after {} s; deployments wait longer only for services that another one needs with `service_completed_successfully`",
+            MAX_WAIT.as_secs()
+        ));
+    }
+}

@@ -1,0 +1,202 @@
+//! Ends a command whose services another owner runs: Docker Compose, or another cluster on the same engine.
+//!
+//! Agents refuse to start such a service. [`check`] finds that out before anything is built. Only the agent can decide a
+//! race, or knows the engine of another machine, so [`RefusalWatch`] also looks for its refusal while a command waits.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use mesita_api::docker::has_other_owner;
+use mesita_client::cluster::target::{self, Target};
+use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Exit, Reporter};
+use serde_json::Value;
+
+use super::cluster_search::apps_of;
+use super::owners::{RunningContainer, containers};
+use super::sources::{ComposeServices, Definitions};
+use crate::deployments::stop;
+use crate::local::project_state::ProjectState;
+
+/// Interval between two requests for the failures of tasks.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The cluster that is about to start services.
+#[derive(Clone, Copy)]
+pub enum Starter<'a> {
+    /// One that the command will start, with this data directory or a temporary one.
+    New(Option<&'a Path>),
+    /// One that runs.
+    Cluster(&'a Target),
+}
+
+/// Names the stopped containers of Docker Compose that the agent will replace.
+///
+/// # Errors
+/// The engine does not list its containers.
+pub(crate) async fn announce_replacements(
+    definitions: &Definitions,
+    reporter: &dyn Reporter,
+) -> Result<(), ClientError> {
+    let Some(ComposeServices { project, ids }) = definitions.compose_services() else { return Ok(()) };
+    let found = mesita_docker::containerizer::Reaper::default().replaceable_containers(&project).await;
+    for container in found.map_err(ClientError::new)? {
+        if ids.contains(&mesita_compose::apps::app_id(&project, &container.service)) {
+            reporter.warning(&format!(
+                "{} takes over the data of the stopped container {} of Docker Compose, and removes that container",
+                container.service, container.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Makes sure that no other owner runs one of the services on the engine of this command.
+///
+/// # Errors
+/// Another owner does, or the engine does not list its containers.
+pub async fn check(definitions: &Definitions, starter: Starter<'_>) -> Result<(), ClientError> {
+    let Some(services) = definitions.compose_services() else { return Ok(()) };
+    let mut found = containers(&services.project).await?;
+    found.retain(|container| services.ids.contains(&container.app));
+    if found.is_empty() {
+        return Ok(());
+    }
+    let (own_framework, own_directory, is_temporary) = match starter {
+        Starter::New(data_dir) => {
+            (None, data_dir.and_then(|path| path.canonicalize().ok()), data_dir.is_none())
+        }
+        Starter::Cluster(target) => {
+            // The agent decides for a cluster that has only just started.
+            let Some(own) = MarathonClient::new(target)?.framework_id().await? else { return Ok(()) };
+            (
+                Some(own),
+                None,
+                target::running_at(target).is_some_and(|cluster| !cluster.is_background && !cluster.is_node),
+            )
+        }
+    };
+    let is_foreign = |container: &RunningContainer| {
+        let Some((framework, directory, is_other_temporary)) = &container.cluster else { return true };
+        let is_own = Some(framework) == own_framework.as_ref() || Some(directory) == own_directory.as_ref();
+        // Two temporary clusters may run a service if they share no data. The agent knows what it mounts.
+        !(is_own || is_temporary && *is_other_temporary)
+    };
+    let Some(foreign) = found.into_iter().find(is_foreign) else { return Ok(()) };
+    let error = ClientError::with(Exit::DeploymentFailed, foreign.refusal);
+    let background = ProjectState::of(definitions.project()?).ok().map(|state| state.data_dir());
+    match (foreign.cluster, background.and_then(|path| path.canonicalize().ok())) {
+        (Some((_, directory, _)), Some(background)) if directory == background => {
+            Err(error.hint("`mesita up -d` continues with that cluster, and `mesita down` ends it"))
+        }
+        _ => Err(error),
+    }
+}
+
+/// Notices that an agent refuses a service because another owner runs it.
+pub struct RefusalWatch<'a> {
+    client: &'a MarathonClient,
+    services: Option<ComposeServices>,
+    /// The apps that the cluster had before the command changed anything, each with the task that had failed last.
+    before: BTreeMap<String, Value>,
+}
+
+impl<'a> RefusalWatch<'a> {
+    /// Notes the state before a deployment. Without services of a compose project, there is nothing to notice.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn begin(
+        client: &'a MarathonClient,
+        services: Option<ComposeServices>,
+    ) -> Result<Self, ClientError> {
+        let mut watch = Self { client, services, before: BTreeMap::new() };
+        let last_failure =
+            |app: &Value| (text(&app["id"]).to_owned(), app["lastTaskFailure"]["taskId"].clone());
+        watch.before = watch.apps().await?.iter().map(last_failure).collect();
+        Ok(watch)
+    }
+
+    /// Does `work`, unless an agent refuses one of the services meanwhile. Then the services that the cluster did not
+    /// have before are removed: they would start unnoticed as soon as the other owner stops.
+    ///
+    /// # Errors
+    /// The refusal of the agent.
+    pub async fn during<T>(&self, work: impl Future<Output = T>) -> Result<T, ClientError> {
+        let refusal = tokio::select! {
+            done = work => match self.refusal().await {
+                Some(refusal) => refusal,
+                None => return Ok(done),
+            },
+            refusal = Box::pin(self.next_refusal()) => refusal,
+        };
+        if let Err(error) = Box::pin(self.withdraw()).await {
+            tracing::warn!("the cluster keeps trying to start the services: {error}");
+        }
+        Err(ClientError::with(Exit::DeploymentFailed, refusal))
+    }
+
+    async fn apps(&self) -> Result<Vec<Value>, ClientError> {
+        let Some(services) = &self.services else { return Ok(Vec::new()) };
+        let mut apps = apps_of(self.client, &services.project).await?;
+        apps.retain(|app| services.ids.contains(text(&app["id"])));
+        Ok(apps)
+    }
+
+    async fn next_refusal(&self) -> String {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Some(refusal) = self.refusal().await {
+                return refusal;
+            }
+        }
+    }
+
+    async fn refusal(&self) -> Option<String> {
+        // The work itself reports a cluster that does not answer.
+        new_refusal(&self.apps().await.ok()?, &self.before).map(str::to_owned)
+    }
+
+    async fn withdraw(&self) -> Result<(), ClientError> {
+        let apps = self.apps().await?;
+        let mut new = self.client.list().await?;
+        new.retain(|service| {
+            !self.before.contains_key(&service.id) && apps.iter().any(|app| app["id"] == service.id)
+        });
+        stop::withdraw(self.client, &new).await
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The refusal of a task that has failed since `before`.
+fn new_refusal<'a>(apps: &'a [Value], before: &BTreeMap<String, Value>) -> Option<&'a str> {
+    let is_new = |app: &&Value| before.get(text(&app["id"])) != Some(&app["lastTaskFailure"]["taskId"]);
+    let mut messages = apps.iter().filter(is_new).map(|app| text(&app["lastTaskFailure"]["message"]));
+    messages.find(|message| has_other_owner(message))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_api::docker::OTHER_OWNER;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_refusal_ends_a_command() {
+        let refusal =
+            format!("the service db of the project shop {OTHER_OWNER}: its container shop-db-1 runs");
+        let before = BTreeMap::from([("/shop/db".to_owned(), json!("old"))]);
+        let is_refused = |task: &str, message: &str| {
+            let app = json!({ "id": "/shop/db", "lastTaskFailure": { "taskId": task, "message": message } });
+            new_refusal(&[app], &before).is_some()
+        };
+        assert!(is_refused("new", &refusal));
+        assert!(!is_refused("old", &refusal), "the other owner may have ended since");
+        assert!(!is_refused("new", "Container exited with status 1"));
+    }
+}

@@ -1,0 +1,215 @@
+//! The secrets and configs that mesita writes for a compose project, because they are not files of the user.
+//!
+//! All clusters of a project mount them from the same directory, `ProjectState::files`. So an unchanged service has
+//! the same definition in each cluster. A command holds the directory ([`GeneratedFiles::hold`]) from before it writes
+//! files until its own cluster has ended. The last command that holds the directory removes it, unless a cluster that
+//! outlives this command needs the files:
+//!
+//! - the project's cluster in the background, and one with a data directory that the user chose. Even after they were
+//!   killed, their next start continues with the same containers.
+//! - a cluster that was not started for this project ([`GeneratedFiles::keep_for`]).
+//!
+//! Then the files stay until `mesita down`.
+
+use std::fs::{File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use mesita_client::ClientError;
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters;
+use mesita_client::local::project::Project;
+use mesita_os::files::{create_private, passable_directory, private_directory, private_options};
+
+use crate::local::project_state::{ProjectState, is_at};
+
+/// Name of the file on which each command that holds the directory has a shared lock.
+const LOCK_FILE: &str = "lock";
+/// Name of the file that lets the directory stay until `mesita down`.
+const KEEP_FILE: &str = "keep";
+/// Maximum number of attempts to lock a directory that other commands remove at the same time.
+const MAX_LOCK_ATTEMPTS: u32 = 100;
+
+/// Holds the directory with the generated files of a project. Dropping this value removes the directory if nothing
+/// needs it any more.
+#[derive(Debug)]
+pub struct GeneratedFiles {
+    project: Project,
+    directory: PathBuf,
+    /// Data directory of the project's cluster in the background. It exists until `mesita down`.
+    background_data: PathBuf,
+    lock: File,
+}
+
+impl GeneratedFiles {
+    /// Holds the directory of a compose project. `None` if the directory cannot be used. That matters only if the
+    /// project has files to write, and then writing them fails with an error for the user.
+    pub fn hold(project: Project) -> Option<Self> {
+        let state = ProjectState::of(project).ok()?;
+        let (directory, background_data) = (state.files(), state.data_dir());
+        let held = Self::hold_at(state.project, directory, background_data);
+        held.inspect_err(|error| tracing::debug!("there is no place for generated files: {error}")).ok()
+    }
+
+    fn hold_at(project: Project, directory: PathBuf, background_data: PathBuf) -> io::Result<Self> {
+        for _ in 0..MAX_LOCK_ATTEMPTS {
+            if let Some(lock) = try_hold(&directory)? {
+                return Ok(Self { project, directory, background_data, lock });
+            }
+        }
+        Err(io::Error::other(format!("{} disappears again and again", directory.display())))
+    }
+
+    /// Lets the files stay until `mesita down`, because a cluster that outlives this command needs them.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn keep(&self) -> Result<(), ClientError> {
+        let path = self.directory.join(KEEP_FILE);
+        create_private(&path)
+            .map_err(|error| ClientError::new(format!("{} cannot be written: {error}", path.display())))?;
+        Ok(())
+    }
+
+    /// Does the same as [`GeneratedFiles::keep`] before a deployment to `target`, unless that cluster was started for
+    /// the project. In that case, the command that started the cluster takes care of the files.
+    ///
+    /// # Errors
+    /// The same as those of [`GeneratedFiles::keep`].
+    pub fn keep_for(&self, target: &Target) -> Result<(), ClientError> {
+        let is_own = clusters::list()
+            .iter()
+            .any(|cluster| cluster.project == self.project && cluster.target().address() == target.address());
+        if is_own { Ok(()) } else { self.keep() }
+    }
+
+    /// Removes the directory unless another command holds it or a cluster needs it.
+    fn remove_if_unneeded(&self) -> io::Result<()> {
+        self.lock.unlock()?;
+        match self.lock.try_lock() {
+            Ok(()) => {}
+            // The other command removes the directory at its end.
+            Err(TryLockError::WouldBlock) => return Ok(()),
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+        if !is_at(&self.lock, &self.directory.join(LOCK_FILE)) || self.is_needed()? {
+            return Ok(());
+        }
+        fs::remove_dir_all(&self.directory)?;
+        match self.directory.parent().map(fs::remove_dir) {
+            // The project's cluster in the background has files there, too.
+            Some(Err(error)) if error.kind() != io::ErrorKind::DirectoryNotEmpty => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether there are files that a cluster needs although no command holds them.
+    fn is_needed(&self) -> io::Result<bool> {
+        if !self.directory.join(KEEP_FILE).exists() && !self.background_data.exists() {
+            return Ok(false);
+        }
+        for entry in fs::read_dir(&self.directory)? {
+            let name = entry?.file_name();
+            if name != LOCK_FILE && name != KEEP_FILE {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Drop for GeneratedFiles {
+    fn drop(&mut self) {
+        match self.remove_if_unneeded() {
+            // `mesita down` may remove the same directory at this moment.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                let directory = self.directory.display();
+                tracing::warn!("{directory} cannot be removed: {error}; `mesita down` removes it");
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Creates the directory and locks it. `None` if another command has removed it meanwhile.
+fn try_hold(directory: &Path) -> io::Result<Option<File>> {
+    let path = directory.join(LOCK_FILE);
+    let lock = match create_lock(directory, &path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        created => created?,
+    };
+    // This waits only while another command removes the directory.
+    lock.lock_shared()?;
+    Ok(is_at(&lock, &path).then_some(lock))
+}
+
+fn create_lock(directory: &Path, path: &Path) -> io::Result<File> {
+    if let Some(parent) = directory.parent() {
+        passable_directory(parent)?;
+    }
+    private_directory(directory)?;
+    private_options().create(true).read(true).write(true).open(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hold(place: &Path) -> GeneratedFiles {
+        let project = Project { name: Some("notes".to_owned()), folder: "/notes".into() };
+        let held = GeneratedFiles::hold_at(project, place.join("notes/files"), place.join("notes/data"));
+        held.expect("a usable directory")
+    }
+
+    /// Writes a secret, and returns its path.
+    fn write_secret(place: &Path) -> PathBuf {
+        let folder = place.join("notes/files/secrets");
+        fs::create_dir_all(&folder).expect("created");
+        fs::write(folder.join("password"), "s3cret").expect("written");
+        folder.join("password")
+    }
+
+    #[test]
+    fn the_last_command_removes_the_files() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (first, second) = (hold(place.path()), hold(place.path()));
+        let secret = write_secret(place.path());
+        drop(first);
+        assert!(secret.exists(), "the second command still needs it");
+        drop(second);
+        assert!(!place.path().join("notes").exists());
+        // The files of a killed command go with those of the next one.
+        let secret = write_secret(place.path());
+        drop(hold(place.path()));
+        assert!(!secret.exists());
+    }
+
+    #[test]
+    fn files_stay_for_clusters_that_outlive_the_command() {
+        let place = tempfile::tempdir().expect("a directory");
+        let held = hold(place.path());
+        let secret = write_secret(place.path());
+        held.keep().expect("written");
+        drop(held);
+        drop(hold(place.path()));
+        assert!(secret.exists());
+
+        fs::remove_file(place.path().join("notes/files").join(KEEP_FILE)).expect("removed");
+        let background_data = place.path().join("notes/data");
+        fs::create_dir(&background_data).expect("created");
+        drop(hold(place.path()));
+        assert!(secret.exists(), "the cluster in the background needs it");
+        fs::remove_dir(&background_data).expect("removed");
+        drop(hold(place.path()));
+        assert!(!secret.exists());
+    }
+
+    #[test]
+    fn without_files_nothing_stays() {
+        let place = tempfile::tempdir().expect("a directory");
+        let held = hold(place.path());
+        held.keep().expect("written");
+        drop(held);
+        assert!(!place.path().join("notes").exists());
+    }
+}

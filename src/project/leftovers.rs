@@ -1,0 +1,217 @@
+//! Ends the containers and processes that killed clusters have left behind.
+
+use std::collections::BTreeSet;
+use std::path::{Component, Path, PathBuf};
+
+use mesita_agent::containerizer::Leftovers;
+use mesita_client::local::project::Project;
+use mesita_client::services::names::{display_name, service_of};
+use mesita_client::{ClientError, Reporter};
+use mesita_docker::containerizer::Reaper;
+use mesita_node::DirectoryUse;
+use serde_json::{Value, json};
+
+/// Ends the processes, containers and networks that the killed node of a data directory left behind. Returns the names of
+/// the services to which they belonged.
+///
+/// # Errors
+/// The node still runs, or something of it cannot be removed.
+pub async fn end_leftovers(
+    reaper: &Reaper,
+    project: &Project,
+    data_dir: &Path,
+) -> Result<BTreeSet<String>, ClientError> {
+    // Without a directory, no node can have started.
+    let Ok(data_dir) = data_dir.canonicalize() else { return Ok(BTreeSet::new()) };
+    // Keep this value until the end, as in `reap`.
+    let directory_use = check_use(data_dir.clone()).await?;
+    if matches!(directory_use, DirectoryUse::Running) {
+        return Err(ClientError::new(format!("a node still uses {}", data_dir.display())));
+    }
+    Findings::collect(reaper, &Leftovers::StoppedNode(data_dir), false).await.services(project)
+}
+
+/// What killed clusters of a compose project left behind.
+#[derive(Debug, Default)]
+pub struct KilledClusters {
+    /// Names of the services whose containers were removed.
+    pub ended: BTreeSet<String>,
+    /// Data directories of clusters whose containers stay.
+    pub kept: Vec<PathBuf>,
+}
+
+/// Ends what killed clusters of a compose project left behind, such as that of `mesita dev`: no later cluster finds it
+/// again, and it may hold the ports of the project. The containers of a cluster with a data directory of its own stay,
+/// because the next start in that directory continues with them.
+///
+/// # Errors
+/// Something cannot be removed.
+pub async fn end_killed_clusters(reaper: &Reaper, project: &Project) -> Result<KilledClusters, ClientError> {
+    use mesita_definitions::ids;
+
+    let mut killed = KilledClusters::default();
+    let Some(name) = &project.name else { return Ok(killed) };
+    // The id of a task begins with that of its app.
+    let task_prefix = ids::safe(&mesita_compose::apps::app_id(name, ""));
+    for node in reaper.killed_nodes_of(&task_prefix).await.map_err(ClientError::new)? {
+        if !node.is_temporary {
+            killed.kept.push(node.directory);
+            continue;
+        }
+        let leftovers = Leftovers::StoppedNode(node.directory.clone());
+        let mut found = Findings::collect(reaper, &leftovers, false).await;
+        found.directories(Some(&node.directory), false);
+        killed.ended.extend(found.services(project)?);
+    }
+    Ok(killed)
+}
+
+/// Does the same as [`end_killed_clusters`] before a new cluster of the project starts, and tells the user what ended.
+///
+/// # Errors
+/// The same as those of [`end_killed_clusters`].
+pub async fn clean_up_before_start(project: &Project, reporter: &dyn Reporter) -> Result<(), ClientError> {
+    let ended = end_killed_clusters(&Reaper::default(), project).await?.ended;
+    if !ended.is_empty() {
+        let names = ended.into_iter().collect::<Vec<_>>().join(", ");
+        reporter.note(&format!("stopped {names}, which a killed cluster had left running"));
+    }
+    Ok(())
+}
+
+/// Finds out whether a node runs in a data directory. If none does, the result keeps one from starting.
+///
+/// # Errors
+/// This user may not look into the directory.
+pub async fn check_use(data_dir: PathBuf) -> Result<DirectoryUse, ClientError> {
+    let checked = tokio::task::spawn_blocking(move || DirectoryUse::check(&data_dir)).await;
+    checked
+        .map_err(|error| error.to_string())
+        .and_then(|checked| checked.map_err(|error| error.to_string()))
+        .map_err(|problem| {
+            ClientError::new(format!("it is unknown whether the node runs: {problem}"))
+                .hint("run this command as the user of the node, or with sudo")
+        })
+}
+
+/// The verb for a line about something that was found.
+pub fn did(dry_run: bool) -> &'static str {
+    if dry_run { "would remove" } else { "removed" }
+}
+
+/// What was found, and removed unless the command only lists it.
+#[derive(Default)]
+pub struct Findings {
+    /// Each finding as JSON.
+    pub items: Vec<Value>,
+    /// Each finding as a sentence.
+    pub lines: Vec<String>,
+    /// The name of each finding.
+    pub ids: Vec<String>,
+    /// IDs of the tasks to which the processes and containers belong.
+    pub tasks: BTreeSet<String>,
+    /// What could not be listed or removed.
+    pub problems: Vec<String>,
+}
+
+impl Findings {
+    /// Finds the containers and processes of tasks, and ends them unless `dry_run` is set.
+    pub async fn collect(reaper: &Reaper, leftovers: &Leftovers, dry_run: bool) -> Self {
+        let mut found = Self::default();
+        found.containers(reaper, leftovers, dry_run).await;
+        found.processes(leftovers, dry_run).await;
+        found
+    }
+
+    /// The names of the services to which the tasks belong, or an error if something is still there.
+    fn services(self, project: &Project) -> Result<BTreeSet<String>, ClientError> {
+        if !self.problems.is_empty() {
+            return Err(ClientError::new(self.problems.join("; ")));
+        }
+        let project = project.name.as_deref();
+        Ok(self.tasks.iter().map(|task| display_name(&service_of(task), project).to_owned()).collect())
+    }
+
+    /// Notes one thing that was found.
+    pub fn add(&mut self, kind: &str, name: &str, mut item: Value, line: String) {
+        item["kind"] = kind.into();
+        item["name"] = name.into();
+        self.items.push(item);
+        self.lines.push(line);
+        self.ids.push(name.to_owned());
+    }
+
+    async fn containers(&mut self, reaper: &Reaper, leftovers: &Leftovers, dry_run: bool) {
+        match reaper.reap(leftovers, dry_run).await {
+            Ok(reaped) => {
+                let unchecked =
+                    reaped.without_engine.map(|problem| format!("containers were not checked: {problem}"));
+                self.lines.extend(unchecked);
+                for mesita_docker::containerizer::Orphan { container, task } in reaped.orphans {
+                    let line = format!("{} the container {container} (task {task})", did(dry_run));
+                    self.add("container", &container, json!({ "task": task }), line);
+                    self.tasks.insert(task);
+                }
+                for network in reaped.networks {
+                    self.add(
+                        "network",
+                        &network,
+                        json!({}),
+                        format!("{} the network {network}", did(dry_run)),
+                    );
+                }
+                self.problems.extend(reaped.problems);
+            }
+            Err(problem) => self.problems.push(format!("containers: {problem}")),
+        }
+    }
+
+    async fn processes(&mut self, leftovers: &Leftovers, dry_run: bool) {
+        let leftovers = leftovers.clone();
+        let reaped =
+            tokio::task::spawn_blocking(move || mesita_node::reap_processes(&leftovers, dry_run)).await;
+        match reaped.map_err(std::io::Error::other).and_then(|reaped| reaped) {
+            Ok(processes) => {
+                let did = if dry_run { "would end" } else { "ended" };
+                for process in processes {
+                    let (pid, sandbox) = (process.pid.to_string(), process.sandbox.display().to_string());
+                    let line = format!("{did} the process {pid} (of {sandbox})");
+                    self.add("process", &pid, json!({ "sandbox": sandbox }), line);
+                    self.tasks.extend(task_of(&process.sandbox));
+                }
+            }
+            Err(problem) => self.problems.push(format!("processes: {problem}")),
+        }
+    }
+
+    /// Finds the temporary directories of killed clusters, and removes them unless `dry_run` is set.
+    pub fn directories(&mut self, of: Option<&Path>, dry_run: bool) {
+        for (path, problem) in mesita_node::reap_directories(of, dry_run) {
+            let path = path.display().to_string();
+            match problem {
+                Some(problem) => self.problems.push(format!("the directory {path} stays: {problem}")),
+                None => {
+                    self.add("directory", &path, json!({}), format!("{} the directory {path}", did(dry_run)))
+                }
+            }
+        }
+    }
+}
+
+/// The ID of the task that a sandbox belongs to: the name after `executors` in its path, as in Mesos.
+pub fn task_of(sandbox: &Path) -> Option<String> {
+    let mut parts = sandbox.components().skip_while(|part| *part != Component::Normal("executors".as_ref()));
+    Some(parts.nth(1)?.as_os_str().to_string_lossy().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_path_of_a_sandbox_names_its_task() {
+        let sandbox = "/data/agent-0/work/slaves/S0/frameworks/F/executors/web.instance-1._app.1/runs/c";
+        assert_eq!(task_of(Path::new(sandbox)).as_deref(), Some("web.instance-1._app.1"));
+        assert_eq!(task_of(Path::new("/data/executors")), None);
+    }
+}

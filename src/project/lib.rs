@@ -1,0 +1,30 @@
+//! Projects in the client: from their files to the releases that a cluster carries through. This crate parses no arguments, and
+//! tells the user things only through a [`mesita_client::Reporter`].
+//!
+//! `mesita deploy` takes this way:
+//!
+//! 1. [`sources::Sources::read`] reads the compose files or the Marathon definitions.
+//! 2. For a compose project, [`start::Start::prepare`] finds its cluster, and checks that no other owner runs it.
+//! 3. [`sources::Definitions::into_apps_for`] has `mesita_images` build and pull the images, and makes apps.
+//! 4. [`rollout::Rollout::send`] sends them, and [`deployments::wait::settled`] waits for the verdict.
+
+pub mod app_files;
+pub mod cluster_search;
+pub mod compose_apps;
+pub mod containers;
+pub mod deployments;
+pub mod foreign_owner;
+pub mod generated_files;
+pub mod leftovers;
+pub mod local;
+pub mod one_off;
+pub mod orphans;
+pub mod owners;
+pub mod release;
+pub mod rollout;
+pub mod several_machines;
+pub mod sources;
+pub mod start;
+pub mod volume_origin;
+pub mod volumes;
+pub mod watch;

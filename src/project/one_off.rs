@@ -1,0 +1,153 @@
+//! A single task of a service, as a part of its project.
+//!
+//! 1. [`OneOffTask::mark`] turns the service in an [`Apply`] into the task. If it ends with its client, the cluster only
+//!    creates its container, so that the client can attach before the first output.
+//! 2. [`OneOffTask::hold`] renews its lease from then on.
+//! 3. [`OneOffTask::start`] lets the cluster start it, once its dependencies fulfil their conditions.
+//!
+//! The cluster removes the app when the task has ended or the lease has run out.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bollard::query_parameters::{RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder};
+use futures_util::StreamExt as _;
+use mesita_api::kept_container::compose_labels;
+use mesita_api::projects::{Apply, LEASE_SECONDS, OneOff, ProjectChange, Removal, Selection, Verdict};
+use mesita_client::ClientError;
+use mesita_client::services::projects::ProjectClient;
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::Condition;
+use mesita_docker::engine::{is_absent, is_conflict};
+
+use super::release::service_name;
+use crate::containers::{ProjectContainers, engine_error};
+
+/// Interval between two renewals of the lease. Two of them may get lost.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(LEASE_SECONDS / 3);
+/// Time that the agent gets to remove the container of a task that has ended.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One run of a service.
+#[derive(Clone, Debug)]
+pub struct OneOffTask {
+    /// What the cluster needs to know.
+    pub definition: OneOff,
+    service: String,
+    /// The services that must have completed before it starts.
+    completed: Vec<String>,
+    /// 64 random hexadecimal digits. The name of the container and the id of the app end with the first ones.
+    slug: String,
+}
+
+impl OneOffTask {
+    /// A task of a service. If `definition` has no name, the container gets one as from Docker Compose.
+    pub fn new(project: &Project, service: &str, mut definition: OneOff) -> Self {
+        let slug = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
+        if definition.name.is_empty() {
+            definition.name = format!("{}-{service}-run-{}", project.name, &slug[..12]);
+        }
+        let needs = project.services.get(service).into_iter().flat_map(|own| &own.depends_on);
+        let completed =
+            needs.filter(|(_, need)| need.condition == Condition::Completed).map(|(name, _)| name.clone());
+        Self { definition, service: service.to_owned(), completed: completed.collect(), slug }
+    }
+
+    /// Whether the task waits until a service has completed its work.
+    pub fn awaits_completion_of(&self, service: &str) -> bool {
+        self.completed.iter().any(|name| name == service)
+    }
+
+    /// The name of its container.
+    pub fn name(&self) -> &str {
+        &self.definition.name
+    }
+
+    /// Makes the request run this task instead of its service, which stays as it is in the cluster.
+    pub fn mark(&self, apply: &mut Apply) {
+        for own in apply.services.iter_mut().filter(|one| service_name(one) == self.service) {
+            own.app["id"] =
+                format!("{}-run-{}", own.app["id"].as_str().unwrap_or_default(), &self.slug[..8]).into();
+            own.identity.labels.insert(compose_labels::SLUG.to_owned(), self.slug.clone());
+            own.one_off = Some(self.definition.clone());
+        }
+    }
+
+    /// The id of the container that has the task's name, if there is one.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn container_id(&self, engine: &ProjectContainers) -> Result<Option<String>, ClientError> {
+        match engine.client.inspect_container(self.name(), None).await {
+            // The engine also takes the name for the beginning of an id.
+            Ok(found) => Ok(found.id.filter(|_| found.name == Some(format!("/{}", self.name())))),
+            Err(error) if is_absent(&error) => Ok(None),
+            Err(error) => Err(engine_error(error)),
+        }
+    }
+
+    /// Keeps the cluster from ending the task, for as long as the caller polls the future.
+    pub async fn hold(&self, client: &ProjectClient) -> Infallible {
+        hold_lease(client, self.name()).await
+    }
+
+    /// Lets the task start, and waits until it has, or cannot.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or no longer has the task.
+    pub async fn start(&self, client: &ProjectClient) -> Result<Verdict, ClientError> {
+        let selection = Selection { services: Some([self.name().to_owned()].into()), ..Selection::default() };
+        let receipt = client.change(&ProjectChange::Start(selection)).await?;
+        if !receipt.actions.contains_key(self.name()) {
+            return Err(ClientError::new(format!(
+                "the cluster has removed {} before its start",
+                self.name()
+            )));
+        }
+        client.verdict(receipt.release).await
+    }
+
+    /// Removes a task that is not going to run, with its container.
+    ///
+    /// # Errors
+    /// The cluster or the engine refuses.
+    pub async fn discard(
+        &self,
+        client: &ProjectClient,
+        engine: &ProjectContainers,
+    ) -> Result<(), ClientError> {
+        let services = Some([self.name().to_owned()].into());
+        let removal = Removal { services, stop_timeout_seconds: Some(0), ..Removal::default() };
+        client.verdict(client.change(&ProjectChange::Remove(removal)).await?.release).await?;
+        let Some(id) = self.container_id(engine).await? else { return Ok(()) };
+        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+        match engine.client.remove_container(&id, Some(options)).await {
+            // The other errors mean that the agent was faster.
+            Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(engine_error(error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Renews the lease of the one-off task with this name, for as long as the caller polls the future.
+pub async fn hold_lease(client: &ProjectClient, name: &str) -> Infallible {
+    loop {
+        // The task may just have ended, a new leader begins a new lease by itself, and earlier versions have no leases.
+        match tokio::time::timeout(RENEWAL_INTERVAL, client.renew(name)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::debug!(%error, "the lease of the task was not renewed"),
+            Err(_) => tracing::debug!("the cluster did not confirm the lease of the task"),
+        }
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+    }
+}
+
+/// Waits until the container of an ended task is gone, so that the next command can use its name, volumes and networks.
+pub async fn await_removal(engine: &ProjectContainers, id: &str) {
+    let options = WaitContainerOptionsBuilder::new().condition("removed").build();
+    let mut answers = Box::pin(engine.client.wait_container(id, Some(options)));
+    // Each answer means that it is gone: bollard reports an exit code other than 0 as an error.
+    if tokio::time::timeout(REMOVAL_TIMEOUT, answers.next()).await.is_err() {
+        tracing::warn!("the container {id} has not been removed yet");
+    }
+}

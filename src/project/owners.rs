@@ -1,0 +1,60 @@
+//! The containers of a project that run on this engine, with their owners.
+
+use std::path::PathBuf;
+
+use mesita_client::ClientError;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+
+/// A container of a project that runs on the engine of this command.
+#[derive(Debug)]
+pub struct RunningContainer {
+    /// ID of the app of its service.
+    pub(super) app: String,
+    /// The framework and the data directory of its cluster, and whether that is temporary. `None` for Docker Compose.
+    pub(super) cluster: Option<(String, PathBuf, bool)>,
+    /// Names the container, its owner and the command that ends it.
+    pub refusal: String,
+}
+
+impl RunningContainer {
+    /// Whether it belongs to the cluster with this data directory.
+    pub fn has_data_dir(&self, directory: &std::path::Path) -> bool {
+        self.cluster.as_ref().is_some_and(|(_, own, _)| own == directory)
+    }
+
+    /// Whether it belongs to the cluster with this framework.
+    pub fn is_of(&self, framework: Option<&str>) -> bool {
+        self.cluster.as_ref().is_some_and(|(own, ..)| Some(own.as_str()) == framework)
+    }
+}
+
+/// Lists the containers that any owner runs for a project. Without an engine, there are none.
+///
+/// # Errors
+/// The engine does not list its containers.
+pub async fn containers(project: &str) -> Result<Vec<RunningContainer>, ClientError> {
+    use mesita_docker::containerizer::{ContainerOwner, Reaper};
+
+    let found = Reaper::default().project_containers(project).await.map_err(ClientError::new)?;
+    let found = found.into_iter().map(|container| RunningContainer {
+        app: mesita_compose::apps::app_id(project, &container.service),
+        refusal: container.refusal(project),
+        cluster: match container.owner {
+            ContainerOwner::Mesita { node, framework, .. } => {
+                Some((framework, node.directory, node.is_temporary))
+            }
+            ContainerOwner::Compose { .. } => None,
+        },
+    });
+    Ok(found.collect())
+}
+
+/// Whether a cluster has a container of the project on the engine of this command.
+///
+/// # Errors
+/// The cluster or the engine does not answer.
+pub(crate) async fn has_container_here(project: &str, target: &Target) -> Result<bool, ClientError> {
+    let own = MarathonClient::new(target)?.framework_id().await?;
+    Ok(containers(project).await?.iter().any(|container| container.is_of(own.as_deref())))
+}

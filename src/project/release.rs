@@ -1,0 +1,388 @@
+//! From a compose project to the request that makes a cluster run it.
+//!
+//! [`select`] keeps the services that a command means. [`prepare`] gets their images, maps them to apps, and returns an
+//! [`Apply`]; [`preview`] does the same without changing anything. A caller that has the apps already uses [`assemble`], or
+//! [`service_definitions`] for the services alone.
+//!
+//! This module does not decide which containers are replaced, or in which order. The cluster does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+use mesita_api::archives::pin_of;
+use mesita_api::kept_container::{ComposeIdentity, compose_labels};
+use mesita_api::projects::{Apply, Goal, Recreate, ServiceDefinition};
+use mesita_api::task_labels::SERVICE;
+use mesita_client::cluster::target::Target;
+use mesita_client::local::folder;
+use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
+use mesita_client::{ClientError, Exit, Reporter};
+use mesita_compose::apps::{self, ImageFacts};
+use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
+use mesita_compose::reader::{Loaded, Project, needed_services};
+use mesita_docker::engine::{Engine, find_image};
+use mesita_images::archives::ClusterArchives;
+use mesita_images::described_by_cluster;
+use mesita_os::host;
+use serde_json::{Value, json};
+
+use super::compose_apps::{config_hash, images_of_volume_owners, mounted_files};
+use super::sources::Definitions;
+use crate::containers::ServiceGraph;
+use crate::local::project_state::ProjectState;
+
+/// The least that an app can reserve: processors, and memory in MiB.
+const MIN_RESERVATION: (f64, f64) = (0.001, 1.0);
+
+/// The part of a machine that the services of one request may reserve. The rest stays free for later requests and for one-off
+/// tasks, because a container that runs keeps its reservation.
+const MAX_MACHINE_SHARE: f64 = 0.5;
+
+/// How the services of a project are applied. The default replaces what has changed, and starts everything.
+#[derive(Clone, Debug, Default)]
+pub struct ReleaseOptions {
+    /// The services that the user names. Empty for all.
+    pub named: Vec<String>,
+    /// When the containers of the named services are replaced.
+    pub recreate: Recreate,
+    /// The same for the services that are only there as dependencies.
+    pub recreate_dependencies: Recreate,
+    /// Whether new containers get empty volumes where the file gives the volume no name.
+    pub renews_volumes: bool,
+    /// Whether images are built although the engine has them.
+    pub rebuilds: bool,
+    /// When the release has succeeded.
+    pub goal: Goal,
+    /// Whether services that the files no longer have are removed.
+    pub removes_orphans: bool,
+    /// Time between the stop signal and SIGKILL for containers that end, instead of that of their services.
+    pub stop_timeout_seconds: Option<u32>,
+    /// Whether each container ends before its successor starts, and those of Docker Compose are replaced.
+    pub acts_as_compose: bool,
+    /// Whether containers are named `PROJECT_SERVICE_NUMBER`, as by Docker Compose v1.
+    pub has_v1_names: bool,
+    /// Whether the cluster is the project's own. Then reservations that would not fit on this machine become minimal.
+    pub fits_machine: bool,
+    /// Labels of all new containers, such as [`compose_labels::CONFIG_FILES`].
+    pub labels: BTreeMap<String, String>,
+    /// The cluster, if it runs on other machines. It knows the images that this machine does not have.
+    pub remote: Option<Target>,
+}
+
+/// Keeps the `named` services, and those that they depend on if `has_dependencies`. The others count as disabled, so they
+/// neither block the rest nor are orphans. Without names, all services stay.
+pub fn select(project: &mut Project, named: &[String], has_dependencies: bool) {
+    if named.is_empty() {
+        return;
+    }
+    let kept = match has_dependencies {
+        true => needed_services(&project.services, named),
+        false => named.iter().cloned().collect(),
+    };
+    keep_link_names(project);
+    for (name, mut service) in std::mem::take(&mut project.services) {
+        if kept.contains(&name) {
+            service.depends_on.retain(|other, _| kept.contains(other));
+            // In the network `bridge`, a link is an option of the container.
+            if service.networking.mode != NetworkMode::Bridge {
+                service.networking.links.retain(|link| kept.contains(&link.service));
+            }
+            project.services.insert(name, service);
+        } else {
+            project.disabled_services.insert(name, service);
+        }
+    }
+}
+
+/// Gives each service the names that others have for it in `links`, so that its app is the same without those others.
+fn keep_link_names(project: &mut Project) {
+    let mut names = BTreeSet::new();
+    for service in project.services.values() {
+        let NetworkMode::Networks(networks) = &service.networking.mode else { continue };
+        for link in &service.networking.links {
+            names.extend(
+                networks.iter().map(|one| (link.service.clone(), one.name.clone(), link.alias.clone())),
+            );
+        }
+    }
+    for (service, network, alias) in names {
+        let mode = project.services.get_mut(&service).map(|service| &mut service.networking.mode);
+        if let Some(NetworkMode::Networks(networks)) = mode
+            && let Some(shared) = networks.iter_mut().find(|one| one.name == network)
+        {
+            shared.aliases.push(alias);
+        }
+    }
+}
+
+/// Gets the images of the enabled services, writes the files that they mount, and returns the request. `target` is the
+/// cluster, if it runs already. The caller must hold the project's `GeneratedFiles`.
+///
+/// # Errors
+/// An image cannot be had, a service cannot run as an app, or something that a service needs does not exist.
+pub async fn prepare(
+    loaded: &Loaded,
+    target: Option<&Target>,
+    options: &ReleaseOptions,
+    reporter: &dyn Reporter,
+) -> Result<Apply, ClientError> {
+    check_container_names(&loaded.project)?;
+    let definitions = Definitions::of_compose(loaded.clone(), options.rebuilds);
+    let apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
+    assemble(loaded, apps, options).await
+}
+
+/// The request that [`prepare`] would return with the images that this machine has now.
+///
+/// # Errors
+/// A service cannot run as an app, or the engine does not answer.
+pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply, ClientError> {
+    let project = &loaded.project;
+    check_container_names(project)?;
+    let mut images = mesita_images::known(&project.name, &project.services).await;
+    images.extend(images_of_volume_owners(project).await);
+    let mapping = ProjectState::mapping_options(project)?;
+    let mut mapped = apps::apps(project, &images, &mapping).map_err(|found| folder::problems(&found))?;
+    mounted_files::preview(project, &mapping, &mut mapped);
+    assemble(loaded, mapped.apps.iter().map(|app| json!(app)).collect(), options).await
+}
+
+/// The request for apps that were mapped from the services of `loaded`.
+///
+/// # Errors
+/// The engine does not describe an image.
+pub async fn assemble(
+    loaded: &Loaded,
+    apps: Vec<Value>,
+    options: &ReleaseOptions,
+) -> Result<Apply, ClientError> {
+    let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
+    Ok(Apply {
+        services: service_definitions(loaded, apps, options).await?,
+        remove_all_but: options.removes_orphans.then(|| defined.cloned().collect()),
+        goal: options.goal,
+        stops_first: options.acts_as_compose,
+        takes_over: options.acts_as_compose,
+        waits_its_turn: false,
+        stop_timeout_seconds: options.stop_timeout_seconds,
+        ..Apply::default()
+    })
+}
+
+/// Adds to each app what the cluster needs to know besides it. The label with its service links it to `loaded`.
+///
+/// # Errors
+/// The engine does not describe an image.
+pub async fn service_definitions(
+    loaded: &Loaded,
+    mut apps: Vec<Value>,
+    options: &ReleaseOptions,
+) -> Result<Vec<ServiceDefinition>, ClientError> {
+    if options.fits_machine {
+        let machine = host::detect(&loaded.project.folder);
+        fit(&mut apps, f64::from(machine.cpus), machine.mem_mib as f64);
+    }
+    let (engine, graph) = (Engine::default(), ServiceGraph::of_project(&loaded.project));
+    let cluster = match &options.remote {
+        Some(target) => ClusterArchives::of(target).await?,
+        None => None,
+    };
+    let remote = match &cluster {
+        Some(cluster) => Box::pin(described_by_cluster(cluster, &loaded.project, false, &|_| {})).await?,
+        None => BTreeMap::new(),
+    };
+    let definitions =
+        apps.into_iter().map(|app| definition((&engine, &remote), loaded, &graph, app, options));
+    try_join_all(definitions).await
+}
+
+/// The name of the service that a definition belongs to.
+pub fn service_name(definition: &ServiceDefinition) -> &str {
+    definition.app["labels"][SERVICE].as_str().unwrap_or_default()
+}
+
+/// `remote` has the images that the cluster has described, by service.
+async fn definition(
+    (engine, remote): (&Engine, &BTreeMap<String, ImageFacts>),
+    loaded: &Loaded,
+    graph: &ServiceGraph,
+    mut app: Value,
+    options: &ReleaseOptions,
+) -> Result<ServiceDefinition, ClientError> {
+    let name = app["labels"][SERVICE].as_str().unwrap_or_default().to_owned();
+    let project = &loaded.project;
+    let service = project.services.get(&name);
+    let labels = app.get_mut("labels").and_then(Value::as_object_mut);
+    let changed_at = labels.and_then(|labels| labels.shift_remove(FILES_CHANGED_AT));
+    let image = app["container"]["docker"]["image"].as_str().unwrap_or_default();
+    let image = match remote.get(&name).filter(|_| pin_of(image).is_none()) {
+        Some(facts) => Some(facts.id.clone()),
+        None => image_id(engine, image).await?,
+    };
+    let mut inputs: Vec<String> = image.iter().cloned().collect();
+    for mount in service.iter().flat_map(|service| &service.mounts) {
+        if let MountSource::Image { name, .. } = &mount.source {
+            inputs.extend(image_id(engine, name).await?);
+        }
+    }
+    // The cluster itself knows when the secrets in its store have changed.
+    inputs.extend(changed_at.as_ref().and_then(Value::as_str).map(str::to_owned));
+    let extras = service.map(|service| apps::extras(&project.name, service)).unwrap_or_default();
+    // The app does not show these, but only a new container gets them.
+    if !extras.exposed_ports.is_empty() || extras.has_private_cgroups {
+        inputs.push(json!([extras.exposed_ports, extras.has_private_cgroups]).to_string());
+    }
+    inputs.extend(options.has_v1_names.then(|| "v1-names".to_owned()));
+    let mut labels = options.labels.clone();
+    labels.insert(compose_labels::WORKING_DIR.to_owned(), project.folder.display().to_string());
+    labels.insert(compose_labels::DEPENDS_ON.to_owned(), graph.label(&name));
+    labels.extend(image.map(|id| (compose_labels::IMAGE.to_owned(), id)));
+    let hash = loaded.hashed_texts.get(&name).map(|text| config_hash(text));
+    labels.extend(hash.map(|hash| (compose_labels::CONFIG_HASH.to_owned(), hash)));
+    let (networks, volumes) = resources_of(project, service);
+    let is_named = options.named.is_empty() || options.named.contains(&name);
+    Ok(ServiceDefinition {
+        app,
+        inputs: inputs.join(" "),
+        identity: ComposeIdentity { labels, networks, volumes, has_v1_names: options.has_v1_names, extras },
+        recreate: if is_named { options.recreate } else { options.recreate_dependencies },
+        renews_volumes: options.renews_volumes,
+        stays_completed: false,
+        one_off: None,
+    })
+}
+
+/// The id of an image on this machine. `None` if it is not there, or if its name stands for its content already.
+async fn image_id(engine: &Engine, image: &str) -> Result<Option<String>, ClientError> {
+    if image.is_empty() || pin_of(image).is_some() {
+        return Ok(None);
+    }
+    let found = async { find_image(engine.client().await?, image).await }.await;
+    Ok(found.map_err(ClientError::new)?.and_then(|image| image.id))
+}
+
+/// The networks and the volumes that the project creates for these services: their keys, by their names in the engine.
+pub fn resources_of<'a>(
+    project: &Project,
+    services: impl IntoIterator<Item = &'a Service>,
+) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+    let (mut networks, mut volumes) = (BTreeMap::new(), BTreeMap::new());
+    for service in services {
+        if let NetworkMode::Networks(joined) = &service.networking.mode {
+            let defined = joined.iter().filter_map(|one| project.networks.get_key_value(&one.name));
+            let own = defined.filter(|(_, network)| !network.is_external);
+            networks.extend(own.map(|(key, network)| (network.name.clone(), key.clone())));
+        }
+        for mount in &service.mounts {
+            let MountSource::Volume { name: Some(key), .. } = &mount.source else { continue };
+            let own = project.volumes.get(key).filter(|volume| !volume.is_external);
+            volumes.extend(own.map(|volume| (volume.name.clone(), key.clone())));
+        }
+    }
+    (networks, volumes)
+}
+
+/// Makes the reservations of the apps minimal if they are too large for a machine. Docker Compose starts such a project.
+fn fit(apps: &mut [Value], cpus: f64, memory_mib: f64) {
+    let number = |value: &Value| value.as_f64().unwrap_or_default();
+    let total = |key: &str| apps.iter().map(|app| number(&app[key]) * number(&app["instances"])).sum::<f64>();
+    if total("cpus") <= cpus * MAX_MACHINE_SHARE && total("mem") <= memory_mib * MAX_MACHINE_SHARE {
+        return;
+    }
+    for app in apps {
+        (app["cpus"], app["mem"]) = (json!(MIN_RESERVATION.0), json!(MIN_RESERVATION.1));
+    }
+}
+
+/// Refuses a `container_name` that several containers would get.
+fn check_container_names(project: &Project) -> Result<(), ClientError> {
+    let mut owners = BTreeMap::new();
+    for (name, service) in project.services.iter().filter(|(_, service)| service.replicas > 0) {
+        let Some(container) = &service.container_name else { continue };
+        let problem = match owners.insert(container, name) {
+            Some(other) => {
+                format!("services.{name}: container name {container:?} is already in use by {other}")
+            }
+            None if service.replicas > 1 => {
+                format!(
+                    "{name} has the container name {container:?}, so it cannot have {} containers",
+                    service.replicas
+                )
+            }
+            None => continue,
+        };
+        return Err(
+            ClientError::with(Exit::Usage, problem).hint("remove `container_name`, or choose another one")
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_compose::reader::Request;
+
+    use super::*;
+
+    fn project(text: &str) -> Project {
+        let folder = tempfile::tempdir().expect("a folder");
+        std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
+        let request = Request { current_directory: folder.path().to_owned(), ..Request::default() };
+        folder::load(&request).expect("a valid file").project
+    }
+
+    fn app_of(project: &Project, service: &str) -> Value {
+        let options = apps::Options { state_directory: "/state".into() };
+        let mapped = apps::apps(project, &BTreeMap::new(), &options).expect("apps");
+        json!(mapped.apps.iter().find(|app| app.labels[SERVICE] == service))
+    }
+
+    #[test]
+    fn a_selection_has_its_dependencies_or_does_not_wait_for_them() {
+        let whole =
+            project("services: {db: {image: a}, web: {image: a, depends_on: [db]}, other: {image: a}}");
+        let (mut with, mut without) = (whole.clone(), whole);
+        select(&mut with, &["web".to_owned()], true);
+        assert_eq!(Vec::from_iter(with.services.keys()), ["db", "web"]);
+        select(&mut without, &["web".to_owned()], false);
+        assert_eq!(Vec::from_iter(without.disabled_services.keys()), ["db", "other"]);
+        assert!(without.services["web"].depends_on.is_empty());
+    }
+
+    #[test]
+    fn a_service_has_the_same_app_without_those_that_link_to_it() {
+        let whole = project("services: {db: {image: a}, web: {image: a, links: ['db:store', 'db:data']}}");
+        let mut part = whole.clone();
+        select(&mut part, &["db".to_owned()], true);
+        assert_eq!(app_of(&part, "db"), app_of(&whole, "db"));
+    }
+
+    #[test]
+    fn a_service_has_the_same_app_without_those_whose_containers_it_uses() {
+        let db = "{image: a, network_mode: bridge, volumes: [/data]}";
+        let web = "{image: a, network_mode: bridge, links: [db], volumes_from: [db]}";
+        let whole = project(&format!("services: {{db: {db}, web: {web}}}"));
+        let mut part = whole.clone();
+        select(&mut part, &["web".to_owned()], false);
+        assert_eq!(app_of(&part, "web")["container"], app_of(&whole, "web")["container"]);
+    }
+
+    #[test]
+    fn only_reservations_that_do_not_fit_become_minimal() {
+        let mut apps = [json!({ "cpus": 1.0, "mem": 32.0, "instances": 3 })];
+        fit(&mut apps, 8.0, 4096.0);
+        assert_eq!(apps[0]["cpus"], 1.0);
+        fit(&mut apps, 2.0, 4096.0);
+        assert_eq!(apps[0]["cpus"], 0.001);
+    }
+
+    #[test]
+    fn a_container_name_serves_one_container() {
+        let mut twins =
+            project("services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}");
+        let error = check_container_names(&twins).expect_err("one name for two");
+        assert!(error.message.contains(r#"container name "x" is already in use"#), "{error}");
+        select(&mut twins, &["b".to_owned()], true);
+        assert_eq!(check_container_names(&twins), Ok(()));
+    }
+}

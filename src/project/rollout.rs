@@ -1,0 +1,154 @@
+//! Sends the apps of `up`, `dev`, `deploy` and `with` to a cluster.
+//!
+//! The services of a compose project go to its API for projects, as one release that also removes the orphans. Marathon's
+//! definitions go to `/v2`, and so does everything for a cluster without that API, or for a caller who may not use it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::kept_container::compose_labels;
+use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
+use mesita_api::task_labels::PROJECT;
+use mesita_client::services::client::{Change, MarathonClient};
+use mesita_client::services::projects::{ProjectClient, if_allowed};
+use mesita_client::{ClientError, Exit, Reporter};
+use mesita_compose::reader::Loaded;
+use serde_json::Value;
+
+use super::orphans::OrphanPolicy;
+use super::release::{self, ReleaseOptions};
+use super::sources::Definitions;
+
+/// What a deployment needs besides its apps. The default is for apps that belong to no project.
+#[derive(Clone, Debug, Default)]
+pub struct Rollout {
+    /// The compose project.
+    pub compose: Option<Loaded>,
+    /// What happens to the services that its files no longer have.
+    pub orphans: OrphanPolicy,
+    /// Whether the cluster rolls the release back if it fails, whatever the files say.
+    pub rolls_back: bool,
+    /// Time for which changed services must stay healthy, instead of that in the files.
+    pub monitor: Option<Duration>,
+}
+
+impl Rollout {
+    /// What sends the apps of these definitions to a cluster.
+    pub fn of(definitions: &Definitions) -> Self {
+        Self { compose: definitions.compose.clone(), orphans: definitions.orphans(), ..Self::default() }
+    }
+
+    /// The same as [`Rollout::of`], for a deployment of only some services.
+    pub fn keeping_orphans(definitions: &Definitions) -> Self {
+        Self { compose: definitions.compose.clone(), ..Self::default() }
+    }
+
+    /// Creates or replaces services as one deployment. With `force`, it replaces running deployments of the same services.
+    /// `timeout` is the time that a monitored release has. In a cluster without the API for projects, it limits the wait for orphans.
+    ///
+    /// # Errors
+    /// The cluster refuses the apps, or does not answer.
+    pub async fn send(
+        &self,
+        services: &MarathonClient,
+        apps: &[Value],
+        force: bool,
+        timeout: Duration,
+        reporter: &dyn Reporter,
+    ) -> Result<Change, ClientError> {
+        if let Some((loaded, client)) = self.project_for(services, apps).await? {
+            let apply = Apply {
+                waits_its_turn: !force,
+                rolls_back: self.rolls_back,
+                monitor_ms: self.monitor.map(|period| u64::try_from(period.as_millis()).unwrap_or(u64::MAX)),
+                timeout_seconds: Some(timeout.as_secs()),
+                ..self.request(loaded, &client, apps).await?
+            };
+            let list = services.list().await?;
+            if let Some(change) =
+                if_allowed(services.apply(&client.apply_path(), &apply, &list, reporter).await)?
+            {
+                self.orphans.report(&list, reporter);
+                return Ok(change);
+            }
+        }
+        if self.rolls_back || self.monitor.is_some() {
+            let problem = "only the releases of a compose project can be monitored and rolled back";
+            let hint = "deploy compose files alone, with an admin token, to a cluster whose masters are all upgraded";
+            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
+        }
+        self.orphans.apply(services, timeout, reporter).await?;
+        let change = services.deploy(apps, force, reporter).await?;
+        services.end_launch_delays(apps).await.map(|()| change)
+    }
+
+    /// What [`Rollout::send`] would do with each service, by name. `None` if it would use `/v2`, which has no dry run.
+    ///
+    /// # Errors
+    /// The cluster would refuse the apps, or it or the engine does not answer.
+    pub async fn dry_run(
+        &self,
+        services: &MarathonClient,
+        apps: &[Value],
+    ) -> Result<Option<BTreeMap<String, ServiceAction>>, ClientError> {
+        let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
+        let change = ProjectChange::Apply(self.request(loaded, &client, apps).await?);
+        Ok(if_allowed(client.dry_run(&change).await)?.map(|receipt| receipt.actions))
+    }
+
+    async fn project_for(
+        &self,
+        services: &MarathonClient,
+        apps: &[Value],
+    ) -> Result<Option<(&Loaded, ProjectClient)>, ClientError> {
+        let has_all = |loaded: &&Loaded| apps.iter().all(|app| app["labels"][PROJECT] == loaded.project.name);
+        let Some(loaded) = self.compose.as_ref().filter(has_all) else { return Ok(None) };
+        let client = ProjectClient::new(services.target(), &loaded.project.name)?;
+        Ok(client.is_supported().await?.then_some((loaded, client)))
+    }
+
+    async fn request(
+        &self,
+        loaded: &Loaded,
+        client: &ProjectClient,
+        apps: &[Value],
+    ) -> Result<Apply, ClientError> {
+        let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
+        let remote = Some(client.services().target().clone()).filter(super::cluster_search::is_remote);
+        let options = ReleaseOptions { goal: Goal::Settled, labels, remote, ..ReleaseOptions::default() };
+        let mut apply = release::assemble(loaded, apps.to_vec(), &options).await?;
+        apply.remove_all_but = self.orphans.kept_services();
+        replace_outdated(client, &mut apply).await?;
+        Ok(apply)
+    }
+}
+
+/// The compose files of a project, with commas. Other tools pass them back with `-f`, so their order counts.
+pub fn config_files(loaded: &Loaded) -> String {
+    loaded.merged_files.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(",")
+}
+
+/// Asks for new containers for services that were deployed through `/v2`, if their image or one of their files has changed
+/// since. The cluster does not know the inputs of such a service.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Result<(), ClientError> {
+    let known = client.status().await?.unwrap_or_default().services;
+    let of_v2 = known.values().filter(|service| service.tasks.iter().any(|task| task.container.is_none()));
+    let apps = || apply.services.iter().map(|service| &service.app);
+    let of_v2: Vec<Value> =
+        of_v2.filter_map(|service| apps().find(|app| app["id"] == service.app_id)).cloned().collect();
+    if of_v2.is_empty() {
+        return Ok(());
+    }
+    let (services, list) = (client.services(), client.services().list().await?);
+    let mut outdated = services.apps_with_rebuilt_images(&of_v2, &list).await?;
+    outdated.extend(services.apps_with_changed_files(&of_v2, &list).await?);
+    for service in &mut apply.services {
+        if service.recreate == Recreate::IfChanged && outdated.iter().any(|id| service.app["id"] == *id) {
+            service.recreate = Recreate::Always;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,383 @@
+//! Deploys to a cluster of several machines. The containers there find neither the images nor the files of this machine, so
+//! [`Shipment::adapt`] gives them to the masters, and changes the apps accordingly:
+//!
+//! - An image that no registry has gets a name that means exactly this content, such as `web:mesita-0123456789abcdef`.
+//! - A file or folder of the project becomes an archive, which the host path of the volume names.
+//!
+//! So each change of an image or a file is a change of the app. `prepare_secrets` puts the secrets of the project into
+//! the store of the cluster, which is encrypted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use mesita_agent::containerizer::pack_reproducibly;
+use mesita_api::archives::{SnapshotPath, pin_of};
+use mesita_api::docker::{repository, with_tag};
+use mesita_api::marathon::Parameter;
+use mesita_api::task_labels::{PROJECT, SERVICE};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::secret_value::read_value;
+use mesita_client::services::secrets::store;
+use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter};
+use mesita_compose::apps::{
+    HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
+};
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::FileContent;
+use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
+use mesita_images::archives::{ClusterArchives, archive_of, local_pin};
+use serde_json::{Value, json};
+
+use crate::local::project_state::ProjectState;
+
+/// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
+const MAX_MOUNT_BYTES: u64 = 100 << 20;
+
+/// Finds out whether a cluster has several machines. `None` if this machine runs all tasks.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn archives_of(target: &Target) -> Result<Option<ClusterArchives>, ClientError> {
+    let archives = ClusterArchives::of(target).await?;
+    Ok(archives.filter(|archives| archives.status.has_several_machines))
+}
+
+/// Puts the secrets that the services mount into the store of the cluster.
+///
+/// # Errors
+/// A secret cannot be read, or the store refuses it.
+pub(crate) async fn prepare_secrets(project: &mut Project, target: &Target) -> Result<(), ClientError> {
+    for (name, content) in take_secrets_from_store(project) {
+        let value = match content {
+            FileContent::File(path) => read_value(Some(&path))?,
+            FileContent::Text(text) => text.into_bytes(),
+            FileContent::Stored(_) => continue,
+        };
+        store(&MarathonClient::new(target)?, &name, &value).await?;
+    }
+    Ok(())
+}
+
+/// What apps need from this machine, on its way to the masters.
+pub struct Shipment<'a> {
+    archives: &'a ClusterArchives,
+    /// The compose project, if the apps come from one.
+    project: Option<&'a Project>,
+    /// The folders whose files other machines need.
+    folders: Vec<PathBuf>,
+    engine: Engine,
+    /// Shows the progress. `None` if nothing is sent: then the result only says how the apps would look.
+    display: Option<Box<dyn ProgressDisplay>>,
+    /// The pinned names of images that no registry has. `None` for those that were not looked up yet.
+    pins: BTreeMap<String, Option<String>>,
+    /// The images that the machines pull.
+    pulled: BTreeSet<String>,
+    /// The images that run in the cluster. `None` until they are needed.
+    running_images: Option<BTreeSet<String>>,
+    /// What works differently than the user may expect.
+    warnings: Vec<String>,
+}
+
+impl<'a> Shipment<'a> {
+    /// Sends what apps need to the masters.
+    ///
+    /// # Errors
+    /// There is no state directory.
+    pub fn new(
+        archives: &'a ClusterArchives,
+        project: Option<&'a Project>,
+        reporter: &dyn Reporter,
+    ) -> Result<Self, ClientError> {
+        let display = Some(reporter.progress());
+        Ok(Self { display, ..Self::preview(archives, project)? })
+    }
+
+    /// Finds out how the apps would look, without sending anything.
+    ///
+    /// # Errors
+    /// There is no state directory.
+    pub fn preview(archives: &'a ClusterArchives, project: Option<&'a Project>) -> Result<Self, ClientError> {
+        let (mut folders, mut pins) = (Vec::new(), BTreeMap::new());
+        if let Some(project) = project {
+            // Configs that are no files of the user are in the state directory.
+            folders = vec![project.folder.clone(), ProjectState::mapping_options(project)?.state_directory];
+            pins = unpublished_images(project).into_iter().map(|image| (image, None)).collect();
+        }
+        let (engine, warnings) = (Engine::default(), Vec::new());
+        Ok(Self {
+            archives,
+            project,
+            folders,
+            engine,
+            display: None,
+            pins,
+            pulled: BTreeSet::new(),
+            running_images: None,
+            warnings,
+        })
+    }
+
+    /// Ends the display of the progress. Returns what works differently than the user may expect.
+    pub fn finish(self) -> Vec<String> {
+        if let Some(display) = self.display {
+            display.finish();
+        }
+        self.warnings
+    }
+
+    /// Changes an app or a pod so that it can run on every machine. `running_image` is the image of the app that runs.
+    ///
+    /// # Errors
+    /// An image or a file is missing or too large, or the masters do not take it.
+    pub async fn adapt(&mut self, app: &mut Value, running_image: Option<&str>) -> Result<(), ClientError> {
+        let image = app.pointer("/container/docker/image").and_then(Value::as_str).map(str::to_owned);
+        if let Some(image) = image
+            && let Some(pinned) = self.pin(&image, running_image).await?
+        {
+            app["container"]["docker"]["image"] = json!(pinned);
+        }
+        let containers = app.get_mut("containers").and_then(Value::as_array_mut);
+        for image in containers.into_iter().flatten().filter_map(|one| one.pointer_mut("/image/id")) {
+            let Some(name) = image.as_str().map(str::to_owned) else { continue };
+            if let Some(pinned) = self.pin(&name, None).await? {
+                *image = json!(pinned);
+            }
+        }
+        // The host paths in a Marathon definition are those of the machines that run the tasks.
+        let labels = &app["labels"];
+        if self.project.is_none_or(|project| labels[PROJECT] != project.name.as_str()) {
+            return Ok(());
+        }
+        let service = labels[SERVICE].as_str().unwrap_or_default().to_owned();
+        if let Some((shared, owner)) = shared_with_service(app) {
+            let problem = format!("{service} uses the {shared} of {owner}, so both must run on one machine");
+            let hint = if shared.ends_with("network") {
+                "give both a network of the project, or run the project on a single machine"
+            } else {
+                "run the project on a single machine"
+            };
+            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
+        }
+        let volumes = app.pointer_mut("/container/volumes").and_then(Value::as_array_mut);
+        for volume in volumes.into_iter().flatten() {
+            self.adapt_volume(&service, volume).await?;
+        }
+        Ok(())
+    }
+
+    /// The name under which every machine has an image. `None` if the image comes from a registry.
+    async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>, ClientError> {
+        let name = with_tag(image);
+        match self.pins.get(&name) {
+            Some(Some(known)) => return Ok(Some(known.clone())),
+            Some(None) => {}
+            None => {
+                if let Some(kept) = self.archives.image_with_alias(image) {
+                    return Ok(Some(kept.name.clone()));
+                }
+                if self.project.is_none() || self.pulled.contains(&name) || !self.is_only_here(image).await? {
+                    self.pulled.insert(name);
+                    return Ok(None);
+                }
+            }
+        }
+        let pinned = match &mut self.display {
+            Some(display) => Some(self.archives.keep_image(&self.engine, image, &[], &mut **display).await?),
+            // Without an engine or before the first build, an image does not count as changed.
+            None => local_pin(&self.engine, image).await.ok().flatten().or_else(|| {
+                let is_pin =
+                    |running: &&str| pin_of(running).is_some() && repository(running) == repository(image);
+                running_image.filter(is_pin).map(str::to_owned)
+            }),
+        };
+        self.pins.insert(name, pinned.clone());
+        Ok(pinned)
+    }
+
+    /// Whether the user built or loaded an image, so that other machines would look for it in a registry in vain.
+    ///
+    /// Another name for the same image would restart its services. So an image that runs keeps its name when its registry
+    /// goes away or comes back.
+    async fn is_only_here(&mut self, image: &str) -> Result<bool, ClientError> {
+        let running = match &self.running_images {
+            Some(known) => known,
+            None => self.running_images.insert(self.archives.running_images().await?),
+        };
+        if local_pin(&self.engine, image).await.ok().flatten().is_some_and(|pinned| running.contains(&pinned))
+        {
+            return Ok(true);
+        }
+        let origin =
+            async { origin_of(self.engine.client().await?, image, &RegistryLogins::of_user()).await };
+        let problem = match origin.await {
+            Ok(ImageOrigin::Registry) => return Ok(false),
+            Ok(ImageOrigin::Local) => return Ok(true),
+            Ok(ImageOrigin::Unknown(problem)) => problem,
+            // The machines try to pull the image.
+            Err(problem) => {
+                tracing::debug!(%problem, image, "the image cannot be inspected");
+                return Ok(false);
+            }
+        };
+        let runs = running.contains(&with_tag(image));
+        if runs {
+            self.warnings.push(format!(
+                "the machines keep their own {image}, because its registry does not say whether the image of this machine is the same ({problem}); `mesita image load {image}` sends this one"
+            ));
+        }
+        Ok(!runs)
+    }
+
+    async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<(), ClientError> {
+        let Some(path) = volume["hostPath"].as_str().map(PathBuf::from) else { return Ok(()) };
+        let is_read_only = volume["mode"] == "RO";
+        let folders: Vec<&Path> = self.folders.iter().map(PathBuf::as_path).collect();
+        let shown = path.display();
+        let refused = |problem: &str, hint: &str| {
+            Err(ClientError::with(Exit::Usage, format!("{service} mounts {shown}, {problem}")).hint(hint))
+        };
+        match shared_mount(&path, is_read_only, &folders, kind_of(&path)) {
+            SharedMount::Copy => {}
+            SharedMount::OwnPath => {
+                let machines = self.archives.status.machines.join(", ");
+                self.warnings.push(format!(
+                    "{service} mounts {shown}, which is no file of the project: it must exist on every machine that may run {service} ({machines})"
+                ));
+                return Ok(());
+            }
+            SharedMount::Missing => return refused("which does not exist", "create it, or remove the mount"),
+            SharedMount::WritesData => {
+                let problem = "which is empty, but each machine of this cluster would write other data";
+                return refused(problem, "use a named volume, such as data:/path, for data of the service");
+            }
+        }
+        let snapshot = self.ship(&path).await?;
+        if !is_read_only {
+            self.warnings.push(format!(
+                "{service} can only read {shown}, because each machine gets a copy; use a named volume for data that the service writes"
+            ));
+        }
+        volume["hostPath"] = json!(snapshot.to_string());
+        volume["mode"] = json!("RO");
+        Ok(())
+    }
+
+    /// Turns a file or folder into an archive, and gives it to the masters.
+    async fn ship(&mut self, path: &Path) -> Result<SnapshotPath, ClientError> {
+        let (mut file, name) = pack(path).map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => {
+                let problem = format!(
+                    "{} has more than {} MiB, which is too much to copy to each machine",
+                    path.display(),
+                    MAX_MOUNT_BYTES >> 20
+                );
+                ClientError::with(Exit::Usage, problem)
+                    .hint("copy it into the image with a Dockerfile, or mount only what the service needs")
+            }
+            _ => ClientError::new(format!("{} cannot be copied: {error}", path.display())),
+        })?;
+        let archive = archive_of(&mut file)?;
+        if let Some(display) = &mut self.display {
+            let mut show = |_: u64| display.set(&name, "sending to the cluster");
+            self.archives.send(archive, &mut file, &mut show).await?;
+        }
+        Ok(SnapshotPath { archive, name })
+    }
+}
+
+/// What an app shares with another service on its machine, and that service.
+fn shared_with_service(app: &Value) -> Option<(&'static str, String)> {
+    Parameter::all_of(app).find_map(|parameter| {
+        parameter.shared_with_service().map(|(service, shared)| (shared, service.to_owned()))
+    })
+}
+
+/// What this machine has at a path.
+fn kind_of(path: &Path) -> HostPathKind {
+    match fs::metadata(path) {
+        Err(_) => HostPathKind::Missing,
+        Ok(found) if found.is_file() => HostPathKind::Files,
+        Ok(found) if found.is_dir() => {
+            // A folder that cannot be read leads to an error when it is packed.
+            let is_empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
+            if is_empty { HostPathKind::EmptyFolder } else { HostPathKind::Files }
+        }
+        Ok(_) => HostPathKind::Special,
+    }
+}
+
+/// Packs a file or folder into a temporary file. Also returns its name in the archive.
+fn pack(path: &Path) -> io::Result<(File, String)> {
+    let name = path.file_name().map_or_else(|| "root".to_owned(), |name| name.to_string_lossy().into_owned());
+    let file = tempfile::tempfile()?;
+    let limited = LimitedFile { file: &file, room: MAX_MOUNT_BYTES };
+    // A link would lead to nothing on another machine.
+    pack_reproducibly(&path.canonicalize()?, Path::new(&name), limited)?;
+    Ok((file, name))
+}
+
+/// A file that takes a limited number of bytes.
+struct LimitedFile<'a> {
+    file: &'a File,
+    room: u64,
+}
+
+impl Write for LimitedFile<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = u64::try_from(bytes.len()).map_err(io::Error::other)?;
+        self.room = self.room.checked_sub(length).ok_or(io::ErrorKind::FileTooLarge)?;
+        self.file.write_all(bytes)?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_exists_can_be_copied() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| folder.path().join(name);
+        fs::create_dir_all(path("empty")).expect("created");
+        fs::create_dir_all(path("full")).expect("created");
+        fs::write(path("full/file"), "x").expect("written");
+        let _socket = std::os::unix::net::UnixListener::bind(path("socket")).expect("bound");
+        for (name, kind) in [
+            ("none", HostPathKind::Missing),
+            ("empty", HostPathKind::EmptyFolder),
+            ("full", HostPathKind::Files),
+            ("full/file", HostPathKind::Files),
+            ("socket", HostPathKind::Special),
+        ] {
+            assert_eq!(kind_of(&path(name)), kind, "{name}");
+        }
+    }
+
+    #[test]
+    fn an_archive_follows_the_link_to_its_file_and_has_a_limit() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = |name: &str| folder.path().join(name);
+        fs::write(path("real"), "content").expect("written");
+        std::os::unix::fs::symlink("real", path("link")).expect("linked");
+        let archive = |name: &str| {
+            let (mut file, name) = pack(&path(name)).expect("packed");
+            (archive_of(&mut file).expect("not empty"), name)
+        };
+        assert_eq!(archive("link"), archive("link"));
+        assert_eq!(archive("link").1, "link");
+        assert_ne!(archive("link").0, archive("real").0, "it has another name in the archive");
+        let file = tempfile::tempfile().expect("a file");
+        let mut limited = LimitedFile { file: &file, room: 3 };
+        assert_eq!(limited.write(b"abc").ok(), Some(3));
+        assert_eq!(limited.write(b"d").expect_err("full").kind(), io::ErrorKind::FileTooLarge);
+    }
+}

@@ -1,0 +1,463 @@
+//! What a command deploys: the compose project of the current folder, or the files that the user names.
+//!
+//! [`Sources::read`] reads all definitions, so that mistakes are reported before anything starts.
+//! [`Definitions::into_apps`] then builds and pulls the images of a compose project, and turns its services into apps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::folder::{self, ReadFiles};
+use mesita_client::local::project::Project;
+use mesita_client::{ClientError, Exit, Reporter};
+use mesita_compose::apps::app_id;
+use mesita_compose::reader::model::{PullPolicy, Service};
+use mesita_compose::reader::{Loaded, Request, needed_services, read_document};
+use mesita_definitions::is_pod_document;
+use mesita_images::archives::ClusterArchives;
+use serde_json::Value;
+
+use super::compose_apps::apps as apps_of_compose;
+use super::generated_files::GeneratedFiles;
+use super::orphans::OrphanPolicy;
+use super::several_machines::Shipment;
+use super::volumes::TemporaryVolumes;
+use super::{app_files, cluster_search, several_machines};
+use crate::local::project_state::ProjectState;
+
+/// What the user has chosen to deploy.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    /// Compose files, Marathon definitions (JSON or YAML), or names of services in the compose file. Without any, all
+    /// services of the compose file in this folder.
+    pub names: Vec<PathBuf>,
+    /// Compose file or Marathon definition. Later compose files are merged into the first.
+    pub files: Vec<PathBuf>,
+    /// Name of the compose project. By default, the one in the file, or that of the folder.
+    pub project_name: Option<String>,
+    /// Folder of the compose project, at which relative paths start. By default, that of the first file.
+    pub project_directory: Option<PathBuf>,
+    /// Also start the services of this profile. `*` means all profiles.
+    pub profiles: Vec<String>,
+    /// Read the variables for the compose file from this file instead of `.env`.
+    pub env_files: Vec<PathBuf>,
+    /// Build images again, even if the engine has them.
+    pub build: bool,
+    /// Remove services of the compose project that its file no longer has.
+    pub remove_orphans: bool,
+}
+
+/// The definitions that a command deploys.
+#[derive(Clone)]
+pub struct Definitions {
+    /// Apps and pods from Marathon definitions.
+    pub marathon: Vec<Value>,
+    /// The compose project. Disabled services and those that the user did not choose are not among its services.
+    pub compose: Option<Loaded>,
+    /// Whether images are built although the engine has them.
+    pub rebuild: bool,
+    /// The files with the Marathon definitions.
+    marathon_files: Vec<PathBuf>,
+    /// What happens to services that the compose project no longer has.
+    orphans: OrphanPolicy,
+}
+
+impl Sources {
+    /// The definitions in these files.
+    pub fn of_files(files: &[PathBuf]) -> Self {
+        Self { files: files.to_vec(), ..Self::default() }
+    }
+
+    /// Reads the definitions. Without names and without a compose file in the current folder, there are none.
+    ///
+    /// # Errors
+    /// A file cannot be read or has mistakes. The message names them all.
+    pub fn read(&self) -> Result<Definitions, ClientError> {
+        self.read_and_note(&ReadFiles::default())
+    }
+
+    /// Like [`Sources::read`], and notes in `read` which files the definitions come from. If they have mistakes, `read`
+    /// still has the files that were read so far.
+    ///
+    /// # Errors
+    /// The same as those of [`Sources::read`].
+    pub fn read_and_note(&self, read: &ReadFiles) -> Result<Definitions, ClientError> {
+        let (words, paths): (Vec<&PathBuf>, Vec<&PathBuf>) =
+            self.names.iter().partition(|name| name.to_str().is_some_and(is_service_name));
+        let other_files = self.files.iter().chain(paths).filter(|path| !is_marathon(path));
+        let of_words = self.request(other_files.cloned().collect(), Vec::new())?;
+        let services: Vec<&PathBuf> =
+            words.into_iter().filter(|word| means_service(word, &of_words)).collect();
+        let files = self.files.iter().chain(self.names.iter().filter(|name| !services.contains(name)));
+        if let Some(folder) = files.clone().find(|path| path.is_dir()) {
+            return Err(folder_as_file(folder));
+        }
+        let (marathon_files, compose_files): (Vec<PathBuf>, Vec<PathBuf>) =
+            files.cloned().partition(|path| is_marathon(path));
+        let services: Vec<String> = services.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        for file in &marathon_files {
+            read.add(file);
+        }
+        let marathon = app_files::read(&marathon_files)?;
+        let needs_project = !compose_files.is_empty() || !services.is_empty();
+        let request = self.request(compose_files, services)?;
+        let mut orphans = OrphanPolicy::default();
+        let compose = if needs_project || marathon.is_empty() && folder::has_compose_file(&request) {
+            let mut loaded = folder::load_from(&request, read)?;
+            orphans = OrphanPolicy::new(&loaded.project, self.remove_orphans);
+            keep_chosen(&mut loaded.project.services, &request.services);
+            Some(loaded)
+        } else {
+            None
+        };
+        Ok(Definitions { marathon, compose, rebuild: self.build, marathon_files, orphans })
+    }
+
+    /// The request for the compose project.
+    fn request(&self, files: Vec<PathBuf>, services: Vec<String>) -> Result<Request, ClientError> {
+        Ok(Request {
+            files,
+            services,
+            project_directory: self.project_directory.clone(),
+            project_name: self.project_name.clone(),
+            profiles: self.profiles.clone(),
+            env_files: self.env_files.clone(),
+            ..folder::request()?
+        })
+    }
+}
+
+impl Definitions {
+    /// The definition of one service in the compose file of the current folder, with those of the services that it
+    /// depends on if `has_dependencies`. `None` if there is no compose file, or if it does not define the service.
+    ///
+    /// # Errors
+    /// The compose file has mistakes.
+    pub fn of_service(name: &str, has_dependencies: bool) -> Result<Option<Self>, ClientError> {
+        let mut request = folder::request()?;
+        if !folder::has_compose_file(&request) {
+            return Ok(None);
+        }
+        if folder::locate(&request).is_none() {
+            // Neither the file nor its folder gives a name, but `up` was told one.
+            request.project_name = folder::meant()?.name;
+        }
+        let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() })?.project;
+        if !defined.services.contains_key(name) && !defined.disabled_services.contains_key(name) {
+            return Ok(None);
+        }
+        // This also activates the profiles of the service.
+        request.services = vec![name.to_owned()];
+        let mut loaded = folder::load(&request)?;
+        let services = &mut loaded.project.services;
+        if has_dependencies {
+            keep_chosen(services, &request.services);
+        } else {
+            services.retain(|other, _| other == name);
+        }
+        Ok(Some(Self::of_compose(loaded, false)))
+    }
+
+    /// The enabled services of a project that is read already.
+    pub fn of_compose(loaded: Loaded, rebuild: bool) -> Self {
+        let (marathon, marathon_files, orphans) = (Vec::new(), Vec::new(), OrphanPolicy::default());
+        Self { marathon, compose: Some(loaded), rebuild, marathon_files, orphans }
+    }
+
+    /// Whether there is nothing to deploy.
+    pub fn is_empty(&self) -> bool {
+        self.marathon.is_empty() && self.compose.is_none()
+    }
+
+    /// The project to which the definitions belong.
+    ///
+    /// # Errors
+    /// The current directory does not exist any more.
+    pub fn project(&self) -> Result<Project, ClientError> {
+        let Some(loaded) = &self.compose else {
+            let in_background = ProjectState::list().into_iter().filter_map(|state| state.started);
+            return folder::as_started(
+                clusters::list().iter().map(RunningCluster::record).chain(in_background),
+            );
+        };
+        Ok(Project::of_compose(loaded.project.name.clone(), &loaded.project.folder))
+    }
+
+    /// The services of the compose project, if there is one.
+    pub fn compose_services(&self) -> Option<ComposeServices> {
+        let project = &self.compose.as_ref()?.project;
+        let ids = project.services.keys().map(|name| app_id(&project.name, name)).collect();
+        Some(ComposeServices { project: project.name.clone(), ids })
+    }
+
+    /// Holds the secrets and configs that [`Definitions::into_apps`] writes. The caller must keep the result until its
+    /// own cluster has ended. `None` without a compose project, or if there is no place for such files.
+    pub fn hold_files(&self) -> Option<GeneratedFiles> {
+        let project = &self.compose.as_ref()?.project;
+        GeneratedFiles::hold(Project::of_compose(project.name.clone(), &project.folder))
+    }
+
+    /// Whether the compose project defines volumes that belong to it, and that outlive `mesita down`.
+    pub(crate) fn has_named_volumes(&self) -> bool {
+        self.compose
+            .iter()
+            .flat_map(|loaded| loaded.project.volumes.values())
+            .any(|volume| !volume.is_external)
+    }
+
+    /// Whether the definitions are a compose project.
+    pub fn are_compose(&self) -> bool {
+        self.compose.is_some()
+    }
+
+    /// What happens to services that still run although the compose project no longer has them.
+    pub fn orphans(&self) -> OrphanPolicy {
+        self.orphans.clone()
+    }
+
+    /// The IDs of services with `attach: false`, whose output foreground commands do not show.
+    pub fn unattached(&self) -> BTreeSet<String> {
+        let mut ids = BTreeSet::new();
+        for project in self.compose.iter().map(|loaded| &loaded.project) {
+            let unattached = project.services.iter().filter(|(_, service)| !service.shows_output);
+            ids.extend(unattached.map(|(name, _)| app_id(&project.name, name)));
+        }
+        ids
+    }
+
+    /// Takes the pods away from the definitions.
+    pub fn take_pods(&mut self) -> Vec<Value> {
+        let (pods, apps) = std::mem::take(&mut self.marathon).into_iter().partition(is_pod_document);
+        self.marathon = apps;
+        pods
+    }
+
+    /// The Marathon definitions that the user named.
+    pub fn marathon_files(&self) -> &[PathBuf] {
+        &self.marathon_files
+    }
+
+    /// The compose project, if there is one.
+    pub(crate) fn compose_project(&self) -> Option<&mesita_compose::reader::Project> {
+        self.compose.as_ref().map(|loaded| &loaded.project)
+    }
+
+    /// The files and folders that the rules in `develop.watch` name.
+    pub(crate) fn watched_paths(&self) -> BTreeSet<PathBuf> {
+        let services = self.compose.iter().flat_map(|loaded| loaded.project.services.values());
+        services.flat_map(|service| &service.watch).map(|rule| rule.path.clone()).collect()
+    }
+
+    /// The names of services whose images are built in another way than in `earlier` definitions.
+    pub(crate) fn changed_builds(&self, earlier: &Self) -> BTreeSet<String> {
+        let services = self.compose.iter().flat_map(|loaded| &loaded.project.services);
+        let changed = services.filter(|(name, service)| {
+            let before = earlier.compose.as_ref().and_then(|loaded| loaded.project.services.get(*name));
+            service.build.is_some() && before.is_some_and(|before| before.build != service.build)
+        });
+        changed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Lets [`Definitions::into_apps`] build the images of these services, even if the engine has them, and others only
+    /// if the engine does not have them.
+    pub(crate) fn build_again(&mut self, services: &BTreeSet<String>) {
+        self.rebuild = false;
+        for (name, service) in self.compose.iter_mut().flat_map(|loaded| &mut loaded.project.services) {
+            if services.contains(name) {
+                service.pull_policy = PullPolicy::Build;
+            }
+        }
+    }
+
+    /// Does the same as [`Definitions::into_apps`] for a cluster that runs already. If it has several machines, its masters
+    /// get the images and files of this one. `None` stands for a cluster that this command will start.
+    ///
+    /// # Errors
+    /// The same as those of [`Definitions::into_apps`], or the cluster does not take what the apps need.
+    pub async fn into_apps_for(
+        mut self,
+        target: Option<&Target>,
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<Value>, ClientError> {
+        let archives = match target {
+            Some(target) => ClusterArchives::of(target).await?,
+            None => None,
+        };
+        let remote = archives.as_ref().filter(|_| target.is_some_and(cluster_search::is_remote));
+        let shared = archives.as_ref().filter(|archives| archives.status.has_several_machines);
+        let (Some(archives), Some(target)) = (shared, target) else {
+            let mut apps = Box::pin(self.apps(remote, reporter)).await?;
+            if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {
+                volumes.give_to(&mut apps);
+            }
+            return Ok(apps);
+        };
+        if let Some(loaded) = &mut self.compose {
+            several_machines::prepare_secrets(&mut loaded.project, target).await?;
+        }
+        let project = self.compose.as_ref().map(|loaded| loaded.project.clone());
+        let mut apps = Box::pin(self.apps(remote, reporter)).await?;
+        let mut shipment = Shipment::new(archives, project.as_ref(), reporter)?;
+        for app in &mut apps {
+            shipment.adapt(app, None).await?;
+        }
+        shipment.finish().iter().for_each(|warning| reporter.warning(warning));
+        Ok(apps)
+    }
+
+    /// Prepares the images of a compose project, and returns all apps.
+    ///
+    /// # Errors
+    /// An image cannot be had, or a service cannot run as an app.
+    pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Value>, ClientError> {
+        self.apps(None, reporter).await
+    }
+
+    async fn apps(
+        self,
+        remote: Option<&ClusterArchives>,
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<Value>, ClientError> {
+        let mut apps = self.marathon;
+        app_files::warnings(&apps).iter().for_each(|warning| reporter.warning(warning));
+        if let Some(loaded) = self.compose {
+            apps.extend(apps_of_compose(loaded, self.rebuild, remote, reporter).await?);
+        }
+        let mut ids = BTreeSet::new();
+        match apps.iter().find(|app| !ids.insert(app["id"].as_str())) {
+            Some(twin) => {
+                Err(ClientError::with(Exit::Usage, format!("the app {} is defined twice", twin["id"])))
+            }
+            None => Ok(apps),
+        }
+    }
+}
+
+/// The error for a command that needs definitions, if there are none. `verb` says what the command does with them.
+pub fn no_definitions(verb: &str) -> ClientError {
+    let message = format!("there is nothing to {verb}: neither this folder nor one above has a compose file");
+    ClientError::with(Exit::Usage, message).hint("name a compose file or a Marathon definition")
+}
+
+/// Whether this can be the name of a service and not only that of a file.
+fn is_service_name(text: &str) -> bool {
+    let extension = Path::new(text).extension();
+    !text.is_empty()
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
+        && extension.is_none_or(|extension| !["json", "yaml", "yml"].iter().any(|known| extension == *known))
+}
+
+/// Whether a word that can be the name of a service means one. Many projects have a folder or a program with the name of
+/// a service, so it means a file only if the compose project of `request` has no such service.
+fn means_service(word: &Path, request: &Request) -> bool {
+    if !word.exists() || word.is_dir() {
+        return true;
+    }
+    // A pipe can be read only once.
+    let is_readable_twice = request.files.iter().all(|file| file.is_file());
+    let defined = is_readable_twice
+        .then(|| folder::load(&Request { creates_no_containers: true, ..request.clone() }).ok())
+        .flatten();
+    let name = word.to_string_lossy();
+    match defined.map(|loaded| loaded.project) {
+        Some(project) => {
+            project.services.contains_key(&*name) || project.disabled_services.contains_key(&*name)
+        }
+        None => (!request.files.is_empty() || folder::has_compose_file(request)) && !has_definitions(word),
+    }
+}
+
+/// Whether a file may have definitions of any kind.
+fn has_definitions(path: &Path) -> bool {
+    let is_structured = |text: String| {
+        read_document(path, &text).is_ok_and(|document| document.is_object() || document.is_array())
+    };
+    !path.is_file() || app_files::text_of(path).is_ok_and(is_structured)
+}
+
+/// The error for a folder in the place of a file.
+fn folder_as_file(folder: &Path) -> ClientError {
+    let example = folder.join("compose.yaml");
+    ClientError::with(Exit::Usage, format!("{} is a folder, not a file with definitions", folder.display()))
+        .hint(format!("name a file, such as {}; the name of a service has no slash", example.display()))
+}
+
+/// Whether a file has Marathon definitions, judged by its keys. A file that cannot be read counts as a compose file,
+/// unless it ends with `.json`.
+fn is_marathon(path: &Path) -> bool {
+    let is_json = path.extension().is_some_and(|extension| extension == "json");
+    // A pipe can be read only once.
+    let text = Some(path).filter(|path| path.is_file()).and_then(|path| app_files::text_of(path).ok());
+    let Some(text) = text else { return is_json };
+    let Ok(document) = read_document(path, &text) else { return is_json };
+    let has = |key: &str| document.get(key).is_some();
+    document.is_array()
+        || !has("services")
+            && !has("include")
+            && (is_json || ["id", "apps", "pods", "groups"].into_iter().any(has))
+}
+
+/// Keeps the services that the user chose, and those that they depend on. Without a choice, keeps all.
+fn keep_chosen(services: &mut BTreeMap<String, Service>, chosen: &[String]) {
+    let needed = needed_services(services, chosen);
+    services.retain(|name, _| needed.contains(name));
+}
+
+/// The services of a compose project that a command starts.
+#[derive(Clone, Debug)]
+pub struct ComposeServices {
+    /// The name of the project.
+    pub project: String,
+    /// IDs of their apps.
+    pub ids: BTreeSet<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn services_can_keep_their_output_from_foreground_commands() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let path = folder.path().join("compose.yaml");
+        let text = "name: shop\nservices: {web: {image: x}, db: {image: x, attach: false}}";
+        fs::write(&path, text).expect("written");
+        let definitions = Sources::of_files(&[path]).read().expect("valid");
+        assert_eq!(definitions.unattached(), BTreeSet::from(["/shop/db".to_owned()]));
+    }
+
+    #[test]
+    fn a_word_can_be_a_service_or_a_file() {
+        for (word, is_service) in [
+            ("web", true),
+            ("my.web_1", true),
+            ("web.json", false),
+            ("./web", false),
+            ("a/b", false),
+            ("", false),
+        ] {
+            assert_eq!(is_service_name(word), is_service, "{word}");
+        }
+    }
+
+    #[test]
+    fn files_are_told_apart_by_their_keys() {
+        let folder = tempfile::tempdir().expect("a directory");
+        for (name, text, expected) in [
+            ("a.json", r#"{"id":"/a"}"#, true),
+            ("b.json", r#"{"services":{}}"#, false),
+            ("c.yaml", "id: /a\ncmd: sleep 1\n", true),
+            ("d.yaml", "services: {}\n", false),
+            ("e.yaml", "- id: /a\n", true),
+            ("f.json", "{", true),
+            ("g.yaml", "a: [", false),
+        ] {
+            let path = folder.path().join(name);
+            fs::write(&path, text).expect("written");
+            assert_eq!(is_marathon(&path), expected, "{name}");
+        }
+    }
+}

@@ -1,0 +1,298 @@
+//! The volumes of a project in a cluster that also serves others. The cluster knows where they are, and its agents
+//! remove them from their Docker engines. Also the volumes that end with a temporary cluster ([`TemporaryVolumes`]).
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use futures_util::stream;
+use futures_util::stream::StreamExt as _;
+use mesita_api::copies::KnownCopy;
+use mesita_api::docker::{MountSource, Parameter};
+use mesita_api::interfaces::OperatorApi as _;
+use mesita_api::marathon;
+use mesita_api::task_labels::{PROJECT, SERVICE};
+use mesita_api::v1::{self, master};
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::operations::OperationClient;
+use mesita_client::services::state::Service;
+use mesita_client::services::volumes::{self, UnusedVolume, VOLUMES_PATH};
+use mesita_client::{ClientError, Exit, Reporter};
+use mesita_definitions::AppSpec;
+use serde_json::Value;
+
+/// Number of agents that `down` asks at the same time for volumes that the cluster does not list.
+const CONCURRENT_SEARCHES: usize = 16;
+/// Maximum number of these questions, one for each volume and agent. In a large cluster, some volumes may stay.
+const MAX_SEARCHED_PLACES: usize = 2_000;
+
+/// Label of a volume that ends with a temporary cluster. Its value identifies the cluster.
+const TEMPORARY_LABEL: &str = "mesita/temporary";
+
+/// The volumes of services that `down` stops.
+pub struct ProjectVolumes {
+    /// The client of that cluster.
+    pub services: MarathonClient,
+    /// Those to which the compose file gives no name.
+    unnamed: BTreeSet<String>,
+    /// The others, except for external ones.
+    pub named: BTreeSet<String>,
+}
+
+impl ProjectVolumes {
+    /// Finds the volumes while the cluster still has the definitions of the services.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn of(services: MarathonClient, list: &[Service]) -> Result<Self, ClientError> {
+        let (mut unnamed, mut named) = (BTreeSet::new(), BTreeSet::new());
+        for service in list {
+            match services.definition(&service.id).await {
+                Ok(definition) => {
+                    unnamed.extend(unnamed_volumes(&definition));
+                    named.extend(named_volumes(&definition));
+                }
+                // The service was removed meanwhile.
+                Err(error) if error.exit == Exit::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Self { services, unnamed, named })
+    }
+
+    /// The volumes that some engine has with writes that the current copy may lack. Only a command that names such a copy
+    /// removes it, so `down` leaves these volumes to the agents.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn contested(&self) -> Result<BTreeSet<String>, ClientError> {
+        let is_rival = |copy: &KnownCopy| !copy.is_set_aside && copy.state.is_undecided();
+        let all = OperationClient::new(self.services.target())?.copies().await?.into_iter();
+        Ok(all.filter(|volume| volume.copies.iter().any(is_rival)).map(|volume| volume.name).collect())
+    }
+
+    /// Removes the volumes from their machines, so that new ones can be anywhere. Returns their names, and warns about
+    /// those that stay. `named` has the volumes with a name that the user also wants to remove.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or a service uses such a volume again.
+    pub async fn remove(
+        &self,
+        named: &[String],
+        reporter: &dyn Reporter,
+    ) -> Result<Vec<String>, ClientError> {
+        let unwanted: BTreeSet<&str> = self.unnamed.iter().chain(named).map(String::as_str).collect();
+        if unwanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let listed = match self.services.get(VOLUMES_PATH).await {
+            Ok(listed) => listed,
+            // Marathon does not list volumes.
+            Err(error) if error.exit == Exit::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(error),
+        };
+        let target = self.services.target();
+        let unused = UnusedVolume::all(&listed).filter(|volume| unwanted.contains(volume.name));
+        let removing = unused.map(|volume| async move { (volume, volume.remove(target).await) });
+        let mut removed = Vec::new();
+        for (UnusedVolume { name, host, .. }, outcome) in join_all(removing).await {
+            if let Err(problem) = outcome {
+                reporter.warning(&format!(
+                    "the volume {name} stays on {host}: {problem}; `mesita volume rm {name}` removes it later"
+                ));
+                continue;
+            }
+            volumes::give_up(&self.services, name).await?;
+            removed.push(name.to_owned());
+        }
+        self.remove_forgotten(&listed).await?;
+        let mut volumes = listed["volumes"].as_array().into_iter().flatten();
+        if volumes.any(|volume| volume["copies"].as_array().is_some_and(|copies| !copies.is_empty())) {
+            let staying = OperationClient::new(target)?.staying_copies(&removed).await?;
+            staying.iter().for_each(|warning| reporter.warning(warning));
+        }
+        Ok(removed)
+    }
+
+    /// Removes volumes without a name that the cluster does not list any more: their machine was lost for a while, and
+    /// meanwhile their services started elsewhere with new ones.
+    async fn remove_forgotten(&self, listed: &Value) -> Result<(), ClientError> {
+        if self.unnamed.is_empty() {
+            return Ok(());
+        }
+        let target = self.services.target();
+        let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
+        let agents = target.operator()?.call(call, None).await?.and_then(|response| response.get_agents);
+        let connected = agents.into_iter().flat_map(|agents| agents.agents).filter(|agent| agent.active);
+        let agents: Vec<v1::AgentInfo> = connected.map(|agent| agent.agent_info).collect();
+        let places = forgotten(listed, &self.unnamed, &agents).into_iter().take(MAX_SEARCHED_PLACES);
+        let searching = stream::iter(places).for_each_concurrent(CONCURRENT_SEARCHES, |volume| async move {
+            if let Err(problem) = volume.remove(target).await {
+                // Most machines never had the volume, and some have no Docker engine.
+                tracing::debug!(%problem, "{} may have a volume {}", volume.host, volume.name);
+            }
+        });
+        searching.await;
+        Ok(())
+    }
+}
+
+/// The volumes of a temporary cluster to which the compose file gives no name. Their usual names follow from project and
+/// service, so parallel clusters of one project would share them.
+pub struct TemporaryVolumes {
+    /// Identifies the cluster, and ends the names of its volumes.
+    id: String,
+}
+
+impl TemporaryVolumes {
+    /// Those of the cluster with this ready line.
+    pub fn of(ready: &Value) -> Self {
+        Self::in_directory(ready["data_dir"].as_str().unwrap_or_default().as_ref())
+    }
+
+    /// Those of the cluster with this data directory.
+    pub fn in_directory(data_dir: &std::path::Path) -> Self {
+        Self { id: format!("{:08x}", crc32c::crc32c(data_dir.as_os_str().as_encoded_bytes())) }
+    }
+
+    /// Those of the target, if it is the cluster of a `mesita with` that runs this command.
+    pub(crate) fn of_parent(target: &mesita_client::cluster::target::Target) -> Option<Self> {
+        let ready: Value = serde_json::from_str(&std::env::var("MESITA_READY").ok()?).ok()?;
+        let mut masters = ready["masters"].as_array()?.iter().filter_map(Value::as_str);
+        masters
+            .any(|base| target.is_at(&mesita_client::cluster::target::Target::at(base)))
+            .then(|| Self::of(&ready))
+    }
+
+    /// Gives the apps volumes that no other cluster has.
+    pub fn give_to(&self, apps: &mut [Value]) {
+        let own = |flag: &Value| {
+            let flag: marathon::Parameter = serde_json::from_value(flag.clone()).ok()?;
+            let Parameter::Mount(mut mount) = flag.parsed()? else { return None };
+            let MountSource::Volume { name: Some(name), labels, .. } = &mut mount.source else { return None };
+            labels.get(SERVICE)?;
+            *name = format!("{name}_{}", self.id);
+            let label = self.label();
+            labels.extend(label.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())));
+            Some(Parameter::Mount(mount).to_flag().1)
+        };
+        let lists =
+            apps.iter_mut().filter_map(|app| app.pointer_mut("/container/docker/parameters")?.as_array_mut());
+        for parameter in lists.flatten() {
+            if let Some(value) = own(parameter) {
+                parameter["value"] = value.into();
+            }
+        }
+    }
+
+    /// Removes the volumes. The cluster must have ended.
+    ///
+    /// # Errors
+    /// The engine cannot remove one.
+    pub async fn remove(self) -> Result<(), ClientError> {
+        remove_from_engine(&unused_with_label(&self.label()).await?).await.map(drop)
+    }
+
+    fn label(&self) -> String {
+        format!("{TEMPORARY_LABEL}={}", self.id)
+    }
+}
+
+/// The names of the volumes with a label (`NAME=VALUE`) that no container uses. Without an engine, there are none.
+///
+/// # Errors
+/// The engine does not list its volumes.
+pub async fn unused_with_label(label: &str) -> Result<Vec<String>, ClientError> {
+    let engine = mesita_docker::engine::Engine::default();
+    let Ok(client) = engine.client().await else { return Ok(Vec::new()) };
+    // Podman lists the volumes that match any one of several filters, so the label is compared here.
+    let filters = std::collections::HashMap::from([("dangling", vec!["true"])]);
+    let options = bollard::query_parameters::ListVolumesOptionsBuilder::new().filters(&filters).build();
+    let found = client.list_volumes(Some(options)).await;
+    let found = found.map_err(|error| ClientError::new(mesita_docker::engine::explain(&error)))?;
+    let (name, value) = label.split_once('=').unwrap_or((label, ""));
+    let volumes = found.volumes.into_iter().flatten();
+    let labelled = volumes.filter(|volume| volume.labels.get(name).is_some_and(|own| own == value));
+    Ok(labelled.map(|volume| volume.name).collect())
+}
+
+/// Removes volumes from the engine of this command. Returns the names of those that existed.
+///
+/// # Errors
+/// A container uses one of them. The others are removed nevertheless.
+pub async fn remove_from_engine(names: &[String]) -> Result<Vec<String>, ClientError> {
+    mesita_docker::containerizer::Reaper::default().remove_volumes(names).await.map_err(ClientError::new)
+}
+
+/// The volumes of an app that its compose file names and creates.
+fn named_volumes(definition: &Value) -> Vec<String> {
+    let name = |parameter: Parameter| {
+        let Parameter::Mount(mount) = parameter else { return None };
+        let MountSource::Volume { name, labels, .. } = mount.source else { return None };
+        name.filter(|_| labels.contains_key(PROJECT) && !labels.contains_key(SERVICE))
+    };
+    marathon::Parameter::all_of(definition).filter_map(name).collect()
+}
+
+/// The names of the volumes that only the instances of an app have, because its compose file gives them no name.
+fn unnamed_volumes(definition: &Value) -> Vec<String> {
+    let Ok(app) = AppSpec::of_document(definition) else { return Vec::new() };
+    // A stopped app has the volumes of its last instances. At least the first one had some.
+    let numbers = 1..=u32::try_from(app.instances()).unwrap_or(u32::MAX).max(1);
+    numbers.flat_map(|number| app.own_volumes_of_instance(number)).collect()
+}
+
+/// Where volumes without a name may be although the cluster does not list them there.
+fn forgotten<'a>(
+    listed: &Value,
+    unnamed: &'a BTreeSet<String>,
+    agents: &'a [v1::AgentInfo],
+) -> Vec<UnusedVolume<'a>> {
+    let volumes = listed["volumes"].as_array().into_iter().flatten();
+    let known: BTreeSet<(Option<&str>, Option<&str>)> =
+        volumes.map(|volume| (volume["name"].as_str(), volume["slaveId"].as_str())).collect();
+    let places = agents.iter().filter_map(|info| Some((info.hostname.as_str(), info.id.as_ref()?)));
+    let places = places.flat_map(move |(host, id)| {
+        let agent_id = id.value.as_str();
+        unnamed.iter().map(move |name| UnusedVolume { name, host, agent_id })
+    });
+    places.filter(|volume| !known.contains(&(Some(volume.name), Some(volume.agent_id)))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn volumes_without_a_name_are_searched_where_the_cluster_does_not_list_them() {
+        let agent = |id: &str| v1::AgentInfo {
+            hostname: format!("host-{id}"),
+            id: Some(v1::AgentId { value: id.to_owned() }),
+            ..Default::default()
+        };
+        let listed = json!({ "volumes": [{ "name": "shop_db_1a", "host": "host-S1", "slaveId": "S1" }] });
+        let (unnamed, agents) = (BTreeSet::from(["shop_db_1a".to_owned()]), [agent("S1"), agent("S2")]);
+        let lost = UnusedVolume { name: "shop_db_1a", host: "host-S2", agent_id: "S2" };
+        assert_eq!(forgotten(&listed, &unnamed, &agents), [lost]);
+    }
+
+    #[test]
+    fn each_instance_has_its_own_volumes_without_a_name() {
+        let mount = |value: &str| json!({ "key": "mount", "value": value });
+        let definition = |instances: u32| {
+            json!({ "id": "/shop/db", "instances": instances, "container": { "docker": { "image": "x", "parameters": [
+                mount("type=volume,source=shop_db_1a,target=/data,volume-label=mesita/service=db"),
+                mount("type=volume,source=shop_logs,target=/logs,volume-label=mesita/project=shop"),
+            ] } } })
+        };
+        assert_eq!(unnamed_volumes(&definition(2)), ["shop_db_1a", "shop_db_1a_2"]);
+        assert_eq!(named_volumes(&definition(2)), ["shop_logs"]);
+        let mut apps = [definition(1)];
+        TemporaryVolumes { id: "2b".to_owned() }.give_to(&mut apps);
+        assert_eq!(unnamed_volumes(&apps[0]), ["shop_db_1a_2b"]);
+        assert_eq!(named_volumes(&apps[0]), ["shop_logs"]);
+        assert_eq!(unnamed_volumes(&definition(0)), ["shop_db_1a"], "the service was stopped before");
+        assert!(unnamed_volumes(&json!({ "id": "/shop/web", "cmd": "serve" })).is_empty());
+    }
+}

@@ -1,0 +1,198 @@
+//! Deploys changed apps, and reports how their deployments end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use futures_util::future::{FutureExt as _, LocalBoxFuture};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use mesita_api::task_labels::SERVICE;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::{Change, MarathonClient};
+use mesita_client::services::state::Instance;
+use mesita_client::{ClientError, Reporter};
+use serde_json::{Value, json};
+
+use super::decide::{FileTargets, Source};
+use crate::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
+use crate::rollout::Rollout;
+use crate::sources::Definitions;
+
+/// Deploys to the cluster of `dev`.
+pub(super) struct Deployer<'a> {
+    pub(super) services: &'a MarathonClient,
+    pub(super) target: &'a Target,
+    pub(super) reporter: &'a dyn Reporter,
+    /// Sends apps to the cluster. It leaves the orphans to [`Deployer::update`].
+    rollout: Rollout,
+    /// The apps of the definitions that were deployed last.
+    apps: Vec<Value>,
+    /// Files of this machine that the instances of an app mount, by the ID of the app and the path in the container.
+    mounts: BTreeMap<String, BTreeMap<String, PathBuf>>,
+    /// Work that goes on while the next changes are handled.
+    background: FuturesUnordered<LocalBoxFuture<'a, ()>>,
+}
+
+impl<'a> Deployer<'a> {
+    pub(super) fn new(
+        apps: Vec<Value>,
+        definitions: &Definitions,
+        services: &'a MarathonClient,
+        target: &'a Target,
+        reporter: &'a dyn Reporter,
+    ) -> Self {
+        let (mounts, background) = (BTreeMap::new(), FuturesUnordered::new());
+        Self {
+            services,
+            target,
+            reporter,
+            rollout: Rollout::keeping_orphans(definitions),
+            apps,
+            mounts,
+            background,
+        }
+    }
+
+    /// Runs the work in the background until a part of it ends. Never completes if there is none.
+    pub(super) async fn run_background(&mut self) {
+        if self.background.next().await.is_none() {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Deploys the apps that changed, and those of `rebuilt` services. Treats services that are gone from the definitions
+    /// as `definitions` says.
+    ///
+    /// # Errors
+    /// The cluster refuses an app. Then nothing has changed.
+    pub(super) async fn update(
+        &mut self,
+        apps: Vec<Value>,
+        definitions: &Definitions,
+        rebuilt: &BTreeSet<String>,
+    ) -> Result<(), ClientError> {
+        self.rollout = Rollout::keeping_orphans(definitions);
+        let (mut deployed, mut changed) = (Vec::new(), Vec::new());
+        for app in &apps {
+            let is_changed = !self.apps.contains(app);
+            if is_changed {
+                changed.push(name_of(app));
+            }
+            if is_changed || rebuilt.contains(name_of(app)) {
+                deployed.push(app.clone());
+            }
+        }
+        if !deployed.is_empty() {
+            self.deploy(&deployed).await?;
+        }
+        for name in changed {
+            self.reporter.note(&format!("{name}: deploying its new definition"));
+        }
+        let is_gone = |old: &&Value| !apps.iter().any(|app| app["id"] == old["id"]);
+        let gone: Vec<&Value> = self.apps.iter().filter(is_gone).collect();
+        let is_of_compose = |app: &&Value| app["labels"][SERVICE].is_string();
+        for app in gone.iter().filter(|app| !is_of_compose(app)) {
+            let name = name_of(app);
+            self.reporter.note(&format!(
+                "{name}: not defined any more, but it still runs; `mesita stop {name}` ends it"
+            ));
+        }
+        let has_orphans = gone.iter().any(is_of_compose);
+        self.apps = apps;
+        if has_orphans {
+            definitions.orphans().apply(self.services, DEPLOY_TIMEOUT, self.reporter).await?;
+        }
+        Ok(())
+    }
+
+    async fn deploy(&self, apps: &[Value]) -> Result<(), ClientError> {
+        let mounted: Vec<Value> = apps.iter().map(|app| self.with_mounts(app)).collect();
+        let change =
+            Box::pin(self.rollout.send(self.services, &mounted, true, DEPLOY_TIMEOUT, self.reporter)).await?;
+        let names: Vec<&str> = apps.iter().map(name_of).collect();
+        self.report_end(names.join(", "), change);
+        Ok(())
+    }
+
+    /// The app with the files that its instances mount.
+    fn with_mounts(&self, app: &Value) -> Value {
+        let mut app = app.clone();
+        let Some(mounts) = app["id"].as_str().and_then(|id| self.mounts.get(id)) else { return app };
+        if let Some(volumes) = app["container"]["volumes"].as_array_mut() {
+            let path = |volume: &Value| volume["containerPath"].as_str().unwrap_or_default().to_owned();
+            volumes.retain(|volume| !mounts.contains_key(&path(volume)));
+            volumes.extend(mounts.iter().map(|(target, file)| {
+                json!({ "containerPath": target, "hostPath": file.to_string_lossy(), "mode": "RO" })
+            }));
+        }
+        app
+    }
+
+    /// Reports in the background how a deployment ends.
+    fn report_end(&self, names: String, change: Change) {
+        let (services, target, reporter) = (self.services, self.target, self.reporter);
+        let waiting = async move {
+            match wait::with_reasons(services, &change, DEPLOY_TIMEOUT, reporter).await {
+                Ok(()) => reporter.note(&format!("{names}: the change is deployed")),
+                // The next change took its place.
+                Err(DeploymentFailure::Undone(_)) => {}
+                Err(failure) => {
+                    reporter.error(&failure.in_own_cluster(services, target, &change, DEPLOY_TIMEOUT).await);
+                }
+            }
+        };
+        self.background.push(waiting.boxed_local());
+    }
+}
+
+/// What the rules of `develop.watch` need.
+impl<'a> Deployer<'a> {
+    /// Adds work that goes on while the next changes are handled.
+    pub(super) fn in_background(&self, work: impl Future<Output = ()> + 'a) {
+        self.background.push(work.boxed_local());
+    }
+
+    /// The running instances of an app.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub(super) async fn instances(&self, id: &str) -> Result<Vec<Instance>, ClientError> {
+        let mut instances = self.services.instances(id).await?;
+        instances.retain(Instance::is_running);
+        Ok(instances)
+    }
+
+    /// Replaces the instances of an app. The new ones mount `files`, in addition to those of earlier calls.
+    ///
+    /// # Errors
+    /// The cluster refuses the change.
+    pub(super) async fn restart(&mut self, id: &str, files: FileTargets) -> Result<(), ClientError> {
+        let mounts = self.mounts.entry(id.to_owned()).or_default();
+        let before = mounts.clone();
+        for (target, file) in files {
+            match file {
+                Source::File(file) => drop(mounts.insert(target, file)),
+                Source::Folder(_) | Source::Absent => drop(mounts.remove(&target)),
+            }
+        }
+        let is_same = *mounts == before;
+        match self.apps.iter().find(|app| app["id"] == id) {
+            Some(app) if !is_same => self.deploy(std::slice::from_ref(app)).await,
+            app => {
+                let name = app.map_or(id, name_of).to_owned();
+                let change = self.services.restart(&[id.to_owned()], true).await?;
+                self.report_end(name, change);
+                Ok(())
+            }
+        }
+    }
+
+    /// Lets the next instances of an app have only the files of its image.
+    pub(super) fn forget_files(&mut self, id: &str) {
+        self.mounts.remove(id);
+    }
+}
+
+/// The name of a service in the compose file, or else the ID of the app.
+fn name_of(app: &Value) -> &str {
+    app["labels"][SERVICE].as_str().or_else(|| app["id"].as_str()).unwrap_or_default()
+}

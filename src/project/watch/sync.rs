@@ -1,0 +1,319 @@
+//! Makes paths of a container equal to their sources on this machine.
+//!
+//! [`write()`] looks at what the container has, deletes what is gone or of another kind, and sends one archive. The owners
+//! on this machine mean nothing in a container. So an entry keeps the owner that it has there, and a new one belongs to the
+//! owner of its folder, or to the user of the service if that owner is root.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{BufWriter, Read as _, Seek as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use mesita_agent::containerizer::{Archive, ExecCommand, Output, RunningTask, Session};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use mesita_client::ClientError;
+use mesita_client::escape::shell_command;
+use mesita_client::services::instances::start_error;
+use mesita_docker::engine::Engine;
+use mesita_docker::engine::owners::{GROUP_PATH, Owner, PASSWD_PATH, is_root, read_entries, read_text};
+use tar::EntryType;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::decide::{FileTargets, Source};
+use crate::compose_apps::user_of;
+
+/// Maximum number of bytes of the output of a failed command that an error shows.
+const MAX_SHOWN_BYTES: usize = 4096;
+/// Number of paths for which the engine is asked one by one. After that, reading whole folders is faster.
+const MAX_SINGLE_LOOKUPS: usize = 20;
+/// Number of paths for one `rm`. They stay far below the limit for the arguments of a program.
+const PATHS_PER_REMOVAL: usize = 200;
+/// Permissions of a folder that only the container needs, on the way to a target.
+const FOLDER_MODE: u32 = 0o755;
+/// Size of the pieces in which an archive is sent, in bytes.
+const CHUNK_BYTES: usize = 64 * 1024;
+
+/// What decides the user of a service.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ServiceUser {
+    /// The key `user` of the service.
+    pub(super) named: Option<String>,
+    pub(super) image: String,
+}
+
+/// An entry of the archive.
+struct Entry {
+    target: PathBuf,
+    /// `None` for a folder on the way to a target.
+    source: Option<PathBuf>,
+    owner: Owner,
+}
+
+/// What a container has at a path.
+#[derive(Clone, Copy)]
+struct Present {
+    is_folder: bool,
+    owner: Owner,
+}
+
+/// The files of a container, as far as they are known, and as they will be after the archive has arrived.
+struct ContainerTree<'a> {
+    task: &'a dyn RunningTask,
+    service: &'a ServiceUser,
+    user: Option<Owner>,
+    known: BTreeMap<PathBuf, Option<Present>>,
+    /// Folders below which nothing exists that is not in `known`.
+    complete: BTreeSet<PathBuf>,
+    lookups: usize,
+}
+
+/// The changes that are not below a path that is gone or is no folder any more.
+pub(super) fn topmost(files: &FileTargets) -> impl Iterator<Item = (&String, &Source)> {
+    files.iter().filter(|(target, _)| {
+        let mut above = target.match_indices('/').filter_map(|(at, _)| files.get(&target[..at]));
+        above.all(|source| matches!(source, Source::Folder(_)))
+    })
+}
+
+/// Copies and deletes files and folders in a container.
+///
+/// # Errors
+/// The container refuses, or something must be deleted and it has no `rm`.
+pub(super) async fn write(
+    task: &dyn RunningTask,
+    files: &FileTargets,
+    service: &ServiceUser,
+) -> Result<(), ClientError> {
+    let (known, complete) = (BTreeMap::new(), BTreeSet::new());
+    let mut tree = ContainerTree { task, service, user: None, known, complete, lookups: 0 };
+    let (removed, entries) = tree.plan(files).await.map_err(ClientError::new)?;
+    for paths in removed.chunks(PATHS_PER_REMOVAL) {
+        let argv = ["rm", "-rf", "--"].map(str::to_owned).into_iter().chain(paths.iter().cloned()).collect();
+        run(task, ExecCommand { argv, user: Some("0".to_owned()), ..ExecCommand::default() }).await?;
+    }
+    if entries.is_empty() {
+        return Ok(());
+    }
+    let packed = tokio::task::spawn_blocking(move || pack(&entries)).await.map_err(io::Error::other);
+    let archive = packed.and_then(|packed| packed).map_err(|error| ClientError::new(error.to_string()))?;
+    task.write_files("/", chunks_of(archive)).await.map_err(ClientError::new)
+}
+
+/// Runs a command without input to its end.
+///
+/// # Errors
+/// The command does not start, or fails. The message has the beginning of its output.
+pub(super) async fn run(task: &dyn RunningTask, command: ExecCommand) -> Result<(), ClientError> {
+    let shown = shell_command(command.argv.iter().map(String::as_str));
+    let Session { mut input, mut output, control } = task.exec(command).await.map_err(start_error)?;
+    // An error means that the command has closed its input, or has ended.
+    let _ = input.shutdown().await;
+    let mut text = Vec::new();
+    while let Some(part) = output.next().await {
+        let (Output::Stdout(bytes) | Output::Stderr(bytes)) = part.map_err(start_error)?;
+        let room = MAX_SHOWN_BYTES.saturating_sub(text.len());
+        text.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    }
+    match control.exit_code().await.map_err(ClientError::new)? {
+        0 => Ok(()),
+        code => {
+            let text = String::from_utf8_lossy(&text);
+            Err(ClientError::new(format!("{shown} failed with exit code {code}\n{}", text.trim_end())))
+        }
+    }
+}
+
+impl ContainerTree<'_> {
+    /// Returns the paths to delete, and the entries of the archive.
+    async fn plan(&mut self, files: &FileTargets) -> Result<(Vec<String>, Vec<Entry>), String> {
+        let (mut removed, mut entries) = (Vec::new(), Vec::new());
+        // Each folder comes before its files.
+        for (target, source) in topmost(files) {
+            let path = Path::new("/").join(target);
+            let present = self.find(&path).await?;
+            let (source, is_folder) = match source {
+                Source::File(file) => (file, false),
+                Source::Folder(folder) => (folder, true),
+                Source::Absent => {
+                    removed.extend(present.map(|_| target.clone()));
+                    continue;
+                }
+            };
+            let stays = present.is_some_and(|present| present.is_folder == is_folder);
+            removed.extend(present.filter(|_| !stays).map(|_| target.clone()));
+            let owner = match present {
+                Some(present) => present.owner,
+                None => self.make_room(&path, &mut entries).await?,
+            };
+            if is_folder && !stays {
+                self.complete.insert(path.clone());
+            }
+            self.known.insert(path.clone(), Some(Present { is_folder, owner }));
+            entries.push(Entry { target: path, source: Some(source.clone()), owner });
+        }
+        Ok((removed, entries))
+    }
+
+    /// Adds the folders that are missing above a new path. Returns the owner of new entries there.
+    async fn make_room(&mut self, path: &Path, entries: &mut Vec<Entry>) -> Result<Owner, String> {
+        let (mut missing, mut owner) = (Vec::new(), Owner::default());
+        for above in path.ancestors().skip(1).filter(|above| above.parent().is_some()) {
+            if let Some(present) = self.find(above).await? {
+                owner = present.owner;
+                break;
+            }
+            missing.push(above);
+        }
+        if owner.uid == 0 {
+            owner = self.user().await?;
+        }
+        for folder in missing.into_iter().rev() {
+            self.known.insert(folder.to_owned(), Some(Present { is_folder: true, owner }));
+            self.complete.insert(folder.to_owned());
+            entries.push(Entry { target: folder.to_owned(), source: None, owner });
+        }
+        Ok(owner)
+    }
+
+    /// What the container has at a path.
+    async fn find(&mut self, path: &Path) -> Result<Option<Present>, String> {
+        if !self.is_known(path) {
+            self.lookups += 1;
+            let folder = path.parent().filter(|folder| folder.parent().is_some());
+            if let Some(folder) = folder.filter(|_| self.lookups > MAX_SINGLE_LOOKUPS) {
+                self.read(folder, usize::MAX).await?;
+            }
+        }
+        // The folder may be a link, whose archive does not have the files behind it.
+        if !self.is_known(path) {
+            self.read(path, 1).await?;
+        }
+        Ok(self.known.get(path).copied().flatten())
+    }
+
+    fn is_known(&self, path: &Path) -> bool {
+        self.known.contains_key(path) || path.ancestors().skip(1).any(|above| self.complete.contains(above))
+    }
+
+    /// Reads the first entries of the archive of a path.
+    async fn read(&mut self, path: &Path, max_entries: usize) -> Result<(), String> {
+        let Some(archive) = self.archive_of(&path.to_string_lossy()).await? else {
+            self.known.insert(path.to_owned(), None);
+            self.complete.insert(path.to_owned());
+            return Ok(());
+        };
+        let listed = read_entries(archive, move |entries| {
+            let listed = entries.take(max_entries).map(|entry| {
+                let entry = entry?;
+                let (is_folder, owner) =
+                    (entry.header().entry_type().is_dir(), Owner::of_entry(entry.header())?);
+                Ok((Path::new("/").join(entry.path()?), Present { is_folder, owner }))
+            });
+            listed.collect::<io::Result<Vec<_>>>()
+        });
+        let listed = listed.await?;
+        // Docker gives the first entry the name of the path, and Podman gives it none.
+        let Some((root, first)) = listed.first().cloned() else { return Ok(()) };
+        for (name, present) in listed {
+            let Ok(below) = name.strip_prefix(&root) else { continue };
+            self.known.entry(path.join(below)).or_insert(Some(present));
+        }
+        if first.is_folder && max_entries == usize::MAX {
+            self.complete.insert(path.to_owned());
+        }
+        Ok(())
+    }
+
+    async fn archive_of(&self, path: &str) -> Result<Option<Archive>, String> {
+        match self.task.file_kind(path).await? {
+            Some(_) => self.task.read_files(path).await.map(Some).map_err(|error| error.to_string()),
+            None => Ok(None),
+        }
+    }
+
+    /// The user of the service.
+    async fn user(&mut self) -> Result<Owner, String> {
+        if let Some(user) = self.user {
+            return Ok(user);
+        }
+        let user = user_of(&Engine::default(), self.service.named.as_deref(), &self.service.image).await?;
+        if is_root(&user) {
+            return Ok(*self.user.insert(Owner::default()));
+        }
+        let mut texts = [String::new(), String::new()];
+        for (text, path) in texts.iter_mut().zip([PASSWD_PATH, GROUP_PATH]) {
+            if let Some(archive) = self.archive_of(path).await? {
+                *text = read_text(archive).await?;
+            }
+        }
+        Ok(*self.user.insert(Owner::resolve(&user, &texts[0], &texts[1])?))
+    }
+}
+
+/// Writes an archive into a temporary file. Leaves out what does not exist any more: its removal is reported next.
+fn pack(entries: &[Entry]) -> io::Result<File> {
+    let mut archive = tar::Builder::new(BufWriter::new(tempfile::tempfile()?));
+    let now = u64::try_from(SystemClock::new().now().wall.nanos() / 1_000_000_000).unwrap_or(0);
+    for Entry { target, source, owner } in entries {
+        // The names in the archive start at the root of the container.
+        let name = target.strip_prefix("/").unwrap_or(target);
+        let Some(source) = source else {
+            let mut header = owner.header(EntryType::Directory, FOLDER_MODE);
+            header.set_mtime(now);
+            archive.append_data(&mut header, name, io::empty())?;
+            continue;
+        };
+        match add(&mut archive, source, name, *owner) {
+            Err(error)
+                if ![io::ErrorKind::NotFound, io::ErrorKind::NotADirectory].contains(&error.kind()) =>
+            {
+                return Err(io::Error::new(error.kind(), format!("{}: {error}", source.display())));
+            }
+            _ => {}
+        }
+    }
+    let mut file = archive.into_inner()?.into_inner()?;
+    file.rewind()?;
+    Ok(file)
+}
+
+fn add(
+    archive: &mut tar::Builder<BufWriter<File>>,
+    source: &Path,
+    name: &Path,
+    owner: Owner,
+) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(source)?;
+    let header = |kind: EntryType| {
+        let mut header = owner.header(kind, metadata.mode());
+        header.set_mtime(u64::try_from(metadata.mtime()).unwrap_or(0));
+        header
+    };
+    if metadata.is_dir() {
+        archive.append_data(&mut header(EntryType::Directory), name, io::empty())
+    } else if metadata.is_symlink() {
+        archive.append_link(&mut header(EntryType::Symlink), name, fs::read_link(source)?)
+    } else if metadata.is_file() {
+        let mut header = header(EntryType::Regular);
+        header.set_size(metadata.len());
+        // The archive needs as many bytes as its header says, even if the file grows or shrinks meanwhile.
+        archive.append_data(&mut header, name, File::open(source)?.chain(io::repeat(0)).take(metadata.len()))
+    } else {
+        tracing::warn!("{} is not copied, because it is a device, a pipe or a socket", source.display());
+        Ok(())
+    }
+}
+
+fn chunks_of(file: File) -> Archive {
+    let chunks = futures_util::stream::try_unfold(tokio::fs::File::from_std(file), |mut file| async move {
+        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+        let length = file.read_buf(&mut chunk).await?;
+        Ok((length > 0).then(|| (Bytes::from(chunk), file)))
+    });
+    chunks.boxed()
+}

@@ -1,0 +1,131 @@
+//! What a project and the handles of its services share.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use mesita_api::projects::{Apply, Goal, ProjectChange, ProjectStatus, Recreate, ServiceDefinition};
+use mesita_compose::reader::Loaded;
+use mesita_project::release::service_name;
+use serde_json::json;
+
+use super::addresses::Forwarder;
+use super::error::ProjectError;
+use super::health::{self, HealthStep};
+use super::remote::{RemoteProject, selection};
+
+/// Interval between two questions for the state of a project. The cluster answers from memory.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of these questions after which a service that has crashed gets another try.
+const POLLS_PER_RETRY: u64 = 50;
+
+/// A project that a test has deployed.
+#[derive(Debug)]
+pub(super) struct Deployment {
+    pub(super) remote: RemoteProject,
+    /// The project after its isolation.
+    pub(super) loaded: Loaded,
+    /// The request that has started it.
+    pub(super) apply: Apply,
+    /// The limit for operations that have none of their own.
+    pub(super) timeout: Duration,
+    pub(super) forwarder: Forwarder,
+    /// The tasks to which the test has sent a signal.
+    pub(super) signalled: Mutex<BTreeSet<String>>,
+    pub(super) is_removed: AtomicBool,
+}
+
+impl Deployment {
+    /// The way to the project, unless that was removed.
+    pub(super) fn remote(&self) -> Result<&RemoteProject, ProjectError> {
+        if self.is_removed.load(Ordering::Acquire) { Err(ProjectError::Removed) } else { Ok(&self.remote) }
+    }
+
+    pub(super) fn signalled(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.signalled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Asks for a change, and waits for it within the timeout of the project.
+    pub(super) async fn release(&self, awaited: &str, change: ProjectChange) -> Result<(), ProjectError> {
+        let remote = self.remote()?;
+        remote.within(self.timeout, awaited, remote.release(change)).await
+    }
+
+    /// The request that gives services these numbers of containers, and leaves the present ones alone.
+    pub(super) fn scaled(&self, scales: &BTreeMap<String, u32>, goal: Goal) -> ProjectChange {
+        let services = self.apply.services.iter().filter_map(|service| {
+            let mut scaled =
+                ServiceDefinition { recreate: Recreate::Never, stays_completed: true, ..service.clone() };
+            scaled.app["instances"] = json!(scales.get(service_name(service))?);
+            Some(scaled)
+        });
+        ProjectChange::Apply(Apply { services: services.collect(), goal, ..self.apply.clone() })
+    }
+
+    /// See `Project::wait_healthy`.
+    pub(super) async fn wait_healthy(&self, timeout: Duration) -> Result<(), ProjectError> {
+        let (remote, mut waiting) = (self.remote()?, Vec::new());
+        let mut outcome =
+            remote.within(timeout, "the project to be healthy", self.poll_health(&mut waiting)).await;
+        if let Err(ProjectError::Timeout { awaited, .. }) = &mut outcome
+            && !waiting.is_empty()
+        {
+            *awaited = format!("{} to be healthy", waiting.join(", "));
+        }
+        outcome
+    }
+
+    /// Keeps the services that are not healthy yet in `waiting`.
+    async fn poll_health(&self, waiting: &mut Vec<String>) -> Result<(), ProjectError> {
+        let has_check = |service: &&ServiceDefinition| service.app["healthChecks"].get(0).is_some();
+        let checked =
+            self.apply.services.iter().filter(has_check).map(|one| service_name(one).to_owned()).collect();
+        let client = self.remote.client()?;
+        let apps = Vec::from_iter(self.apply.services.iter().map(|service| service.app.clone()));
+        let (mut revived, mut polls) = (BTreeSet::new(), 0_u64);
+        loop {
+            let mut status = client.status().await?.ok_or(ProjectError::Removed)?;
+            // The cluster lists the earlier tasks of a service until a moment after the request to start it.
+            for service in status.services.values_mut() {
+                service.tasks.retain(|task| !revived.contains(&task.task_id));
+            }
+            let step = health::next_step(&status, &checked, &self.signalled());
+            match step {
+                HealthStep::Done => {
+                    *waiting = self.stale_services(&status).await?;
+                    let services = client.status().await?.map(|status| status.services);
+                    if waiting.is_empty() && services == Some(status.services) {
+                        return Ok(());
+                    }
+                }
+                HealthStep::Wait(services) => {
+                    *waiting = services;
+                    // A service that has crashed during a fault would wait longer and longer for its next start.
+                    if polls % POLLS_PER_RETRY == 0 {
+                        client.services().end_launch_delays(&apps).await?;
+                    }
+                }
+                HealthStep::Revive(services) => {
+                    let tasks = services.iter().flat_map(|name| &status.services[name].tasks);
+                    revived.extend(tasks.map(|task| task.task_id.clone()));
+                    client.change(&ProjectChange::Start(selection(services, Goal::Started))).await?;
+                }
+                HealthStep::Fail(problem) => return Err(self.remote.failure(problem).await),
+            }
+            polls += 1;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The services with a container that is paused or has ended, although the cluster has not heard of that.
+    async fn stale_services(&self, status: &ProjectStatus) -> Result<Vec<String>, ProjectError> {
+        let containers = self.remote.engine.list().await?;
+        let runs = |name: &String| containers.iter().any(|one| one.name == *name && one.state() == "running");
+        let stale = status.services.iter().filter(|(_, service)| {
+            let running = service.tasks.iter().filter(|task| health::is_running(task));
+            !service.is_one_off && !running.filter_map(|task| task.container.as_ref()).all(runs)
+        });
+        Ok(stale.map(|(name, _)| name.clone()).collect())
+    }
+}

@@ -1,0 +1,88 @@
+//! Files in the container of a service. They can be read and written even while it does not run.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use mesita_agent::containerizer::{FileKind, RunningTask as _};
+use mesita_docker::containerizer::TaskContainer;
+use mesita_project::containers::copy;
+
+use super::error::ProjectError;
+use super::service::Service;
+
+/// The permissions of a file that [`Service::write_file`] writes.
+const FILE_MODE: u32 = 0o644;
+
+impl Service {
+    /// The content of a file.
+    ///
+    /// # Errors
+    /// The container has no such file.
+    pub async fn read_file(&self, path: &str) -> Result<Vec<u8>, ProjectError> {
+        let folder = scratch_folder()?;
+        let file = folder.path().join("file");
+        self.copy_out(path, &file).await?;
+        if file.is_dir() {
+            return Err(ProjectError::Invalid(format!("{path} is a folder in {self}; use `copy_out`")));
+        }
+        // The copy has the permissions of the original, which may not let its owner read it.
+        let read =
+            fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE)).and_then(|()| fs::read(&file));
+        read.map_err(ProjectError::of_file(&file))
+    }
+
+    /// Creates or replaces a file. It belongs to the user of the container, and all users can read it.
+    ///
+    /// # Errors
+    /// The folder of the file does not exist, or is read-only.
+    pub async fn write_file(&self, path: &str, content: impl AsRef<[u8]>) -> Result<(), ProjectError> {
+        let folder = scratch_folder()?;
+        let file = folder.path().join("file");
+        let written = fs::write(&file, content);
+        written
+            .and_then(|()| fs::set_permissions(&file, fs::Permissions::from_mode(FILE_MODE)))
+            .map_err(ProjectError::of_file(&file))?;
+        let below = format!("{}/.", path.trim_end_matches('/'));
+        if matches!(self.files().await?.file_kind(&below).await, Ok(Some(FileKind::Directory))) {
+            return Err(ProjectError::Invalid(format!("{path} is a folder in {self}; name a file")));
+        }
+        self.copy_in(&file, path).await
+    }
+
+    /// Copies a file or a folder of this machine into the container, by the rules of `docker cp`. The copy belongs to the user
+    /// of the container.
+    ///
+    /// # Errors
+    /// The source cannot be read, or the destination cannot be written.
+    pub async fn copy_in(&self, source: impl AsRef<Path>, destination: &str) -> Result<(), ProjectError> {
+        let (source, files) = (path_text(source.as_ref())?, self.files().await?);
+        let copied = copy::copy_in(&files.giving_files_to_user(true), &source, destination, true).await;
+        copied
+            .map_err(|error| ProjectError::Request(format!("cannot write {destination} in {self}: {error}")))
+    }
+
+    /// Copies a file or a folder of the container to this machine, by the rules of `docker cp`.
+    ///
+    /// # Errors
+    /// The source does not exist, or the destination cannot be written.
+    pub async fn copy_out(&self, source: &str, destination: impl AsRef<Path>) -> Result<(), ProjectError> {
+        let (destination, files) = (path_text(destination.as_ref())?, self.files().await?);
+        let copied = copy::copy_out(&files, source, &destination, true, |_| std::future::ready(Ok(()))).await;
+        copied.map_err(|error| ProjectError::Request(format!("cannot copy {source} from {self}: {error}")))
+    }
+
+    async fn files(&self) -> Result<TaskContainer, ProjectError> {
+        Ok(self.deployment.remote.engine.enter(&self.container().await?.id))
+    }
+}
+
+fn scratch_folder() -> Result<tempfile::TempDir, ProjectError> {
+    tempfile::tempdir().map_err(ProjectError::of_file(&std::env::temp_dir()))
+}
+
+/// A path for the functions that copy. For them, `-` would mean a standard stream.
+fn path_text(path: &Path) -> Result<String, ProjectError> {
+    let text = Path::new(".").join(path).into_os_string().into_string();
+    text.map_err(|_| ProjectError::Invalid(format!("the path {} is not valid UTF-8", path.display())))
+}

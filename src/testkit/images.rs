@@ -1,0 +1,149 @@
+//! Builds the images of a project once for all tests.
+//!
+//! A build gives each image its usual name, and a second tag: `test-SETTINGS-FILES`, with digests of the settings and of the
+//! files of all builds of the project. Containers use that tag. So a test needs no build if the engine has the tag, and tests
+//! with other build arguments have other images.
+
+use std::collections::{BTreeMap, HashMap};
+
+use bollard::Docker;
+use bollard::query_parameters::{ListImagesOptionsBuilder, RemoveImageOptions};
+use mesita_api::docker::{repository, with_tag};
+use mesita_client::Reporter;
+use mesita_compose::apps::image_name;
+use mesita_compose::reader::Project;
+use mesita_compose::reader::model::{PullPolicy, Service};
+use mesita_docker::engine::{RegistryLogins, explain, find_image};
+use mesita_images::{ImageEvent, ImageRequest};
+use mesita_project::compose_apps::config_hash;
+
+use super::error::ProjectError;
+use super::record;
+
+/// Hexadecimal digits of each digest in a tag.
+const DIGEST_DIGITS: usize = 12;
+
+/// The builds of a project.
+pub(super) struct ImageBuilds {
+    /// The name that the project has outside of tests.
+    project: String,
+    /// The services that have a build.
+    services: BTreeMap<String, Service>,
+    /// The names that containers use, by the usual names of the images.
+    pub(super) names: BTreeMap<String, String>,
+}
+
+impl ImageBuilds {
+    /// Takes the builds out of a project, whose services then name the results. Reads the build contexts, and so blocks.
+    pub(super) fn take_from(project: &mut Project) -> Self {
+        let mut services = project.services.clone();
+        services.retain(|_, service| service.build.is_some());
+        // One image can be the base of another one, so the digests cover all builds.
+        let settings = Vec::from_iter(services.iter().map(|(name, one)| (name, &one.build, &one.platform)));
+        let settings = format!("{settings:?}");
+        let files =
+            mesita_images::digest_of_files(services.values().filter_map(|service| service.build.as_ref()));
+        // Without a digest, only the builder can tell what has changed.
+        let files = files.unwrap_or_else(|| format!("{:016x}", rand::random::<u64>()));
+        let mut names = BTreeMap::new();
+        for (name, service) in &mut services {
+            let image = with_tag(&image_name(&project.name, name, service.image.as_deref()));
+            let settings = config_hash(&format!("{image} {settings}"));
+            let own =
+                format!("{}:test-{settings:.DIGEST_DIGITS$}-{files:.DIGEST_DIGITS$}", repository(&image));
+            let Some(build) = &mut service.build else { continue };
+            names.extend(
+                build.tags.iter().map(|tag| with_tag(tag)).chain([image]).map(|usual| (usual, own.clone())),
+            );
+            build.tags.push(own);
+        }
+        for (name, service) in &mut project.services {
+            let image = image_name(&project.name, name, service.image.as_deref());
+            if let Some(own) = names.get(&with_tag(&image)) {
+                (service.image, service.build, service.pull_policy) =
+                    (Some(own.clone()), None, PullPolicy::Never);
+            }
+        }
+        Self { project: project.name.clone(), services, names }
+    }
+
+    /// Builds the images unless the engine has them.
+    pub(super) async fn provide(&self, client: &Docker, reporter: &dyn Reporter) -> Result<(), ProjectError> {
+        if self.names.is_empty() {
+            return Ok(());
+        }
+        // The lock also keeps another process from removing an image between this check and its use.
+        let _turn = record::lock_builds().await?;
+        let mut has_all = true;
+        for name in self.names.values() {
+            has_all &= find_image(client, name).await.map_err(ProjectError::of_request)?.is_some();
+        }
+        if has_all {
+            return Ok(());
+        }
+        let logins = RegistryLogins::of_user();
+        let request =
+            ImageRequest { project: &self.project, services: &self.services, rebuild: true, logins };
+        let show = |event| match event {
+            ImageEvent::BuildStarted { services, .. } => {
+                reporter.note(&format!("building the image of {services}"))
+            }
+            ImageEvent::BuildOutput { services, line } => tracing::debug!("{services}: {line}"),
+            ImageEvent::Warning { text } => reporter.warning(&text),
+            _ => {}
+        };
+        let built = Box::pin(mesita_images::prepare(&request, &show)).await;
+        built.map_err(|error| ProjectError::Image(ProjectError::from(error.for_client(true)).to_string()))?;
+        for name in self.names.values() {
+            if let Err(error) = remove_earlier(client, name).await {
+                tracing::debug!(problem = %explain(&error), "an earlier version of {name} stays");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes the tags for the same settings and earlier files, unless a test uses them. Otherwise each edit would leave an image.
+async fn remove_earlier(client: &Docker, name: &str) -> Result<(), bollard::errors::Error> {
+    let beginning = &name[..name.len() - DIGEST_DIGITS];
+    let filters = HashMap::from([("reference", vec![format!("{beginning}*")])]);
+    let images = client.list_images(Some(ListImagesOptionsBuilder::new().filters(&filters).build())).await?;
+    let used = record::used_images();
+    let tags: Vec<String> = images.into_iter().flat_map(|image| image.repo_tags).collect();
+    for tag in tags {
+        if tag.starts_with(beginning) && !used.contains(&tag) {
+            client.remove_image(&tag, None::<RemoveImageOptions>, None).await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::options::ProjectOptions;
+    use super::*;
+
+    #[test]
+    fn the_name_of_an_image_follows_the_inputs_of_its_build() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
+        let web = "{build: {context: ., args: {A: '${A}'}}}";
+        write("compose.yaml", &format!("name: shop\nservices: {{web: {web}, job: {{image: shop-web}}}}"));
+        write("Dockerfile", "FROM scratch");
+        write(".dockerignore", "*.log");
+        let image = |argument: &str| {
+            let mut project =
+                ProjectOptions::new(folder.path()).var("A", argument).load().expect("valid").project;
+            ImageBuilds::take_from(&mut project);
+            assert_eq!(project.services["web"].image, project.services["job"].image);
+            project.services["web"].image.clone().expect("a name")
+        };
+        let first = image("1");
+        assert!(first.starts_with("shop-web:test-"), "{first}");
+        write("ignored.log", "");
+        assert_eq!(image("1"), first);
+        assert_ne!(image("2"), first);
+        write("main.py", "");
+        assert_ne!(image("1"), first);
+    }
+}

@@ -1,0 +1,97 @@
+//! The output of a service.
+
+use std::time::Duration;
+
+use mesita_base::time::Timestamp;
+use mesita_project::containers::{Activity, LogLine, LogRange, Monitor, Subjects};
+
+use super::error::ProjectError;
+use super::report::read_log;
+use super::service::Service;
+
+/// Lines at the end of a log among which the latest is searched. Those of stdout and stderr are not strictly in order.
+const MARK_LINES: usize = 100;
+
+/// A place in the log of a service. The default is its beginning.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogMark {
+    /// The time of the first line after it, by the clock of the engine.
+    since: Option<Timestamp>,
+}
+
+impl Service {
+    /// What the service has written to stdout and stderr, also before its restarts.
+    ///
+    /// # Errors
+    /// The service has no container.
+    pub async fn logs(&self) -> Result<String, ProjectError> {
+        self.logs_after(LogMark::default()).await
+    }
+
+    /// The present end of the log.
+    ///
+    /// # Errors
+    /// The service has no container.
+    pub async fn log_mark(&self) -> Result<LogMark, ProjectError> {
+        let lines = self.lines(LogRange { tail: Some(MARK_LINES), ..LogRange::default() }).await?;
+        let last = lines.last().and_then(|line| line.time);
+        Ok(LogMark { since: last.map(|time| Timestamp::from_nanos(time.nanos() + 1)) })
+    }
+
+    /// What the service has written after a mark.
+    ///
+    /// # Errors
+    /// The service has no container.
+    pub async fn logs_after(&self, mark: LogMark) -> Result<String, ProjectError> {
+        let lines = self.lines(LogRange { since: mark.since, ..LogRange::default() }).await?;
+        Ok(lines.iter().map(|line| String::from_utf8_lossy(&line.text) + "\n").collect())
+    }
+
+    /// Waits until the log has a line that contains `text`, and returns the first such line. Earlier lines count, too.
+    ///
+    /// # Errors
+    /// The time is over, or the engine keeps no log of the service.
+    pub async fn wait_for_log(&self, text: &str, timeout: Duration) -> Result<String, ProjectError> {
+        self.wait_for_log_after(LogMark::default(), text, timeout).await
+    }
+
+    /// As [`Service::wait_for_log`], but only lines after a mark count. Take the mark before a restart to wait for the new run.
+    ///
+    /// # Errors
+    /// As [`Service::wait_for_log`].
+    pub async fn wait_for_log_after(
+        &self,
+        mark: LogMark,
+        text: &str,
+        timeout: Duration,
+    ) -> Result<String, ProjectError> {
+        let remote = self.deployment.remote()?;
+        let searching = async {
+            let services = Some([self.name().to_owned()].into());
+            let subjects = Subjects { services, number: self.replica, ..Subjects::default() };
+            let past = LogRange { since: mark.since, ..LogRange::default() };
+            let mut monitor = Monitor::follow(&remote.engine, subjects, Some(past)).await?;
+            loop {
+                match monitor.next().await?.ok_or(ProjectError::Removed)?.1 {
+                    Activity::Wrote(lines) => {
+                        let mut lines = lines.iter().map(|line| String::from_utf8_lossy(&line.text));
+                        if let Some(line) = lines.find(|line| line.contains(text)) {
+                            return Ok(line.into_owned());
+                        }
+                    }
+                    Activity::HasNoLog(reason) => {
+                        return Err(ProjectError::Invalid(format!(
+                            "the log of {self} cannot be read: {reason}"
+                        )));
+                    }
+                    Activity::Started(_) | Activity::Exited(_) => {}
+                }
+            }
+        };
+        remote.within(timeout, &format!("a line of {self} with {text:?}"), searching).await
+    }
+
+    async fn lines(&self, range: LogRange) -> Result<Vec<LogLine>, ProjectError> {
+        Ok(read_log(&self.deployment.remote.engine, self.containers().await?, range).await?)
+    }
+}

@@ -1,0 +1,201 @@
+//! What a test chooses about its project, and the reading of its files.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mesita_client::local::folder::{self, DiskFiles};
+use mesita_compose::reader::{FileError, Files, Loaded, Request};
+use mesita_project::release;
+
+use super::error::ProjectError;
+
+/// How long an operation may take unless the test says otherwise. A database may need a minute on a busy machine.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
+/// The compose files of a folder, without and with those that override them. The first one of each list is used.
+const FILE_NAMES: [[&str; 4]; 2] = [
+    ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"],
+    [
+        "compose.override.yml",
+        "compose.override.yaml",
+        "docker-compose.override.yml",
+        "docker-compose.override.yaml",
+    ],
+];
+
+/// The files of a project, and what a test changes about it. A path converts into this.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ProjectOptions {
+    files: Vec<PathBuf>,
+    overrides: Vec<String>,
+    profiles: Vec<String>,
+    services: Vec<String>,
+    variables: BTreeMap<String, String>,
+    env_files: Vec<PathBuf>,
+    pub(super) published: Vec<(String, u16)>,
+    pub(super) timeout: Duration,
+}
+
+impl ProjectOptions {
+    /// A compose file, or a folder with one. In a folder, `compose.override.yaml` counts, too. Relative paths start at the
+    /// current directory, which `cargo test` sets to that of the package.
+    pub fn new(path: impl AsRef<Path>) -> Self {
+        Self {
+            files: vec![path.as_ref().to_owned()],
+            overrides: Vec::new(),
+            profiles: Vec::new(),
+            services: Vec::new(),
+            variables: BTreeMap::new(),
+            env_files: Vec::new(),
+            published: Vec::new(),
+            timeout: DEFAULT_TIMEOUT,
+        }
+    }
+
+    /// Merges another compose file into the earlier ones, as a second `-f` does.
+    pub fn file(mut self, path: impl AsRef<Path>) -> Self {
+        self.files.push(path.as_ref().to_owned());
+        self
+    }
+
+    /// Merges this text into the files, as if it were the last of them.
+    pub fn override_yaml(mut self, text: impl Into<String>) -> Self {
+        self.overrides.push(text.into());
+        self
+    }
+
+    /// Also starts the services of this profile.
+    pub fn profile(mut self, name: impl Into<String>) -> Self {
+        self.profiles.push(name.into());
+        self
+    }
+
+    /// Starts only these services, and those that they depend on.
+    pub fn services(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.services.extend(names.into_iter().map(Into::into));
+        self
+    }
+
+    /// Sets a variable for `${NAME}` in the files. It wins over the environment of the process, which stays as it is.
+    pub fn var(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.variables.insert(name.into(), value.into());
+        self
+    }
+
+    /// Reads variables from this file instead of `.env`.
+    pub fn env_file(mut self, path: impl AsRef<Path>) -> Self {
+        self.env_files.push(path.as_ref().to_owned());
+        self
+    }
+
+    /// Lets the test reach a TCP port that the files list neither in `ports` nor in `expose`.
+    pub fn publish(mut self, service: impl Into<String>, port: u16) -> Self {
+        self.published.push((service.into(), port));
+        self
+    }
+
+    /// How long the start may take, and each later operation that has no timeout of its own. The default is two minutes.
+    /// The time for builds and pulls does not count.
+    pub fn timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Reads the project, with only the chosen services enabled.
+    pub(super) fn load(&self) -> Result<Loaded, ProjectError> {
+        let Request { current_directory, mut environment, .. } = folder::request()?;
+        environment.extend(self.variables.clone());
+        let mut files = Vec::new();
+        for path in &self.files {
+            files.extend(compose_files(&current_directory.join(path))?);
+        }
+        let names = (1..).map(|number| current_directory.join(format!("(override {number})")));
+        let texts = WithOverrides(names.zip(&self.overrides).collect());
+        files.extend(texts.0.iter().map(|(path, _)| path.clone()));
+        let request = Request {
+            current_directory,
+            files,
+            environment,
+            profiles: self.profiles.clone(),
+            services: self.services.clone(),
+            env_files: self.env_files.clone(),
+            ..Request::default()
+        };
+        let mut loaded = folder::load_from(&request, &texts)?;
+        release::select(&mut loaded.project, &self.services, true);
+        let services = &loaded.project.services;
+        let mut named = self.services.iter().chain(self.published.iter().map(|(service, _)| service));
+        if let Some(name) = named.find(|name| !services.contains_key(*name)) {
+            return Err(ProjectError::NoSuchService {
+                name: name.clone(),
+                known: services.keys().cloned().collect(),
+            });
+        }
+        if services.is_empty() {
+            return Err(ProjectError::Definition(
+                "the project has no enabled service; choose a profile".to_owned(),
+            ));
+        }
+        Ok(loaded)
+    }
+}
+
+impl<P: AsRef<Path>> From<P> for ProjectOptions {
+    fn from(path: P) -> Self {
+        Self::new(path)
+    }
+}
+
+/// The file itself, or those of a folder. The folders above it do not count: a test must not start another project.
+fn compose_files(path: &Path) -> Result<Vec<PathBuf>, ProjectError> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    match FILE_NAMES.map(|names| names.iter().map(|name| path.join(name)).find(|file| file.exists())) {
+        [Some(main), other] => Ok([main].into_iter().chain(other).collect()),
+        [None, _] => {
+            Err(ProjectError::Definition(format!("the folder {} has no compose.yaml", path.display())))
+        }
+    }
+}
+
+/// The files on this machine, and texts that stand in for further ones.
+struct WithOverrides<'a>(Vec<(PathBuf, &'a String)>);
+
+impl Files for WithOverrides<'_> {
+    fn read_text(&self, path: &Path) -> Result<String, FileError> {
+        match self.0.iter().find(|(name, _)| name == path) {
+            Some((_, text)) => Ok((*text).clone()),
+            None => DiskFiles.read_text(path),
+        }
+    }
+
+    fn names(&self, folder: &Path) -> Vec<String> {
+        DiskFiles.names(folder)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_changes_the_files_of_a_folder_in_code() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
+        let options = ProjectOptions::new(folder.path());
+        assert!(options.load().expect_err("it is empty").to_string().contains("has no compose.yaml"));
+        write("compose.yaml", "name: shop\nservices: {web: {image: 'web:${TAG}'}, db: {image: db}}");
+        write("compose.override.yaml", "services: {web: {user: a, hostname: a}}");
+        write(".env", "TAG=file");
+        let options = options.var("TAG", "code").override_yaml("services: {web: {user: b}}");
+        let services = options.clone().services(["web"]).load().expect("valid").project.services;
+        assert_eq!(Vec::from_iter(services.keys()), ["web"]);
+        let web = &services["web"];
+        let found = [&web.image, &web.process.user, &web.networking.hostname].map(Option::as_deref);
+        assert_eq!(found, [Some("web:code"), Some("b"), Some("a")]);
+        let problem = |options: ProjectOptions| options.load().expect_err("a mistake").to_string();
+        assert!(problem(options.clone().publish("wbe", 80)).ends_with("did you mean \"web\"?"));
+        assert!(problem(options.override_yaml("services: {web: {imgae: a}}")).contains("(override 2):1"));
+    }
+}

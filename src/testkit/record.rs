@@ -1,0 +1,180 @@
+//! The record on disk that a process owns the project of a test, and the removal of everything that such a project has.
+//!
+//! The record is written before the engine gets anything, and removed last. So the next start finds what a killed process
+//! left, also after a restart of the machine.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use bollard::query_parameters::{ListNetworksOptionsBuilder, ListVolumesOptionsBuilder};
+use futures_util::future::try_join_all;
+use mesita_agent::containerizer::Leftovers;
+use mesita_api::kept_container::compose_labels;
+use mesita_api::task_labels::PROJECT;
+use mesita_client::local::clusters::state_directory;
+use mesita_client::local::project::Project;
+use mesita_client::local::record::EngineChoice;
+use mesita_docker::containerizer::Reaper;
+use mesita_docker::engine::is_absent;
+use mesita_node::reap_directories;
+use mesita_os::files::{passable_directory, private_directory, private_options, write_private};
+use mesita_os::owner::{self, Owner};
+use mesita_project::containers::{ContainerChange, ProjectContainers, engine_error};
+use mesita_project::generated_files::GeneratedFiles;
+use mesita_project::volumes::remove_from_engine;
+use serde::{Deserialize, Serialize};
+
+use super::error::ProjectError;
+use super::volume_archive;
+
+/// The file with the [`ProjectRecord`], in the directory of a project.
+const RECORD_FILE: &str = "project.json";
+
+/// What is needed to remove the project of a test.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ProjectRecord {
+    /// The name of the project.
+    pub(super) name: String,
+    /// The folder of its compose file.
+    folder: PathBuf,
+    /// The address of its engine.
+    engine: String,
+    /// The data directory of its cluster.
+    data_dir: PathBuf,
+    /// The built images that it uses.
+    images: BTreeSet<String>,
+    /// The directory with this record and with the checkpoints.
+    #[serde(skip)]
+    pub(super) directory: PathBuf,
+}
+
+impl ProjectRecord {
+    /// Records that this process owns a project.
+    pub(super) fn create(
+        name: &str,
+        folder: &Path,
+        data_dir: &Path,
+        images: BTreeSet<String>,
+    ) -> Result<Self, ProjectError> {
+        let (directory, engine) = (root()?.join(name), EngineChoice::current().address);
+        let (name, folder, data_dir) = (name.to_owned(), folder.to_owned(), data_dir.to_owned());
+        let record = Self { name, folder, engine, data_dir, images, directory };
+        let write = || {
+            private_directory(&record.directory)?;
+            owner::write(&record.directory, false)?;
+            write_private(&record.directory, RECORD_FILE, &serde_json::to_vec(&record)?)
+        };
+        write().map_err(ProjectError::of_file(&record.directory))?;
+        Ok(record)
+    }
+
+    /// The records of all projects on the engine of this process.
+    fn all() -> Vec<Self> {
+        let entries = root().ok().and_then(|root| fs::read_dir(root).ok());
+        let read = |directory: PathBuf| {
+            let record = serde_json::from_slice(&fs::read(directory.join(RECORD_FILE)).ok()?).ok()?;
+            Some(Self { directory, ..record })
+        };
+        let engine = EngineChoice::current().address;
+        let records = entries.into_iter().flatten().flatten().filter_map(|entry| read(entry.path()));
+        records.filter(|record| record.engine == engine).collect()
+    }
+
+    /// Holds the secrets and configs that are written for the project.
+    pub(super) fn hold_files(&self) -> Option<GeneratedFiles> {
+        GeneratedFiles::hold(Project::of_compose(self.name.clone(), &self.folder))
+    }
+
+    /// Removes what the engine still has of the project, then its files. No cluster may run the project any more.
+    pub(super) async fn remove(&self, engine: &ProjectContainers) -> Result<(), ProjectError> {
+        let (client, containers) = (&engine.client, engine.list().await?);
+        let removal = ContainerChange::Remove { with_volumes: true };
+        try_join_all(containers.iter().map(|container| engine.change(&container.id, removal))).await?;
+        volume_archive::remove_helpers(engine).await?;
+        let labelled = |label: &str| HashMap::from([("label", vec![format!("{label}={}", self.name)])]);
+        let networks = ListNetworksOptionsBuilder::new().filters(&labelled(compose_labels::PROJECT)).build();
+        let volumes = ListVolumesOptionsBuilder::new().filters(&labelled(PROJECT)).build();
+        let (networks, volumes) =
+            tokio::try_join!(client.list_networks(Some(networks)), client.list_volumes(Some(volumes)))
+                .map_err(engine_error)?;
+        remove_from_engine(&Vec::from_iter(volumes.volumes.into_iter().flatten().map(|one| one.name)))
+            .await?;
+        for id in networks.into_iter().filter_map(|network| network.id) {
+            client
+                .remove_network(&id)
+                .await
+                .or_else(|error| if is_absent(&error) { Ok(()) } else { Err(engine_error(error)) })?;
+        }
+        // The last holder removes the files.
+        drop(self.hold_files());
+        match fs::remove_dir_all(&self.directory) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(ProjectError::of_file(&self.directory)(error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The directory with the records of this user.
+fn root() -> Result<PathBuf, ProjectError> {
+    let root = state_directory()?.join("tests");
+    passable_directory(&root).map_err(ProjectError::of_file(&root))?;
+    Ok(root)
+}
+
+/// Waits until no other thread or process of this user builds images for tests. Closing the file ends the turn.
+pub(super) async fn lock_builds() -> Result<File, ProjectError> {
+    let path = root()?.join("builds.lock");
+    let unusable = ProjectError::of_file(&path);
+    let locking = tokio::task::spawn_blocking(move || {
+        let file = private_options().create(true).write(true).open(path)?;
+        file.lock().map(|()| file)
+    });
+    locking.await.map_err(io::Error::other).flatten().map_err(unusable)
+}
+
+/// The number of projects that tests have.
+pub(super) fn count() -> usize {
+    ProjectRecord::all().len()
+}
+
+/// The built images that the projects of tests use.
+pub(super) fn used_images() -> BTreeSet<String> {
+    ProjectRecord::all().into_iter().flat_map(|record| record.images).collect()
+}
+
+/// Removes the projects of processes that were killed, with the temporary directories of their clusters. Returns what stays.
+pub(super) async fn remove_abandoned(engine: &ProjectContainers) -> Vec<String> {
+    let (here, mut problems) = (owner::place(), Vec::new());
+    for record in
+        ProjectRecord::all().iter().filter(|record| owner::look(&record.directory, &here) == Owner::Gone)
+    {
+        // Of the tests that start at the same time, one is enough.
+        let Some(_turn) =
+            File::open(record.directory.join(RECORD_FILE)).ok().filter(|file| file.try_lock().is_ok())
+        else {
+            continue;
+        };
+        // A temporary cluster may have containers besides those of the project, such as the helpers of faults.
+        let is_cluster_gone =
+            !record.data_dir.exists() || !reap_directories(Some(&record.data_dir), true).is_empty();
+        if is_cluster_gone {
+            let reaped =
+                Reaper::default().reap(&Leftovers::StoppedNode(record.data_dir.clone()), false).await;
+            problems.extend(reaped.map_or_else(|error| vec![error.to_string()], |reaped| reaped.problems));
+        }
+        let engine = ProjectContainers { project: record.name.clone(), ..engine.clone() };
+        if let Err(error) = record.remove(&engine).await {
+            problems.push(format!("a part of {}, whose test was killed, stays: {error}", record.name));
+            continue;
+        }
+        let directories = reap_directories(Some(&record.data_dir), false).into_iter();
+        problems.extend(
+            directories.filter_map(|(path, problem)| Some(format!("{} stays: {}", path.display(), problem?))),
+        );
+    }
+    problems
+}

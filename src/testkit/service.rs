@@ -1,0 +1,335 @@
+//! A service of a test's project: its addresses, and the life of its containers.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bollard::errors::Error;
+use bollard::query_parameters::WaitContainerOptions;
+use futures_util::StreamExt as _;
+use futures_util::future::try_join_all;
+use mesita_api::projects::{Goal, ProjectChange, Selection, TaskStatus};
+use mesita_client::services::faults::FaultClient;
+use mesita_compose::reader::model::{NetworkMode, Protocol};
+use mesita_project::containers::{ContainerChange, ServiceContainer, engine_error};
+
+use super::addresses::present_address;
+use super::deployment::{Deployment, POLL_INTERVAL};
+use super::error::ProjectError;
+use super::isolation::network_owner;
+use super::remote::selection;
+
+/// A service of a project, or one of its replicas.
+///
+/// Unless [`Service::replica`] chooses one, signals, pauses and logs concern all replicas, and everything else that needs a
+/// single container uses the first one.
+#[derive(Clone)]
+pub struct Service {
+    pub(super) deployment: Arc<Deployment>,
+    name: String,
+    pub(super) replica: Option<u32>,
+}
+
+impl Service {
+    pub(super) fn new(deployment: Arc<Deployment>, name: &str) -> Self {
+        Self { deployment, name: name.to_owned(), replica: None }
+    }
+
+    /// Its name in the files.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// One container of the service. Numbers begin at 1, as in the names of containers.
+    #[must_use]
+    pub fn replica(&self, number: u32) -> Self {
+        Self { replica: Some(number), ..self.clone() }
+    }
+
+    /// The TCP ports for which [`Service::address`] has an address.
+    #[must_use]
+    pub fn ports(&self) -> Vec<u16> {
+        self.published(Protocol::Tcp)
+    }
+
+    /// The address on this machine for a TCP port of the container. It stays the same for as long as the project exists.
+    /// While the container does not run, a connection is accepted and then reset.
+    ///
+    /// # Errors
+    /// The port is neither in `ports` nor in `expose`, and the options do not publish it.
+    pub fn address(&self, port: u16) -> Result<SocketAddr, ProjectError> {
+        match self.container_with_port(port, Protocol::Tcp)? {
+            Some(container) => {
+                self.deployment.forwarder.address(&container, port).map_err(ProjectError::of_request)
+            }
+            None => Ok((Ipv4Addr::LOCALHOST, port).into()),
+        }
+    }
+
+    /// [`Service::address`] as `http://127.0.0.1:PORT`, without a slash at the end.
+    ///
+    /// # Errors
+    /// As [`Service::address`].
+    pub fn url(&self, port: u16) -> Result<String, ProjectError> {
+        Ok(format!("http://{}", self.address(port)?))
+    }
+
+    /// The address that a UDP port of the container has now. It changes when the container starts again.
+    ///
+    /// # Errors
+    /// The port is neither in `ports` nor in `expose`, or the container does not run.
+    pub async fn udp_address(&self, port: u16) -> Result<SocketAddr, ProjectError> {
+        let Some(container) = self.container_with_port(port, Protocol::Udp)? else {
+            return Ok((Ipv4Addr::LOCALHOST, port).into());
+        };
+        let found =
+            present_address(&self.deployment.remote.engine.client, &container, &format!("{port}/udp")).await;
+        found.map_err(ProjectError::of_request)?.ok_or_else(|| self.not_running())
+    }
+
+    /// Changes the number of containers. Returns when the new ones have started; `wait_healthy` waits for their health.
+    ///
+    /// # Errors
+    /// A container cannot start.
+    pub async fn scale(&self, replicas: u32) -> Result<(), ProjectError> {
+        self.all_replicas("scale")?;
+        let change = self.deployment.scaled(&[(self.name.clone(), replicas)].into(), Goal::Started);
+        self.deployment.release(&format!("{self} to have {replicas} containers"), change).await
+    }
+
+    /// Stops the service with its stop signal and grace period. It stays stopped until [`Service::start`].
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn stop(&self) -> Result<(), ProjectError> {
+        self.deployment
+            .release(&format!("{self} to stop"), ProjectChange::Stop(self.all_replicas("stop")?))
+            .await
+    }
+
+    /// Starts a service that is stopped or has ended. Returns when it has started; `wait_healthy` waits for its health.
+    ///
+    /// # Errors
+    /// It cannot start, or a service that it depends on does not become ready.
+    pub async fn start(&self) -> Result<(), ProjectError> {
+        self.deployment
+            .release(&format!("{self} to start"), ProjectChange::Start(self.all_replicas("start")?))
+            .await
+    }
+
+    /// Stops the service and starts it again, in the same containers.
+    ///
+    /// # Errors
+    /// As [`Service::start`].
+    pub async fn restart(&self) -> Result<(), ProjectError> {
+        let change = ProjectChange::Restart(self.all_replicas("restart")?);
+        self.deployment.release(&format!("{self} to restart"), change).await
+    }
+
+    /// Freezes the processes. Their connections stay open, and get no answer.
+    ///
+    /// # Errors
+    /// The service does not run.
+    pub async fn pause(&self) -> Result<(), ProjectError> {
+        self.set_paused(true).await
+    }
+
+    /// Lets frozen processes go on.
+    ///
+    /// # Errors
+    /// The service does not run.
+    pub async fn unpause(&self) -> Result<(), ProjectError> {
+        self.set_paused(false).await
+    }
+
+    /// Crashes the service with SIGKILL, and returns when the cluster has noticed that. The restart policy applies. Without
+    /// one, the service stays down until [`Service::start`] or the project's `wait_healthy`.
+    ///
+    /// # Errors
+    /// The service does not run.
+    pub async fn kill(&self) -> Result<(), ProjectError> {
+        let (killed, remote) = (self.send("KILL").await?, self.deployment.remote()?);
+        let noticing = async {
+            while self
+                .tasks()
+                .await?
+                .iter()
+                .any(|task| killed.contains(&task.task_id) && task.exit_code.is_none())
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Ok(())
+        };
+        remote.within(self.deployment.timeout, &format!("{self} to end"), noticing).await
+    }
+
+    /// Sends a signal such as `HUP` or `SIGTERM` to the main process, and does not wait for its effect. If the process ends,
+    /// the same holds as after [`Service::kill`].
+    ///
+    /// # Errors
+    /// The service does not run, or there is no such signal.
+    pub async fn signal(&self, signal: &str) -> Result<(), ProjectError> {
+        self.send(signal).await.map(drop)
+    }
+
+    /// Waits until the container does not run, and returns its exit code: 128 plus the number of the signal if one ended it.
+    /// If a restart policy has started the container again, this waits for its next end.
+    ///
+    /// # Errors
+    /// The time is over.
+    pub async fn wait_exit(&self, timeout: Duration) -> Result<i32, ProjectError> {
+        let (container, remote) = (self.container().await?, self.deployment.remote()?);
+        let waiting = async {
+            let client = remote.engine.client.clone().with_timeout(timeout.saturating_mul(2));
+            match client.wait_container(&container.id, None::<WaitContainerOptions>).boxed().next().await {
+                Some(Ok(_)) => Ok(0),
+                Some(Err(Error::DockerContainerWaitError { code, .. })) => {
+                    Ok(i32::try_from(code).unwrap_or(i32::MAX))
+                }
+                Some(Err(error)) => Err(engine_error(error).into()),
+                None => {
+                    Err(ProjectError::of_request("the Docker engine has not said how the container ended"))
+                }
+            }
+        };
+        remote.within(timeout, &format!("{self} to exit"), waiting).await
+    }
+
+    /// The number of the agent that runs the container, from 0.
+    ///
+    /// # Errors
+    /// The service does not run.
+    pub async fn agent(&self) -> Result<usize, ProjectError> {
+        let name = self.running_container().await?.name;
+        let tasks = self.tasks().await?;
+        let task = tasks
+            .iter()
+            .find(|task| super::health::is_running(task) && task.container.as_ref() == Some(&name));
+        let task = task.ok_or_else(|| self.not_running())?;
+        Ok(FaultClient::new(&self.deployment.remote.target)?.agent_of_task(&task.task_id).await?)
+    }
+
+    /// The containers that this handle means, whether they run or not. There is at least one.
+    pub(super) async fn containers(&self) -> Result<Vec<ServiceContainer>, ProjectError> {
+        let mut containers = self.deployment.remote()?.engine.list().await?;
+        containers.retain(|one| {
+            one.service == self.name
+                && !one.is_one_off
+                && self.replica.is_none_or(|number| number == one.number)
+        });
+        if containers.is_empty() { Err(self.not_running()) } else { Ok(containers) }
+    }
+
+    pub(super) async fn container(&self) -> Result<ServiceContainer, ProjectError> {
+        Ok(self.containers().await?.swap_remove(0))
+    }
+
+    pub(super) async fn running_container(&self) -> Result<ServiceContainer, ProjectError> {
+        Ok(self.running_containers().await?.swap_remove(0))
+    }
+
+    async fn running_containers(&self) -> Result<Vec<ServiceContainer>, ProjectError> {
+        let mut containers = self.containers().await?;
+        containers.retain(ServiceContainer::is_running);
+        if containers.is_empty() { Err(self.not_running()) } else { Ok(containers) }
+    }
+
+    pub(super) fn not_running(&self) -> ProjectError {
+        ProjectError::NotRunning { service: self.to_string() }
+    }
+
+    async fn tasks(&self) -> Result<Vec<TaskStatus>, ProjectError> {
+        let mut status = self.deployment.remote()?.status().await?;
+        Ok(status.services.remove(&self.name).unwrap_or_default().tasks)
+    }
+
+    /// The service as the subject of a change that the cluster applies to all replicas.
+    fn all_replicas(&self, method: &str) -> Result<Selection, ProjectError> {
+        match self.replica {
+            None => Ok(selection([self.name.clone()].into(), Goal::Started)),
+            Some(_) => Err(ProjectError::Invalid(format!(
+                "`{method}` applies to a whole service, and not to {self}; `kill`, `signal` and `pause` take a replica"
+            ))),
+        }
+    }
+
+    /// Sends a signal, and returns the ids of the tasks that got it.
+    async fn send(&self, signal: &str) -> Result<BTreeSet<String>, ProjectError> {
+        let (containers, engine) = (self.running_containers().await?, &self.deployment.remote.engine);
+        let is_meant =
+            |task: &TaskStatus| containers.iter().any(|one| task.container.as_ref() == Some(&one.name));
+        let tasks: BTreeSet<String> =
+            self.tasks().await?.into_iter().filter(is_meant).map(|task| task.task_id).collect();
+        try_join_all(containers.iter().map(|one| engine.change(&one.id, ContainerChange::Signal(signal))))
+            .await?;
+        self.deployment.signalled().extend(tasks.clone());
+        Ok(tasks)
+    }
+
+    async fn set_paused(&self, is_paused: bool) -> Result<(), ProjectError> {
+        let (mut containers, engine) = (self.running_containers().await?, &self.deployment.remote.engine);
+        containers.retain(|container| (container.state() == "paused") != is_paused);
+        Ok(try_join_all(containers.iter().map(|one| engine.set_paused(&one.id, is_paused)))
+            .await
+            .map(drop)?)
+    }
+
+    fn published(&self, protocol: Protocol) -> Vec<u16> {
+        let project = &self.deployment.loaded.project;
+        let ports = project.services.get(network_owner(project, &self.name)).map(|one| &one.networking.ports);
+        ports
+            .into_iter()
+            .flatten()
+            .filter(|port| port.protocol == protocol)
+            .map(|port| port.container_port)
+            .collect()
+    }
+
+    /// The name of the container that publishes a port. `None` if the service uses the network of the host.
+    fn container_with_port(&self, port: u16, protocol: Protocol) -> Result<Option<String>, ProjectError> {
+        self.deployment.remote()?;
+        let project = &self.deployment.loaded.project;
+        let (owner, published) = (network_owner(project, &self.name), self.published(protocol));
+        let is_internal = |key: &String| project.networks.get(key).is_some_and(|network| network.is_internal);
+        let remedy = match project.services.get(owner).map(|service| &service.networking.mode) {
+            Some(NetworkMode::Host) => return Ok(None),
+            Some(NetworkMode::None | NetworkMode::Container(_)) => {
+                "the service has no network of its own".to_owned()
+            }
+            Some(NetworkMode::Networks(joined))
+                if joined.iter().all(|network| is_internal(&network.name)) =>
+            {
+                "all its networks are internal; use `exec`, or add a network with `override_yaml`".to_owned()
+            }
+            _ if self.replica == Some(0) => {
+                return Err(ProjectError::Invalid("replicas count from 1".to_owned()));
+            }
+            _ if published.contains(&port) => {
+                let number = self.replica.filter(|_| owner == self.name).unwrap_or(1);
+                return Ok(Some(format!("{}-{owner}-{number}", project.name)));
+            }
+            _ => format!(
+                "use one of its ports in the container, {published:?}, or `publish` this one in the options"
+            ),
+        };
+        Err(ProjectError::NotPublished { service: self.name.clone(), port, remedy })
+    }
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.replica {
+            Some(number) => write!(formatter, "replica {number} of {}", self.name),
+            None => formatter.write_str(&self.name),
+        }
+    }
+}
+
+impl fmt::Debug for Service {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Service({self})")
+    }
+}

@@ -1,0 +1,112 @@
+//! Commands in the containers of a service, and in containers of their own.
+
+use mesita_agent::containerizer::{ExecCommand, ExecError, RunningTask as _};
+use mesita_api::projects::{Apply, OneOff, ProjectChange};
+use mesita_client::local::folder::{self, DiskFiles};
+use mesita_compose::reader::{self, OneOffChanges, Request};
+use mesita_docker::containerizer::AttachRequest;
+use mesita_project::one_off::{OneOffTask, await_removal};
+use mesita_project::release::{self, ReleaseOptions};
+
+use super::command::{Command, Output};
+use super::error::ProjectError;
+use super::remote::RemoteProject;
+use super::service::Service;
+
+impl Service {
+    /// Runs a command in the running container. An exit code other than 0 is no error; [`Output::check`] makes it one.
+    ///
+    /// # Errors
+    /// The service does not run, the program does not exist, or the time is over. Then the command may go on.
+    pub async fn exec(&self, command: impl Into<Command>) -> Result<Output, ProjectError> {
+        let Command { words, input, user, directory, environment, timeout } = command.into();
+        let (container, remote) = (self.running_container().await?, self.deployment.remote()?);
+        let awaited = format!("{words:?} in {self}");
+        let running = async {
+            let command = ExecCommand { argv: words, environment, user, directory, ..ExecCommand::default() };
+            Output::collect(remote.engine.enter(&container.id).exec(command).await?, &input).await
+        };
+        let explained = async {
+            running.await.map_err(|error| match error {
+                ExecError::NotRunning => self.not_running(),
+                other => ProjectError::Request(format!("{awaited}: {other}")),
+            })
+        };
+        remote.within(timeout.unwrap_or(self.deployment.timeout), &awaited, explained).await
+    }
+
+    /// Runs a command in a new container with the definition of the service, as `docker compose run --rm --no-deps` does. An
+    /// empty command means that of the service. An exit code other than 0 is no error; [`Output::check`] makes it one.
+    ///
+    /// # Errors
+    /// The container cannot start, or the time is over.
+    pub async fn run(&self, command: impl Into<Command>) -> Result<Output, ProjectError> {
+        let (command, remote) = (command.into(), self.deployment.remote()?);
+        let (task, apply) = Box::pin(self.one_off(&command)).await?;
+        let client = remote.client()?;
+        let running = async {
+            tokio::select! {
+                output = attend(remote, &task, apply, &command.input) => output,
+                never = task.hold(&client) => match never {},
+            }
+        };
+        let awaited = format!("{:?} in a container of {}", command.words, self.name());
+        let output =
+            remote.within(command.timeout.unwrap_or(self.deployment.timeout), &awaited, running).await;
+        if output.is_err()
+            && let Err(error) = Box::pin(task.discard(&client, &remote.engine)).await
+        {
+            tracing::debug!(%error, "the cluster removes {} when its lease ends", task.name());
+        }
+        output
+    }
+
+    /// The task for a command, and the request that creates its container.
+    async fn one_off(&self, command: &Command) -> Result<(OneOffTask, Apply), ProjectError> {
+        let mut loaded = self.deployment.loaded.clone();
+        release::select(&mut loaded.project, &[self.name().to_owned()], false);
+        let changes = OneOffChanges {
+            command: command.words.clone(),
+            user: command.user.clone(),
+            working_directory: command.directory.clone(),
+            has_stdin: true,
+            ..OneOffChanges::default()
+        };
+        for service in loaded.project.services.values_mut() {
+            let request = Request { current_directory: loaded.project.folder.clone(), ..Request::default() };
+            reader::make_one_off(service, &changes, &request, &DiskFiles)
+                .map_err(|found| folder::problems(&found))?;
+            let variables =
+                command.environment.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
+            service.process.environment.extend(variables);
+            service.networking.ports.clear();
+        }
+        let one_off = OneOff { name: String::new(), ends_with_client: true, removes_container: true };
+        let task = OneOffTask::new(&loaded.project, self.name(), one_off);
+        let options = ReleaseOptions { fits_machine: true, ..ReleaseOptions::default() };
+        // The start of the project has provided the images and the mounted files.
+        let mut apply = release::preview(&loaded, &options).await?;
+        task.mark(&mut apply);
+        Ok((task, apply))
+    }
+}
+
+/// Has the cluster create the container, attaches to it, and only then lets it start, so that no output is lost.
+async fn attend(
+    remote: &RemoteProject,
+    task: &OneOffTask,
+    apply: Apply,
+    input: &[u8],
+) -> Result<Output, ProjectError> {
+    remote.release(ProjectChange::Apply(apply)).await?;
+    let id = task.container_id(&remote.engine).await?;
+    let id =
+        id.ok_or_else(|| ProjectError::Request(format!("{} was removed before its start", task.name())))?;
+    let request = AttachRequest { has_terminal: false, has_input: true, detach_keys: None };
+    let session = remote.engine.enter(&id).attach(request).await.map_err(ProjectError::Request)?;
+    let starting = async { remote.conclude(task.start(&remote.client()?).await?).await };
+    let collecting = async { Output::collect(session, input).await.map_err(ProjectError::of_request) };
+    let ((), output) = tokio::try_join!(starting, collecting)?;
+    await_removal(&remote.engine, &id).await;
+    Ok(output)
+}
