@@ -1,106 +1,21 @@
-//! Faults of the network between the containers of two services of a compose project.
+//! Faults that tests inject into a cluster of one user: lost agents, and broken links between the containers of services.
 //!
-//! The packets of a link with a fault take a detour through this process. All other packets stay on the engine's network.
-//!
-//! ```text
-//!  namespace of web                     mesita                     namespace of db
-//!  route to db ─► TUN ◄─► relay ◄─► core::switch::Switch ◄─► relay ◄─► TUN ◄─ route to web
-//! ```
-//!
-//! A fault takes this way:
-//!
-//! 1. [`LinkFaults::add`] passes it to the run loop (`run::run`), which lists the containers of the engine.
-//!    `core::plan::check` refuses services that have no link.
-//! 2. `run::relays::Relays::start_missing` starts a relay beside each container of both services. `relay` says what that
-//!    is, and why.
-//! 3. `run::relays::Relays::apply` adds the routes of `core::plan::routes`.
-//! 4. `core::switch::Switch::receive` gets each packet on these routes, and holds, drops, delays or answers it.
-//! 5. The run loop repeats steps 2 and 3 whenever the engine reports a change of its containers.
-//!
-//! A fault applies to the addresses of the containers in their common networks. It does not apply to multicast, or to a
-//! connection through a published port of the host. A container that starts under a fault gets its relay a moment later.
-//! Until then its peers hold their answers, if they know its address (`core::address_pool`), but its datagrams arrive.
+//! [`InjectedFaults`] answers the API, and keeps the list of the faults in effect. `links` carries out those of links, and needs
+//! the feature `docker`.
 
+#[cfg(feature = "docker")]
 mod core;
+mod injected;
+mod link_checks;
+#[cfg(feature = "docker")]
+mod links;
+#[cfg(feature = "docker")]
 mod relay;
+#[cfg(feature = "docker")]
 mod run;
+mod table;
 
-use std::sync::{Arc, OnceLock};
-
-use mesita_api::ApiError;
-use mesita_api::faults::LinkFault;
-use mesita_docker::containerizer::DataOwner;
-use tokio::sync::{mpsc, oneshot};
-
-use run::{Command, Reply};
-
-/// The settings of [`LinkFaults`].
-#[derive(Clone, Debug)]
-pub struct LinkFaultsConfig {
-    /// The node to which the relay containers belong.
-    pub owner: DataOwner,
-    /// The test run that they belong to (`MESITA_RUN_ID`).
-    pub run_id: Option<String>,
-    /// The seed of the jitter.
-    pub seed: u64,
-}
-
-/// The faults between services of one cluster. Clones share them, and they end with the last clone.
-#[derive(Clone, Debug)]
-pub struct LinkFaults {
-    config: LinkFaultsConfig,
-    /// Leads to the run loop, which the first call starts.
-    commands: Arc<OnceLock<mpsc::UnboundedSender<Command>>>,
-}
-
-impl LinkFaults {
-    /// Starts nothing. Only the first fault connects to the engine.
-    #[must_use]
-    pub fn new(config: LinkFaultsConfig) -> Self {
-        Self { config, commands: Arc::default() }
-    }
-
-    /// Adds a fault, and returns when it is in effect. It also applies to containers that start later.
-    ///
-    /// Faults on one link combine: delays add up, and the lowest limit counts.
-    ///
-    /// # Errors
-    /// [`ApiError::Invalid`] if a number is beyond its limit, or the services have no link. [`ApiError::NotImplemented`]
-    /// on a platform without relays. [`ApiError::Unavailable`] if the engine fails, or after [`LinkFaults::stop`].
-    pub async fn add(&self, id: u64, fault: LinkFault) -> Result<(), ApiError> {
-        fault.effect.check()?;
-        self.ask(|reply| Command::Add(id, fault, reply)).await
-    }
-
-    /// Ends a fault, and returns when the packets that it has held back are delivered.
-    ///
-    /// # Errors
-    /// [`ApiError::NotFound`] if there is no such fault. [`ApiError::Unavailable`] after [`LinkFaults::stop`].
-    pub async fn remove(&self, id: u64) -> Result<(), ApiError> {
-        self.ask(|reply| Command::Remove(id, reply)).await
-    }
-
-    /// Ends all faults for good, and waits until the containers of the relays are gone.
-    pub async fn stop(&self) {
-        let commands = self.commands();
-        if commands.send(Command::Stop).is_ok() {
-            commands.closed().await;
-        }
-    }
-
-    async fn ask(&self, command: impl FnOnce(Reply) -> Command) -> Result<(), ApiError> {
-        let stopped =
-            || ApiError::Unavailable("the cluster is stopping, and its faults have ended".to_owned());
-        let (reply, answer) = oneshot::channel();
-        self.commands().send(command(reply)).map_err(|_| stopped())?;
-        answer.await.map_err(|_| stopped())?
-    }
-
-    fn commands(&self) -> &mpsc::UnboundedSender<Command> {
-        self.commands.get_or_init(|| {
-            let (commands, received) = mpsc::unbounded_channel();
-            tokio::spawn(Box::pin(run::run(self.config.clone(), received)));
-            commands
-        })
-    }
-}
+pub use injected::{FaultTarget, InjectedFaults};
+pub use link_checks::LinkFaults;
+#[cfg(feature = "docker")]
+pub use links::LinkFaultsConfig;

@@ -137,7 +137,7 @@ pub fn reap_processes(leftovers: &Leftovers, dry_run: bool) -> io::Result<Vec<St
                 end_launcher(&launcher)?;
             }
             #[cfg(feature = "tls")]
-            crate::data_plane::end_all(data_dir)?;
+            mesita_dataplane::end_all(data_dir)?;
         }
         found.extend(end_strays(is_meant)?);
     }

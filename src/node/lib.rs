@@ -13,21 +13,17 @@ mod cluster_link;
 mod containerizers;
 mod damage;
 mod data;
-#[cfg(feature = "tls")]
-pub mod data_plane;
 mod dns;
 mod error;
+mod fault_api;
 mod fault_injector;
-mod fault_table;
 mod faults;
 mod flags;
 mod in_process_leader;
 #[cfg(feature = "tls")]
 mod ingress_controller;
-mod injected_faults;
 mod journal;
 mod leftovers;
-mod link_faults;
 mod listen;
 mod master;
 mod master_links;
@@ -45,7 +41,9 @@ mod tls_api;
 mod traffic;
 mod wires;
 #[cfg(feature = "tls")]
-mod worker;
+mod worker_node;
+#[cfg(all(test, feature = "tls"))]
+mod worker_tests;
 
 pub use error::StartError;
 pub use fault_injector::FaultInjector;

@@ -16,10 +16,13 @@ use mesita_base::clock::SystemClock;
 use mesita_base::rng::Rng;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
 use mesita_crypto::secrets::SecretKeys;
+use mesita_faults::InjectedFaults;
 use mesita_marathon::run::Prober;
 use mesita_network::discovery;
 use mesita_network::proxy::run::Handle as Proxy;
 use mesita_registry::run::{Leadership, Registry};
+#[cfg(feature = "tls")]
+use mesita_volumes::worker::{ClusterAccess, Worker};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
@@ -29,7 +32,6 @@ use super::dns::Dns;
 use super::error::StartError;
 use super::flags;
 use super::in_process_leader::{InProcessLeader, MasterApis};
-use super::injected_faults::InjectedFaults;
 use super::journal::{Journal, What};
 use super::listen::{self, BoundListeners};
 use super::master_links::{ApiSetup, MasterGroup, RegistrySetup, keep_address, registry_setup};
@@ -37,7 +39,7 @@ use super::metrics::{LogMetrics, MeasuredParts, SharedParts};
 use super::sessions::{MasterSessions, NodeSessions};
 use super::start::serve;
 #[cfg(feature = "tls")]
-use super::worker::{ClusterAccess, Worker};
+use super::worker_node::OwnNode;
 use crate::membership::{ClusterOperations, NodeReports, Schedule};
 
 /// What the masters of a node need to start.
@@ -97,7 +99,7 @@ impl Environment {
             (NodeSessions::new(directory.clone(), config.docker.privileged), Arc::new(SharedParts::new(dns)));
         Ok(Self {
             own_cluster: Arc::new(mesita_server::OwnCluster::new(data.root())),
-            injected_faults: InjectedFaults::of_node(&config, &data, leading, &journal),
+            injected_faults: super::fault_api::of_node(&config, &data, leading, &journal),
             data,
             cluster_id: Rng::new(rand::random()).uuid().to_string(),
             master_group: MasterGroup::of(config.masters),
@@ -109,7 +111,10 @@ impl Environment {
             journal,
             secret_keys,
             #[cfg(feature = "tls")]
-            worker: Worker::new(sessions.clone(), Arc::clone(&shared_parts)),
+            worker: Worker::new(Arc::new(OwnNode {
+                sessions: sessions.clone(),
+                parts: Arc::clone(&shared_parts),
+            })),
             sessions,
             directory,
             names: dns.api(),
@@ -134,7 +139,7 @@ impl Environment {
             },
         );
         if let Some(faults) = &self.injected_faults {
-            faults.set_agents(agents);
+            faults.set_agents(Arc::downgrade(agents) as _);
             jobs.spawn("faults", faults.clone().run(jobs.shutdown()));
         }
     }

@@ -11,7 +11,6 @@ use mesita_base::id::NodeId;
 use mesita_registry::run::{Registry, Status};
 
 use super::dns::Dns;
-use super::traffic::TrafficMetrics;
 
 /// The metrics of several parts together.
 pub(super) struct MeasuredParts(pub(super) Vec<Arc<dyn MetricsApi>>);
@@ -48,7 +47,10 @@ impl MetricsApi for SharedParts {
         let mut parts = vec![match self.traffic.get() {
             Some(traffic) => traffic.metrics(timeout).await,
             // A node without a service proxy forwards no connections.
-            None => Box::new(TrafficMetrics::default()),
+            #[cfg(feature = "tls")]
+            None => Box::new(mesita_dataplane::TrafficMetrics::default()),
+            #[cfg(not(feature = "tls"))]
+            None => Box::new(mesita_network::proxy::ProxyMetrics::default()),
         }];
         if let Some(names) = &self.names {
             parts.push(names.metrics(timeout).await);
@@ -117,7 +119,7 @@ mod tests {
         let place = connections.admit(client);
         assert!(place.is_some() && connections.admit(client).is_none());
         let count = |name: &str| {
-            let text = to_prometheus(&TrafficMetrics::of_connections(connections.counts()));
+            let text = to_prometheus(&mesita_network::proxy::ProxyMetrics::from(connections.counts()));
             parse_prometheus(&text)[&format!("mesita_forwarder_{name}")]
         };
         assert_eq!((count("connections"), count("accepted_connections_total")), (1.0, 1.0));

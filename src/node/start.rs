@@ -149,7 +149,7 @@ impl Node {
     }
 
     #[cfg(all(test, feature = "tls"))]
-    pub(crate) fn worker(&self) -> super::worker::Worker {
+    pub(crate) fn worker(&self) -> mesita_volumes::worker::Worker {
         self.environment.worker.clone()
     }
 

@@ -1,22 +1,22 @@
-//! Starts the service proxy and the ingress of a node: in its own process, or in one that outlives it (`data_plane`).
+//! Starts the service proxy and the ingress of a node: in its own process, or in one that outlives it (`mesita_dataplane`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_api::interfaces::{DirectoryApi, MetricsApi};
-use mesita_api::metrics::{Kind, Metrics, Writer};
-use mesita_base::connections::ConnectionCounts;
+use mesita_api::metrics::Metrics;
 use mesita_base::spawn::BackgroundJobs;
 #[cfg(feature = "tls")]
-use mesita_ingress::{Ingress, IngressMetrics, NewListeners};
+use mesita_dataplane::{DataPlane, Location, TrafficMetrics};
+#[cfg(feature = "tls")]
+use mesita_ingress::{Ingress, NewListeners};
+#[cfg(not(feature = "tls"))]
+use mesita_network::proxy::ProxyMetrics;
 use mesita_network::proxy::run::Handle as Proxy;
-use serde::{Deserialize, Serialize};
 
 use super::agents::Agents;
 use super::cluster_link::ClusterLink;
-#[cfg(feature = "tls")]
-use super::data_plane::{self, DataPlane, Location};
 use super::master::Environment;
 
 /// Interval between checks whether the agents have found their containers again.
@@ -136,9 +136,13 @@ async fn start_data_plane(environment: &Environment, link: &ClusterLink, proxy: 
         ingress.access_log = ingress.access_log.map(std::path::absolute).transpose()?;
         // Only the node talks to the ACME server, so these settings must not replace the process.
         ingress.acme = None;
-        let settings = data_plane::Settings { listen, ingress };
-        let location =
-            Location { program, directory: data.root().join(data_plane::DIRECTORY), settings, credentials };
+        let settings = mesita_dataplane::Settings { listen, ingress };
+        let location = Location {
+            program,
+            directory: data.root().join(mesita_dataplane::DIRECTORY),
+            settings,
+            credentials,
+        };
         DataPlane::start(location, proxy.clone(), directory.clone()).await
     };
     let warn = |error: &std::io::Error| {
@@ -175,52 +179,11 @@ impl MetricsApi for InProcess {
         #[cfg(feature = "tls")]
         return Box::new(TrafficMetrics::of(&self.proxy, &self.ingress));
         #[cfg(not(feature = "tls"))]
-        Box::new(TrafficMetrics::of_connections(self.proxy.connections().counts()))
+        Box::new(ProxyMetrics::from(self.proxy.connections().counts()))
     }
 
     #[cfg(feature = "tls")]
     async fn ingress_requests(&self) -> Option<mesita_api::autoscaling::RequestCounts> {
         Some(self.ingress.metrics().requests())
-    }
-}
-
-/// The connections of the service proxy, and the requests of the ingress.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct TrafficMetrics {
-    open: usize,
-    admitted: u64,
-    refused: u64,
-    #[cfg(feature = "tls")]
-    pub(super) ingress: IngressMetrics,
-}
-
-impl TrafficMetrics {
-    pub(super) fn of_connections(ConnectionCounts { open, admitted, refused }: ConnectionCounts) -> Self {
-        Self {
-            open,
-            admitted,
-            refused,
-            #[cfg(feature = "tls")]
-            ingress: IngressMetrics::default(),
-        }
-    }
-
-    #[cfg(feature = "tls")]
-    pub(super) fn of(proxy: &Proxy, ingress: &Ingress) -> Self {
-        Self { ingress: ingress.metrics(), ..Self::of_connections(proxy.connections().counts()) }
-    }
-}
-
-impl Metrics for TrafficMetrics {
-    fn write(&self, out: &mut Writer) {
-        let help = "Connections to services that this node forwards";
-        out.own("forwarder_connections", Kind::Gauge, help, self.open);
-        let help = "Connections to services that this node has accepted";
-        out.own("forwarder_accepted_connections", Kind::Counter, help, self.admitted);
-        let help = "Connections to services that this node refused because it had too many";
-        out.own("forwarder_refused_connections", Kind::Counter, help, self.refused);
-        #[cfg(feature = "tls")]
-        self.ingress.write(out);
     }
 }

@@ -1,5 +1,5 @@
 //! Copies the files of a volume to another machine or into an archive, with owners, modes, times, links, extended attributes
-//! and holes. It knows directories and connections, and nothing of engines or of the cluster.
+//! and holes. Only the [`worker`], which does this for the leader, knows engines and the cluster.
 //!
 //! A move takes this way:
 //!
@@ -33,6 +33,7 @@ mod send;
 #[cfg(test)]
 mod tests;
 mod walk;
+pub mod worker;
 mod write_back;
 
 pub use apply::remove_tree;

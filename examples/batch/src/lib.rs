@@ -140,9 +140,7 @@ impl Batch {
 
     /// Notes how a task ended. A failed job waits for the next offer.
     async fn update(&mut self, framework: &Framework, status: &v1::TaskStatus) {
-        let is_of = |(number, job): &(usize, &Job)| {
-            matches!(job, Job::Launched(attempt) if task_id(*number, *attempt) == status.task_id)
-        };
+        let is_of = |(number, job): &(usize, &Job)| matches!(job, Job::Launched(attempt) if task_id(*number, *attempt) == status.task_id);
         let Some((number, _)) = self.jobs.iter().enumerate().find(is_of) else { return };
         match status.state() {
             TaskState::TaskStaging

@@ -85,7 +85,7 @@ pub(crate) async fn node(
 
 /// Runs the hidden command `data-plane`.
 pub(crate) async fn data_plane(directory: &Path) -> Result<Exit, ClientError> {
-    let ran = Box::pin(mesita_node::data_plane::run(directory)).await;
+    let ran = Box::pin(mesita_dataplane::run(directory)).await;
     ran.map(|()| Exit::Ok).map_err(|error| ClientError::new(format!("the data plane failed: {error}")))
 }
 

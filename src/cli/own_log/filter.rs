@@ -19,6 +19,8 @@ const TARGETS: &[(&str, &[&str])] = &[
     ("images", &["mesita_images"]),
     ("log_forwarding", &["mesita_agent::log_shipping"]),
     ("membership", &["mesita_node::membership"]),
+    ("node::data_plane", &["mesita_dataplane"]),
+    ("node::worker", &["mesita_volumes::worker"]),
     ("peer::wire", &["mesita_transport"]),
     ("peer", &["mesita_transport", "mesita_consensus::memory_network"]),
     ("service", &["mesita_marathon"]),

@@ -35,4 +35,7 @@
 //! their log once, and still let others reach their tasks.
 
 pub mod core;
+mod metrics;
 pub mod run;
+
+pub use metrics::ProxyMetrics;

@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Counts, Failure, Options, Report, play, run, run_data_world, shrink};
+use mesita_sim::{Counts, Failure, Options, Report, play, run, run_data_world, shrink};
 
 /// Simulations in a short run.
 const SEEDS: u64 = 20;
@@ -104,7 +104,7 @@ fn a_failure_is_cut_down_to_what_it_needs() {
     let options = Options { agents: 1, frameworks: 1, apps: 1, duration, ..Options::default() };
     let impossible = Options { masters: 0, ..options };
     let (left, failure) = shrink(1, &impossible).expect("it fails");
-    assert!(left.is_empty() && !crate::schedule(1, &impossible).is_empty(), "{failure}");
+    assert!(left.is_empty() && !mesita_sim::schedule(1, &impossible).is_empty(), "{failure}");
     assert!(run(1, &options).is_ok());
 }
 

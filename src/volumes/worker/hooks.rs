@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use mesita_agent::containerizer::remote::{Grant, TaskFinder as _};
+use mesita_agent::containerizer::remote::Grant;
 use mesita_agent::containerizer::{ExecCommand, Output, Session};
 use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::volume_orders::TransferError;
-use mesita_volumes::{ProgressMeter, Result};
 
 use super::Worker;
+use crate::{ProgressMeter, Result};
 
 /// How long a hook may run. The leader gives a transfer up after ten minutes without progress.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(9 * 60);

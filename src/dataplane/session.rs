@@ -11,7 +11,7 @@ use tokio::sync::Mutex;
 use super::handover;
 use super::process::{Shared, Stage};
 use super::protocol::{self, Answer, Event, Request};
-use crate::traffic::TrafficMetrics;
+use crate::TrafficMetrics;
 
 /// Serves the connection until its end. The leases of the session stay.
 pub(super) async fn serve(shared: Arc<Shared>, session: u64, mut stream: UnixStream) {

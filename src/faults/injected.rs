@@ -1,31 +1,25 @@
 //! Answers the API for faults in a cluster of one user.
 //!
 //! A request walks like this: [`FaultApi::inject`] starts a task, so that a client that disconnects leaves no change half
-//! done. The task waits for earlier changes, checks the fault (`link_faults::check`, `FaultTable::admit`), has
-//! [`LinkFaults`] or [`Agents::lose`] carry it out, and records it. [`InjectedFaults::run`] ends the faults of deleted
-//! projects. Faults of masters, disks and clocks are in `fault_injector`.
+//! done. The task waits for earlier changes, checks the fault (`link_checks::check`, `FaultTable::admit`), has
+//! [`LinkFaults`] or [`FaultTarget::lose`] carry it out, and records it. [`InjectedFaults::run`] ends the faults of deleted
+//! projects. Faults of masters, disks and clocks are in `mesita_node::FaultInjector`.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_api::ApiError;
-use mesita_api::config::NodeConfig;
 use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkFault, NumberedAgent};
-use mesita_api::interfaces::{FaultApi, OperatorApi};
+use mesita_api::interfaces::{FaultApi, MarathonApi, OperatorApi};
 use mesita_api::v1::master;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::{Fatal, Shutdown};
 use mesita_base::time::Clock as _;
 use tokio::sync::Notify;
 
-use super::StartError;
-use super::agents::Agents;
-use super::data::Data;
-use super::fault_table::{FaultEntry, FaultTable};
-use super::in_process_leader::InProcessLeader;
-use super::journal::{Journal, What};
-use super::link_faults::{self, LinkFaults};
+use super::link_checks::{self, LinkFaults};
+use super::table::{FaultEntry, FaultTable};
 
 /// Interval between checks whether a project with faults was deleted. Without such faults there are no checks.
 const PROJECT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,16 +28,31 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks whether that agent has registered.
 const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The agents of a cluster that can be lost, by their numbers from 0.
+#[async_trait]
+pub trait FaultTarget: Send + Sync {
+    /// All agents, also lost ones.
+    fn numbered(&self) -> Vec<NumberedAgent>;
+
+    /// Ends an agent and its tasks, as a loss of power would. The agent is down even after an error.
+    async fn lose(&self, number: usize) -> Result<(), ApiError>;
+
+    /// Starts an agent again, unless it runs.
+    async fn restart(&self, number: usize) -> Result<(), ApiError>;
+}
+
 /// The faults that were injected into a cluster. Clones share them.
 #[derive(Clone)]
-pub(super) struct InjectedFaults(Arc<SharedFaults>);
+pub struct InjectedFaults(Arc<SharedFaults>);
 
 struct SharedFaults {
-    leading: InProcessLeader,
+    services: Arc<dyn MarathonApi>,
+    master: Arc<dyn OperatorApi>,
     /// The agents start after the masters, which serve this API.
-    agents: OnceLock<Weak<Agents>>,
+    agents: OnceLock<Weak<dyn FaultTarget>>,
     links: Result<LinkFaults, ApiError>,
-    journal: Journal,
+    /// Gets a sentence about each change.
+    record: Box<dyn Fn(String) + Send + Sync>,
     table: Mutex<FaultTable>,
     /// Held during each change.
     has_stopped: tokio::sync::Mutex<bool>,
@@ -51,37 +60,37 @@ struct SharedFaults {
 }
 
 impl InjectedFaults {
-    /// `None` for a node that other machines can join, because it may serve production.
-    pub(super) fn of_node(
-        config: &NodeConfig,
-        data: &Data,
-        leading: &InProcessLeader,
-        journal: &Journal,
-    ) -> Option<Self> {
-        config.peers.is_none().then(|| {
-            Self(Arc::new(SharedFaults {
-                leading: leading.clone(),
-                agents: OnceLock::new(),
-                links: link_faults::of_node(config, data),
-                journal: journal.clone(),
-                table: Mutex::default(),
-                has_stopped: tokio::sync::Mutex::new(false),
-                link_added: Notify::new(),
-            }))
-        })
+    /// No faults are in effect at first. `leader` leads to the leading master, and `record` gets a sentence about each change.
+    /// An error in `links` is the answer to each request for a fault of a link.
+    pub fn new(
+        leader: Arc<impl MarathonApi + OperatorApi + 'static>,
+        links: Result<LinkFaults, ApiError>,
+        record: Box<dyn Fn(String) + Send + Sync>,
+    ) -> Self {
+        Self(Arc::new(SharedFaults {
+            services: Arc::clone(&leader) as _,
+            master: leader,
+            agents: OnceLock::new(),
+            links,
+            record,
+            table: Mutex::default(),
+            has_stopped: tokio::sync::Mutex::new(false),
+            link_added: Notify::new(),
+        }))
     }
 
-    pub(super) fn set_agents(&self, agents: &Arc<Agents>) {
-        self.0.agents.get_or_init(|| Arc::downgrade(agents));
+    /// Call this once the agents have started.
+    pub fn set_agents(&self, agents: Weak<dyn FaultTarget>) {
+        self.0.agents.get_or_init(|| agents);
     }
 
     /// Forgets the loss of an agent that was started again without this API.
-    pub(super) fn on_agent_restarted(&self, number: usize) {
+    pub fn on_agent_restarted(&self, number: usize) {
         self.0.table().remove(|active| active.fault == Fault::LostAgent(number));
     }
 
     /// Ends the faults of projects that are deleted, until the shutdown.
-    pub(super) async fn run(self, mut shutdown: Shutdown) -> Result<(), Fatal> {
+    pub async fn run(self, mut shutdown: Shutdown) -> Result<(), Fatal> {
         let following = async {
             loop {
                 self.0.link_added.notified().await;
@@ -99,7 +108,7 @@ impl InjectedFaults {
     }
 
     /// Refuses further changes, and ends the faults of links. Lost agents stay down. Returns a description of what is left.
-    pub(super) async fn stop(&self, deadline: Duration) -> Option<String> {
+    pub async fn stop(&self, deadline: Duration) -> Option<String> {
         let stopping = async {
             *self.0.has_stopped.lock().await = true;
             if let Ok(links) = &self.0.links {
@@ -118,7 +127,7 @@ impl InjectedFaults {
             return;
         }
         let healed = async {
-            let projects = link_faults::projects(&self.0.leading).await?;
+            let projects = link_checks::projects(&*self.0.services).await?;
             obsolete.retain(|entry| entry.is_obsolete(&projects));
             if !obsolete.is_empty() {
                 self.heal_where(move |active| obsolete.iter().any(|entry| entry.active == *active)).await?;
@@ -198,7 +207,7 @@ impl SharedFaults {
         self.table().entries().iter().any(|entry| matches!(entry.active.fault, Fault::Link(_)))
     }
 
-    fn agents(&self) -> Result<Arc<Agents>, ApiError> {
+    fn agents(&self) -> Result<Arc<dyn FaultTarget>, ApiError> {
         let agents = self.agents.get().and_then(Weak::upgrade);
         agents.ok_or_else(|| ApiError::Unavailable("the cluster is starting or stopping".to_owned()))
     }
@@ -217,7 +226,7 @@ impl SharedFaults {
 
     async fn break_link(&self, link: LinkFault) -> Result<ActiveFault, ApiError> {
         let links = self.links()?;
-        let release = link_faults::check(&self.leading, &link).await?;
+        let release = link_checks::check(&*self.services, &link).await?;
         let (active, replaced) =
             self.table().admit(Fault::Link(link.clone()), SystemClock::new().now().wall)?;
         // The new fault comes first, so that the link never works in between.
@@ -239,7 +248,7 @@ impl SharedFaults {
         if let Some(earlier) = self.active().into_iter().find(|active| active.fault == fault) {
             return Ok(earlier);
         }
-        let count = agents.count();
+        let count = agents.numbered().len();
         if number >= count {
             return Err(ApiError::NotFound(format!(
                 "there is no agent {number}: the cluster has {count}, numbered from 0"
@@ -249,12 +258,7 @@ impl SharedFaults {
         let lost = agents.lose(number).await;
         // The agent is down in any case, and only the end of this fault brings it back.
         self.record(FaultEntry { active: active.clone(), release: 0 });
-        lost.map_err(|error| {
-            ApiError::Internal(format!(
-                "agent {number} is lost, but some of its tasks may still run: {error}"
-            ))
-        })?;
-        Ok(active)
+        lost.map(|()| active)
     }
 
     fn record(&self, entry: FaultEntry) {
@@ -265,12 +269,10 @@ impl SharedFaults {
     async fn end(&self, active: &ActiveFault) -> Result<(), ApiError> {
         match active.fault {
             Fault::Link(_) => self.links()?.remove(active.id).await?,
-            Fault::LostAgent(number) => match Box::pin(self.agents()?.restart(number)).await {
-                Ok(()) | Err(StartError::NotEnded(_)) => self.wait_for_agent(number).await?,
-                Err(error) => {
-                    return Err(ApiError::Internal(format!("agent {number} does not start: {error}")));
-                }
-            },
+            Fault::LostAgent(number) => {
+                self.agents()?.restart(number).await?;
+                self.wait_for_agent(number).await?;
+            }
         }
         self.table().remove(|other| other.id == active.id);
         self.note(format!("healed: {}", active.description));
@@ -284,7 +286,7 @@ impl SharedFaults {
             let id = agents.numbered().into_iter().nth(number)?.id?;
             let call =
                 master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
-            let known = OperatorApi::call(&self.leading, call, None).await.ok()??.get_agents?.agents;
+            let known = self.master.call(call, None).await.ok()??.get_agents?.agents;
             known.into_iter().find(|one| one.active && one.agent_info.id.iter().any(|own| own.value == id))
         };
         let waiting = async {
@@ -300,7 +302,7 @@ impl SharedFaults {
 
     fn note(&self, text: String) {
         tracing::info!("{text}");
-        self.journal.record(What::Fault(text));
+        (self.record)(text);
     }
 }
 

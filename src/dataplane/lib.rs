@@ -19,12 +19,14 @@ mod handover;
 mod leases;
 mod link;
 mod log;
+mod metrics;
 mod process;
 mod processes;
 mod protocol;
 mod session;
 
-pub(crate) use link::DataPlane;
+pub use link::DataPlane;
+pub use metrics::TrafficMetrics;
 pub use process::run;
-pub(crate) use processes::{DIRECTORY, Location, end_all};
-pub(crate) use protocol::Settings;
+pub use processes::{DIRECTORY, Location, end_all};
+pub use protocol::Settings;

@@ -14,17 +14,18 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use crate::traffic::TrafficMetrics;
+use crate::TrafficMetrics;
 
 /// Maximum size of each part of a frame. The largest is a list of the whole directory.
 const MAX_PART_BYTES: u32 = 256 << 20;
 
 /// The settings of a data plane. A node with other ones replaces it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// Where it accepts other nodes.
-    pub(crate) listen: SocketAddr,
-    pub(crate) ingress: IngressConfig,
+    pub listen: SocketAddr,
+    /// What it serves to the outside.
+    pub ingress: IngressConfig,
 }
 
 /// The standard input of a new process. It has the private key of the node.

@@ -5,19 +5,20 @@ use mesita_api::interfaces::volumes::{Connection, OwnWorker};
 use mesita_api::transfers::{BackupFile, BackupStore, FileAccess};
 use mesita_api::volume_orders::{Step, TransferError, VolumeOrder};
 use mesita_base::id::NodeId;
-use mesita_volumes::link::{self, read_message, write_message};
-use mesita_volumes::{ProgressMeter, Result, files};
 use serde::{Deserialize, Serialize};
 
 use super::Worker;
 use super::copies::VolumeStore;
 use super::places::identity;
+use crate::link::{self, read_message, write_message};
+use crate::{ProgressMeter, Result, files};
 
 /// How long a node may take to say what it wants.
 const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
+/// What another node sends first on a connection to the worker.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Request {
+pub enum Request {
     /// From a master: an order with the login for its store. The answer is its state.
     Order(VolumeOrder, Option<String>),
     /// From a master: the agent of this order may connect. The answer is empty.
@@ -34,8 +35,8 @@ pub(super) enum Request {
 
 impl Worker {
     /// Opens a connection to the worker beside an agent, which may be this one.
-    pub(super) async fn connect(&self, agent_id: &str, request: &Request) -> Result<Connection> {
-        let mut connection = if self.0.node.agent(agent_id).is_some() {
+    pub async fn connect(&self, agent_id: &str, request: &Request) -> Result<Connection> {
+        let mut connection = if self.has_agent(agent_id) {
             let ((near, far), worker) = (link::pipe(), self.clone());
             tokio::spawn(async move { worker.answer(None, far).await });
             near
@@ -120,11 +121,7 @@ impl Worker {
                 write_message(&mut connection, &()).await
             }
             Request::IngressRequests => {
-                let counts = match self.0.parts.traffic.get() {
-                    Some(traffic) => traffic.ingress_requests().await,
-                    None => Some(Default::default()),
-                };
-                write_message(&mut connection, &counts).await
+                write_message(&mut connection, &self.0.node.ingress_requests().await).await
             }
         };
         written.map_err(link::broken)
@@ -171,9 +168,7 @@ impl Worker {
             Err(error) => return link::run(connection, |_| Err(error)).await,
         };
         let receive = move |link| {
-            mesita_volumes::receive(link, &place, epoch, may_replace, move |staging| {
-                store.install(staging, epoch)
-            })
+            crate::receive(link, &place, epoch, may_replace, move |staging| store.install(staging, epoch))
         };
         tokio::select! {
             received = link::run(connection, receive) => received,

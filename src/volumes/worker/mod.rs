@@ -2,7 +2,7 @@
 //!
 //! 1. The leader passes an order to `master`, which first tells the other node of a copy to expect it.
 //! 2. `connections` takes the order on the node of its agent, and `jobs` runs it in the background.
-//! 3. `steps` does the work with `mesita_volumes`, on the directories that `places` finds. `copies` keeps what a step replaces.
+//! 3. `steps` does the work with the rest of this crate, on the directories that `places` finds. `copies` keeps what a step replaces.
 //! 4. On the other node, `connections` accepts data only for an order that a master has announced.
 
 mod connections;
@@ -10,30 +10,51 @@ mod copies;
 mod hooks;
 mod jobs;
 mod master;
-mod places;
+pub mod places;
 mod steps;
-#[cfg(test)]
-mod tests;
 mod users;
 
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use async_trait::async_trait;
+use mesita_agent::containerizer::remote::TaskFinder;
+use mesita_api::autoscaling::RequestCounts;
+use mesita_api::discovery::NodeAddress;
+use mesita_api::interfaces::AgentApi;
 use mesita_api::interfaces::archives::ArchiveSource;
+use mesita_base::id::NodeId;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_transport::Credentials;
 
+pub use self::connections::Request;
 use self::jobs::Jobs;
-use super::metrics::SharedParts;
-use super::sessions::NodeSessions;
+
+/// What a worker needs to know of its node.
+#[async_trait]
+pub trait WorkerNode: TaskFinder {
+    /// The agents of this node that run.
+    fn agents(&self) -> Vec<Arc<dyn AgentApi>>;
+
+    /// The work directory of one of them. `None` for any other agent.
+    fn work_directory(&self, agent_id: &str) -> Option<PathBuf>;
+
+    /// The node of an agent, if others can connect to it.
+    fn node_of(&self, agent_id: &str) -> Option<NodeAddress>;
+
+    /// Whether a node is a master now.
+    fn is_master(&self, node: NodeId) -> bool;
+
+    /// The requests that the ingress of this node has counted. `None` if it does not answer.
+    async fn ingress_requests(&self) -> Option<RequestCounts>;
+}
 
 /// The worker of this node. Clones share it.
 #[derive(Clone)]
-pub(super) struct Worker(Arc<Shared>);
+pub struct Worker(Arc<Shared>);
 
 struct Shared {
-    /// Finds agents, nodes and tasks.
-    node: NodeSessions,
-    parts: Arc<SharedParts>,
+    node: Arc<dyn WorkerNode>,
     /// Unset until the node has joined its cluster.
     cluster: OnceLock<ClusterAccess>,
     jobs: Mutex<Jobs>,
@@ -42,16 +63,18 @@ struct Shared {
 }
 
 /// What a node has if there are other nodes.
-pub(super) struct ClusterAccess {
-    pub(super) credentials: Option<Credentials>,
-    pub(super) archives: Option<Arc<dyn ArchiveSource>>,
+pub struct ClusterAccess {
+    /// For connections to them.
+    pub credentials: Option<Credentials>,
+    /// The archives that the masters keep.
+    pub archives: Option<Arc<dyn ArchiveSource>>,
 }
 
 impl Worker {
-    pub(super) fn new(node: NodeSessions, parts: Arc<SharedParts>) -> Self {
+    /// A worker that has no orders yet.
+    pub fn new(node: Arc<dyn WorkerNode>) -> Self {
         Self(Arc::new(Shared {
             node,
-            parts,
             cluster: OnceLock::new(),
             jobs: Mutex::default(),
             #[cfg(feature = "docker")]
@@ -60,7 +83,7 @@ impl Worker {
     }
 
     /// Lets the worker reach other nodes, and ends its work with the node.
-    pub(super) fn start(&self, jobs: &mut BackgroundJobs, cluster: ClusterAccess) {
+    pub fn start(&self, jobs: &mut BackgroundJobs, cluster: ClusterAccess) {
         self.0.cluster.get_or_init(|| cluster);
         let (worker, mut shutdown) = (self.clone(), jobs.shutdown());
         jobs.spawn("volume worker", async move {
@@ -70,6 +93,15 @@ impl Worker {
             *worker.jobs() = Jobs::default();
             Ok(())
         });
+    }
+
+    /// The agents whose volumes it works on.
+    pub fn agents(&self) -> Vec<Arc<dyn AgentApi>> {
+        self.0.node.agents()
+    }
+
+    fn has_agent(&self, agent_id: &str) -> bool {
+        self.agents().iter().any(|agent| agent.agent_id().is_some_and(|own| own.as_str() == agent_id))
     }
 
     fn jobs(&self) -> MutexGuard<'_, Jobs> {

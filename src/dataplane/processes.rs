@@ -19,7 +19,7 @@ use super::log::LOG_FILE;
 use super::protocol::{self, Event, Request, Settings, Start, Status};
 
 /// The directory of the sockets and the log, below the data directory.
-pub(crate) const DIRECTORY: &str = "data-plane";
+pub const DIRECTORY: &str = "data-plane";
 /// What a process prints when it listens.
 pub(super) const READY_LINE: &str = "ready";
 const SOCKET_SUFFIX: &str = ".socket";
@@ -33,11 +33,15 @@ const VARIABLES: [&str; 6] =
     ["LD_LIBRARY_PATH", "MESITA_LOG", "MESITA_LOG_FORMAT", "MESITA_RUN_ID", "RUST_BACKTRACE", "TMPDIR"];
 
 /// Where the data plane of a node runs, and how the node starts it.
-pub(crate) struct Location {
-    pub(crate) program: PathBuf,
-    pub(crate) directory: PathBuf,
-    pub(crate) settings: Settings,
-    pub(crate) credentials: Credentials,
+pub struct Location {
+    /// The binary of mesita.
+    pub program: PathBuf,
+    /// The directory with its sockets and its log.
+    pub directory: PathBuf,
+    /// What it listens on.
+    pub settings: Settings,
+    /// What it shows to other nodes.
+    pub credentials: Credentials,
 }
 
 /// A connection to a process.
@@ -157,7 +161,7 @@ pub(super) async fn open(
 ///
 /// # Errors
 /// A process does not end.
-pub(crate) fn end_all(data_dir: &Path) -> io::Result<()> {
+pub fn end_all(data_dir: &Path) -> io::Result<()> {
     let directory = data_dir.join(DIRECTORY);
     let end = |number: u64| {
         let mut stream = private_socket::connect_in(&directory, &socket_name(number))?;

@@ -9,10 +9,9 @@ use mesita_api::copies::{Disposal, Expected, Stamp, Survey, VolumeClaim};
 use mesita_api::interfaces::volumes::{LaunchGuard as _, NodeWorkers as _};
 use mesita_api::transfers::{BackupFile, BackupStore, Hooks, Volume};
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
+use mesita_volumes::worker::{Request, Worker, places};
 use mesita_volumes::{Place, Result, link};
 
-use super::Worker;
-use super::connections::Request;
 use crate::Node;
 
 const NAME: &str = "db#data#1";
@@ -79,7 +78,7 @@ impl Machines {
         let worker = node.worker();
         let agents = loop {
             let ids: Option<Vec<String>> =
-                worker.0.node.agents().iter().map(|agent| Some(agent.agent_id()?.to_string())).collect();
+                worker.agents().iter().map(|agent| Some(agent.agent_id()?.to_string())).collect();
             match ids {
                 Some(ids) => break ids,
                 None => tokio::task::yield_now().await,
@@ -111,7 +110,7 @@ impl Machines {
 
     /// The texts of all copies of an agent, each after its id. The mounted one comes first.
     async fn copies(&self, agent: usize) -> Vec<String> {
-        let mut places = super::places::set_aside_places(&self.work_dir(agent)).expect("listed");
+        let mut places = places::set_aside_places(&self.work_dir(agent)).expect("listed");
         places.sort_by_key(|place| fs::read(place.data.join("file")).ok());
         let described = [self.place(agent).await].into_iter().chain(places).filter_map(|place| {
             let id =
@@ -313,9 +312,9 @@ async fn a_crash_between_the_renames_of_a_restore_leaves_a_whole_copy() {
         let machines = Machines::start().await;
         machines.prepare_restore().await;
         let (mounted, directory) =
-            (machines.place(0).await, super::places::set_aside_directory(&machines.work_dir(0)));
+            (machines.place(0).await, places::set_aside_directory(&machines.work_dir(0)));
         let (aside, old) = (
-            super::places::set_aside_place(&directory.join(format!("{NAME}.copy-first"))),
+            places::set_aside_place(&directory.join(format!("{NAME}.copy-first"))),
             mounted.metadata().expect("readable"),
         );
         let new = old.clone().map(|old| mesita_api::copies::CopyMetadata {

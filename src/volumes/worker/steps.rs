@@ -10,13 +10,13 @@ use mesita_api::transfers::{
     BackupFile, BackupStore, Hooks, OTHER_VOLUME_REMEDY, Volume, other_volume_problem,
 };
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
-use mesita_volumes::{
-    Place, ProgressMeter, Result, Staging, archive, blocking, copy_final, copy_live, files, link, measure, s3,
-};
 
 use super::Worker;
 use super::connections::Request;
 use super::places::identity;
+use crate::{
+    Place, ProgressMeter, Result, Staging, archive, blocking, copy_final, copy_live, files, link, measure, s3,
+};
 
 fn sum(one: DataSize, other: DataSize) -> DataSize {
     DataSize {
@@ -147,7 +147,7 @@ impl Worker {
                 }
                 let ((near, far), snapshot) = (link::pipe(), self.snapshot(agent_id, volume)?);
                 let receiving = link::run(far, move |link| {
-                    mesita_volumes::receive(link, &snapshot, epoch, true, Staging::install)
+                    crate::receive(link, &snapshot, epoch, true, Staging::install)
                 });
                 // The sender learns the error of the receiver.
                 tokio::join!(self.copy(order, volume, place, near, *is_final, meter), receiving).0?

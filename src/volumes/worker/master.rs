@@ -11,11 +11,11 @@ use mesita_api::interfaces::volumes::NodeWorkers;
 use mesita_api::secrets::SecretValue;
 use mesita_api::transfers::FileAccess;
 use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
-use mesita_volumes::{Result, link};
 use serde::de::DeserializeOwned;
 
 use super::Worker;
 use super::connections::Request;
+use crate::{Result, link};
 
 /// How long a node may take to answer. It reports the progress of an order much sooner.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,21 +1,19 @@
-//! Checks that a link of a project can have faults, and passes them to the crate that carries them out.
+//! Checks that a link of a project can have faults, which need containers.
 
 use mesita_api::ApiError;
-use mesita_api::config::{Executor, NodeConfig};
 use mesita_api::faults::LinkFault;
 use mesita_api::interfaces::MarathonApi;
 use mesita_api::marathon::{Embed, Request};
 use mesita_api::projects::{ProjectRequest, ProjectStatus};
 use mesita_base::nearest::similar;
-#[cfg(feature = "docker")]
-pub(super) use mesita_faults::LinkFaults;
 use serde_json::Value;
 
-use super::data::Data;
+#[cfg(feature = "docker")]
+pub use crate::links::LinkFaults;
 
 /// A build without Docker has no value of this type.
 #[cfg(not(feature = "docker"))]
-pub(super) enum LinkFaults {}
+pub enum LinkFaults {}
 
 #[cfg(not(feature = "docker"))]
 #[expect(clippy::unused_async, reason = "the signatures are those of a build with Docker")]
@@ -30,30 +28,6 @@ impl LinkFaults {
 
     pub(super) async fn stop(&self) {
         match *self {}
-    }
-}
-
-/// The link faults of a node.
-///
-/// # Errors
-/// The node runs no containers. The error is the answer to each request for such a fault.
-pub(super) fn of_node(config: &NodeConfig, data: &Data) -> Result<LinkFaults, ApiError> {
-    let refused =
-        |reason: &str| Err(ApiError::Invalid(format!("faults of links need containers, but {reason}")));
-    if config.executor == Executor::Fake {
-        return refused("this cluster only simulates its tasks");
-    }
-    #[cfg(feature = "docker")]
-    {
-        let (directory, is_temporary) = (data.root().to_owned(), data.is_ephemeral());
-        let owner = mesita_docker::containerizer::DataOwner { directory, is_temporary };
-        let (run_id, seed) = (config.run_id.clone(), rand::random());
-        Ok(LinkFaults::new(mesita_faults::LinkFaultsConfig { owner, run_id, seed }))
-    }
-    #[cfg(not(feature = "docker"))]
-    {
-        let _ = data;
-        refused("mesita was built without the feature `docker`")
     }
 }
 

@@ -13,11 +13,11 @@ use mesita_api::copies::{CopyContents, CopyMetadata, Survey, VolumeClaim, set_as
 use mesita_api::interfaces::volumes::LaunchGuard;
 use mesita_api::transfers::Volume;
 use mesita_api::volume_orders::TransferError;
-use mesita_volumes::{Place, ProgressMeter, Result, Staging, blocking, failed, remove_tree};
 use tokio::runtime::Handle;
 
 use super::Worker;
 use super::places::{self, checked, set_aside_directory};
+use crate::{Place, ProgressMeter, Result, Staging, blocking, failed, remove_tree};
 
 /// Label of a volume of the engine that is a copy which was set aside. Its value is the name of the volume.
 const COPY_OF: &str = "mesita/copy-of";

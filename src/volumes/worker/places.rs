@@ -9,9 +9,9 @@ use mesita_api::transfers::{BackupFile, BackupStore, Volume, is_file_name};
 use mesita_api::volume_orders::TransferError;
 use mesita_base::id::Role;
 use mesita_os::files::{passable_directory, private_directory};
-use mesita_volumes::{Place, Result, failed};
 
 use super::Worker;
+use crate::{Place, Result, failed};
 
 /// Directories in the work directory of an agent.
 const TRANSFERS: &str = "transfers";
@@ -35,7 +35,8 @@ impl Worker {
         Ok(directory)
     }
 
-    pub(super) fn work_directory(&self, agent_id: &str) -> Result<PathBuf> {
+    /// The directory in which an agent of this node keeps its sandboxes and volumes.
+    pub fn work_directory(&self, agent_id: &str) -> Result<PathBuf> {
         self.0.node.work_directory(agent_id).ok_or_else(|| TransferError::passing("its agent does not run"))
     }
 
@@ -57,7 +58,7 @@ impl Worker {
     }
 
     /// The place of a volume that must exist, or must be created.
-    pub(super) async fn needed_place(&self, agent_id: &str, volume: &Volume, creates: bool) -> Result<Place> {
+    pub async fn needed_place(&self, agent_id: &str, volume: &Volume, creates: bool) -> Result<Place> {
         self.place(&self.work_directory(agent_id)?, volume, creates)
             .await?
             .ok_or_else(|| missing(&volume.name))
@@ -97,17 +98,17 @@ fn engine_place(data: PathBuf) -> Place {
 }
 
 /// The directory with the copies of persistent volumes that are set aside.
-pub(super) fn set_aside_directory(work: &Path) -> PathBuf {
+pub fn set_aside_directory(work: &Path) -> PathBuf {
     work.join(VOLUMES).join("copies")
 }
 
 /// The place of one of these copies.
-pub(super) fn set_aside_place(directory: &Path) -> Place {
+pub fn set_aside_place(directory: &Path) -> Place {
     Place { data: directory.join("data"), workspace: directory.to_owned() }
 }
 
 /// The places of all of them.
-pub(super) fn set_aside_places(work: &Path) -> Result<Vec<Place>> {
+pub fn set_aside_places(work: &Path) -> Result<Vec<Place>> {
     Ok(entries(&set_aside_directory(work))?.iter().map(|directory| set_aside_place(directory)).collect())
 }
 

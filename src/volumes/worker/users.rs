@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use mesita_api::transfers::Volume;
 use mesita_api::v1::agent::{Call, call};
 use mesita_api::volume_orders::TransferError;
-use mesita_volumes::Result;
 
 use super::Worker;
+use crate::Result;
 
 /// The name of a running container, and the id of the agent that has started it.
 type Container = (String, Option<String>);
@@ -20,8 +20,7 @@ impl Worker {
             return Ok(());
         }
         let containers = self.containers_with(name).await?;
-        let is_task =
-            |(_, agent): &&Container| agent.as_ref().is_some_and(|id| self.0.node.agent(id).is_some());
+        let is_task = |(_, agent): &&Container| agent.as_ref().is_some_and(|id| self.has_agent(id));
         match (containers.iter().find(|one| !is_task(one)), containers.first()) {
             (Some((container, _)), _) => Err(TransferError::lasting(format!(
                 "the container {container} uses {name}, and is no task of this cluster; stop it first"
@@ -35,7 +34,7 @@ impl Worker {
 
     /// Whether a task on this node has a persistent volume.
     pub(super) async fn has_task_with(&self, persistence_id: &str) -> Result<bool> {
-        for agent in self.0.node.agents() {
+        for agent in self.agents() {
             let call = Call { r#type: Some(call::Type::GetState.into()), ..Call::default() };
             let answer =
                 agent.read_state(call).await.map_err(|error| TransferError::passing(error.to_string()))?;

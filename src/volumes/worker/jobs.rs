@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use mesita_api::transfers::Volume;
 use mesita_api::volume_orders::{OrderState, TransferError, VolumeOrder};
-use mesita_volumes::{ProgressMeter, Result, SentFiles};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::Worker;
+use crate::{ProgressMeter, Result, SentFiles};
 
 /// Interval at which the entries age.
 pub(super) const TICK: Duration = Duration::from_secs(10);

@@ -25,7 +25,7 @@ use tokio::task::JoinSet;
 use super::log;
 use super::processes::{Location, PROCESS_TIMEOUT, Process};
 use super::protocol::{self, Answer, Event, Lease, Request};
-use crate::traffic::TrafficMetrics;
+use crate::TrafficMetrics;
 
 /// Pauses between attempts to replace a process that has died: the first, and the longest.
 const RESTART_DELAYS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(5));
@@ -35,7 +35,7 @@ const STABLE_RUN_TIME: Duration = Duration::from_secs(10);
 const METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The data plane of this node. Dropping it disconnects the node; the process goes on.
-pub(crate) struct DataPlane {
+pub struct DataPlane {
     link: Arc<Link>,
     tasks: JoinSet<()>,
 }
@@ -73,7 +73,7 @@ struct State {
 impl DataPlane {
     /// Connects to the data plane, which it starts or replaces if necessary. `own` stops listening. Call this before the
     /// directory follows a leader, so that it learns which tasks were ready.
-    pub(crate) async fn start(location: Location, own: Proxy, directory: Directory) -> io::Result<Self> {
+    pub async fn start(location: Location, own: Proxy, directory: Directory) -> io::Result<Self> {
         let log_position = log::size(&location.directory).await;
         let processes = location.connect().await?;
         own.stop_listening().await;
@@ -99,24 +99,22 @@ impl DataPlane {
     }
 
     /// Gives containers their addresses and ports.
-    pub(crate) fn services(&self) -> Arc<dyn ServiceNetwork> {
+    pub fn services(&self) -> Arc<dyn ServiceNetwork> {
         Arc::new(Services(Arc::clone(&self.link)))
     }
 
     /// The virtual addresses, as tasks that have them.
-    pub(crate) fn names(&self) -> Arc<dyn DirectoryApi> {
+    pub fn names(&self) -> Arc<dyn DirectoryApi> {
         Arc::new(self.link.names.clone())
     }
 
-    pub(crate) fn metrics(&self) -> Arc<dyn MetricsApi> {
+    /// The counters of the data plane, for the metrics of its node.
+    pub fn metrics(&self) -> Arc<dyn MetricsApi> {
         Arc::clone(&self.link) as _
     }
 
     /// Ends the leases of containers that have ended while the node was away, when `recovery` completes.
-    pub(crate) fn after_recovery<F: Future<Output = ()>>(
-        &self,
-        recovery: F,
-    ) -> impl Future<Output = ()> + use<F> {
+    pub fn after_recovery<F: Future<Output = ()>>(&self, recovery: F) -> impl Future<Output = ()> + use<F> {
         let link = Arc::clone(&self.link);
         async move {
             recovery.await;
@@ -130,18 +128,18 @@ impl DataPlane {
     }
 
     /// Returns a function after whose call [`DataPlane::close`] ends the processes.
-    pub(crate) fn end_with_node(&self) -> impl FnOnce() + use<> {
+    pub fn end_with_node(&self) -> impl FnOnce() + use<> {
         let link = Arc::clone(&self.link);
         move || link.ends_with_node.store(true, Ordering::Relaxed)
     }
 
     /// The node stops. Its containers go on, and need their leases although the containerizers drop the guards.
-    pub(crate) fn keep_leases(&self) {
+    pub fn keep_leases(&self) {
         self.link.keeps_leases.store(true, Ordering::Relaxed);
     }
 
     /// Disconnects. If the node has left the cluster, waits until the processes have ended.
-    pub(crate) async fn close(self) -> io::Result<()> {
+    pub async fn close(self) -> io::Result<()> {
         let Self { link, mut tasks } = self;
         tasks.shutdown().await;
         let data_dir = link.location.directory.parent().map(std::path::Path::to_owned);
