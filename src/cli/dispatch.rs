@@ -9,6 +9,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
+use mesita_project::local::cluster_finder;
 
 use crate::args::{Cli, Command};
 use crate::commands::{
@@ -20,7 +21,6 @@ use crate::commands::{
 use crate::options::global::Global;
 use crate::options::project;
 use crate::output::{self, Printer, Report};
-use crate::own_cluster::project_cluster;
 use crate::routing::{self, Route, documented_program};
 use crate::{compose, config_layers, own_log, suggestions};
 
@@ -114,7 +114,7 @@ async fn dispatch(
     layers: &Layers,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
-    let target = || Box::pin(project_cluster::of_current_folder(global, printer));
+    let target = || Box::pin(cluster_finder::of_current_folder(&global.cluster, &printer));
     let of_dev = || layers.effective(NodeCommand::Dev);
     match command {
         Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global, printer)).await,

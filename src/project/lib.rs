@@ -1,7 +1,7 @@
 //! Projects in the client: from their files to the releases that a cluster carries through. This crate parses no arguments, and
 //! tells the user things only through a [`mesita_client::Reporter`].
 //!
-//! `mesita deploy` takes this way:
+//! [`operations`] applies, stops, starts and removes projects for `mesita compose`. `mesita up` and `deploy` take this way:
 //!
 //! 1. [`sources::Sources::read`] reads the compose files or the Marathon definitions.
 //! 2. For a compose project, [`start::Start::prepare`] finds its cluster, and checks that no other owner runs it.
@@ -18,6 +18,7 @@ pub mod generated_files;
 pub mod leftovers;
 pub mod local;
 pub mod one_off;
+pub mod operations;
 pub mod orphans;
 pub mod owners;
 pub mod release;

@@ -14,7 +14,8 @@ use mesita_node::settings::{self, Settings};
 use mesita_project::foreign_owner::RefusalWatch;
 use mesita_project::local::project_lock::ProjectLock;
 use mesita_project::local::project_state::ProjectState;
-use mesita_project::local::stop;
+use mesita_project::local::spawn::start_cluster;
+use mesita_project::local::{held_ports, stop};
 use mesita_project::sources::{Definitions, no_definitions};
 use mesita_project::start::{Destination, Start};
 
@@ -22,8 +23,7 @@ use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
 use crate::output::Printer;
-use crate::own_cluster::spawn::start_cluster;
-use crate::own_cluster::{foreground, held_ports, setup};
+use crate::own_cluster::{foreground, setup};
 use crate::project_update::{AfterUpdate, deploy_project, interrupted, started, update};
 
 /// Arguments of `up`.

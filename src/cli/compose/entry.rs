@@ -11,6 +11,7 @@ use mesita_client::local::folder::DiskFiles;
 use mesita_client::{ClientError, Exit};
 use mesita_compose::reader;
 use mesita_node::settings::{self, Layers, NodeCommand, Settings};
+use mesita_project::local::spawn::own_program;
 use serde_json::json;
 
 use super::args::{Command, ComposeCli};
@@ -23,7 +24,6 @@ use crate::args::Cli;
 use crate::options::global::Global;
 use crate::output::formats::{Color, Format};
 use crate::output::{self, Printer};
-use crate::own_cluster::setup;
 use crate::{config_layers, own_log};
 
 /// The commands that give containers their environment.
@@ -169,7 +169,7 @@ fn complete_environment(flags: &ComposeFlags) -> Result<(), ClientError> {
     if changes.is_empty() {
         return Ok(());
     }
-    let (mut again, mut words) = (std::process::Command::new(setup::own_program()?), std::env::args_os());
+    let (mut again, mut words) = (std::process::Command::new(own_program()?), std::env::args_os());
     again.arg0(words.next().unwrap_or_default()).args(words);
     for (name, value) in changes {
         match value {

@@ -18,14 +18,15 @@ use mesita_node::settings::Settings;
 use mesita_project::containers::adoption;
 use mesita_project::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
 use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::local::held_ports;
 use mesita_project::local::project_lock::ProjectLock;
 use mesita_project::rollout::Rollout;
 use mesita_project::sources::{ComposeServices, Definitions};
 use mesita_project::watch::Watch;
 use serde_json::{Value, json};
 
+use super::ready;
 use super::setup::{allow_project, resolve, wait_for_agents};
-use super::{held_ports, ready};
 use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;
 use crate::output::{Paint, Printer};

@@ -2,8 +2,5 @@
 
 pub(crate) mod background;
 pub(crate) mod foreground;
-pub(crate) mod held_ports;
-pub(crate) mod project_cluster;
 pub(crate) mod ready;
 pub(crate) mod setup;
-pub(crate) mod spawn;

@@ -8,6 +8,7 @@ use mesita_client::ClientError;
 use mesita_client::local::folder;
 use mesita_node::settings::Settings;
 use mesita_node::{Node, settings};
+use mesita_project::local::spawn::own_program;
 
 use crate::interaction::signals::Interrupt;
 use crate::own_log;
@@ -63,13 +64,4 @@ pub(crate) fn allow_project(config: &mut NodeConfig, files: &[PathBuf]) -> Resul
         }
     }
     Ok(())
-}
-
-/// The path of this program, for other processes that start it again: agents as the launcher, `up` as a cluster.
-///
-/// # Errors
-/// The system does not know the path.
-pub(crate) fn own_program() -> Result<PathBuf, ClientError> {
-    std::env::current_exe()
-        .map_err(|error| ClientError::new(format!("the path of this program is unknown: {error}")))
 }

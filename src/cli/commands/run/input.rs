@@ -19,6 +19,7 @@ use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::instances::enter_task;
 use mesita_os::terminal::PseudoTerminal;
+use mesita_project::local::spawn::own_program;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
@@ -27,7 +28,6 @@ use tokio::task::JoinHandle;
 use super::output::OutputSource;
 use crate::interaction::terminal::{InputKind, RawTerminal, window_size};
 use crate::output::Printer;
-use crate::own_cluster::setup;
 
 /// How long the last output of an ended task may take to arrive on its terminal.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -96,7 +96,7 @@ impl TaskInput {
             }
             Self::Terminal(terminal) => ("--terminal", terminal.path.display().to_string()),
         };
-        let program = setup::own_program()?;
+        let program = own_program()?;
         let helper = [program.display().to_string(), "launcher".to_owned(), option.to_owned(), path];
         Ok(helper.into_iter().chain(command).collect())
     }

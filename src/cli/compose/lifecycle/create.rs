@@ -4,9 +4,9 @@ use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
 use mesita_client::ClientError;
 use mesita_compose::reader::Loaded;
+use mesita_project::operations::ApplyOptions;
 use mesita_project::release::ReleaseOptions;
 
-use super::apply::{ApplyOptions, PreparedApply};
 use super::{scale, terminal};
 use crate::compose::context::Context;
 use crate::compose::images::{ImageFlags, PullFlag};
@@ -71,19 +71,17 @@ impl Create {
             removes_orphans,
             ..ReleaseOptions::default()
         };
+        Ok(ApplyOptions { release, ignores_orphans, replaces_volumes: self.yes, ..ApplyOptions::default() })
+    }
+
+    /// When the flags want images built and pulled.
+    pub(super) fn images(&self) -> ImageFlags {
         let Self { build, no_build, pull, quiet_pull, .. } = *self;
-        let images = ImageFlags { build, no_build, pull: Some(pull), quiet_pull, quiet_build: false };
-        Ok(ApplyOptions {
-            release,
-            ignores_orphans,
-            images,
-            replaces_volumes: self.yes,
-            ..ApplyOptions::default()
-        })
+        ImageFlags { build, no_build, pull: Some(pull), quiet_pull, quiet_build: false }
     }
 }
 
 pub(super) async fn run(arguments: Create, context: &Context) -> Result<(), ClientError> {
     let (loaded, options) = (arguments.load(context)?, arguments.options(Goal::Created)?);
-    Box::pin(PreparedApply::new(context, loaded, options)).await?.run().await
+    Box::pin(context.prepare(loaded, options, arguments.images())).await?.run().await
 }

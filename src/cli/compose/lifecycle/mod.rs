@@ -1,33 +1,22 @@
 //! The commands that change what runs.
 //!
-//! `up`, `create` and `scale` turn the files into a request (`apply::PreparedApply`). The other commands act on what exists
-//! (`existing::ExistingProject`): they send one request for the services of a cluster, and ask the engine for containers that
-//! no running cluster owns (`unowned`). `steps::Steps` says which progress lines a receipt leads to, and `follow::Follower`
-//! prints each when it has become true, and turns the verdict into Compose's error.
+//! Each reads its flags, and calls `mesita_project::operations`. `terminal` prints the events of these operations.
 
-pub(super) mod apply;
 mod create;
 pub(super) mod down;
-mod existing;
-mod follow;
 mod kill;
-mod prerequisites;
-mod resources;
 mod restart;
 mod rm;
 mod scale;
 mod start;
-mod steps;
 mod stop;
 mod terminal;
-mod unowned;
 mod up;
 mod watch;
 
 use clap::Subcommand;
 use mesita_client::{ClientError, Exit};
 
-pub(super) use self::follow::described;
 use super::context::Context;
 
 /// The commands of this group.

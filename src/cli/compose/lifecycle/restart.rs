@@ -4,7 +4,6 @@ use clap::Args;
 use mesita_client::ClientError;
 use mesita_project::containers::ContainerChange;
 
-use super::existing::ExistingProject;
 use super::stop::StopTimeout;
 use crate::compose::context::Context;
 
@@ -22,7 +21,7 @@ pub(in crate::compose) struct Restart {
 }
 
 pub(super) async fn run(arguments: Restart, context: &Context) -> Result<(), ClientError> {
-    let existing = ExistingProject::find(context, &arguments.services).await?;
+    let existing = context.existing(&arguments.services).await?;
     let mut services = existing.selected(&arguments.services);
     if let Some(unknown) = services.difference(&existing.graph.services()).next() {
         return Err(ClientError::new(format!("no such service: {unknown}")));

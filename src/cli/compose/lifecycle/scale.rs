@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use clap::Args;
 use mesita_client::ClientError;
 use mesita_compose::reader::Project;
+use mesita_project::operations::ApplyOptions;
 use mesita_project::release::ReleaseOptions;
 
-use super::apply::{ApplyOptions, PreparedApply};
 use super::terminal;
 use crate::compose::context::Context;
+use crate::compose::images::ImageFlags;
 
 /// Arguments of `scale`.
 #[derive(Debug, Args)]
@@ -33,7 +34,7 @@ pub(super) async fn run(arguments: Scale, context: &Context) -> Result<(), Clien
         ignores_orphans: terminal::is_set("COMPOSE_IGNORE_ORPHANS"),
         ..ApplyOptions::default()
     };
-    Box::pin(PreparedApply::new(context, loaded, options)).await?.run().await
+    Box::pin(context.prepare(loaded, options, ImageFlags::default())).await?.run().await
 }
 
 /// Reads arguments of the form `SERVICE=NUM`.

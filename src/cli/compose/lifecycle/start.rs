@@ -1,13 +1,10 @@
 //! `mesita compose start`.
 
-use std::collections::BTreeSet;
-
 use clap::Args;
 use mesita_client::ClientError;
 use mesita_project::containers::ContainerChange;
+use mesita_project::operations::within;
 
-use super::existing::ExistingProject;
-use super::follow;
 use crate::compose::context::Context;
 
 /// Arguments of `start`.
@@ -25,30 +22,11 @@ pub(in crate::compose) struct Start {
 }
 
 pub(super) async fn run(arguments: Start, context: &Context) -> Result<(), ClientError> {
-    let existing = ExistingProject::find(context, &arguments.services).await?;
+    let existing = context.existing(&arguments.services).await?;
     let services = existing.graph.with_dependencies(existing.selected(&arguments.services));
-    if let Some(problem) = problem(&existing, &services) {
+    if let Some(problem) = existing.nothing_to_start(&services) {
         return Err(ClientError::new(problem).hint("`up` creates the containers"));
     }
     let starting = Box::pin(existing.start(&services, ContainerChange::Start, arguments.wait));
-    follow::within(arguments.wait_timeout, starting).await
-}
-
-/// Why there is nothing to start, in Compose's words.
-fn problem(existing: &ExistingProject<'_>, services: &BTreeSet<String>) -> Option<String> {
-    let is_empty = existing.members.iter().all(|member| member.is_one_off)
-        && existing.status.iter().all(|status| status.removed.is_empty());
-    match &existing.files {
-        None if is_empty => Some(format!("no container found for project {:?}", existing.project.title())),
-        None => services
-            .difference(&existing.graph.services())
-            .next()
-            .map(|name| format!("no such service: {name}")),
-        Some(files) => {
-            let needs_container =
-                |name: &&String| files.services.get(*name).is_some_and(|one| one.replicas > 0);
-            let service = services.iter().find(needs_container).filter(|_| is_empty)?;
-            Some(format!("service {service:?} has no container to start"))
-        }
-    }
+    within(arguments.wait_timeout, starting).await
 }

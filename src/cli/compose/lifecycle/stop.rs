@@ -3,7 +3,6 @@
 use clap::Args;
 use mesita_client::ClientError;
 
-use super::existing::ExistingProject;
 use crate::compose::context::Context;
 
 /// Arguments of `stop`.
@@ -34,6 +33,6 @@ impl StopTimeout {
 }
 
 pub(super) async fn run(arguments: Stop, context: &Context) -> Result<(), ClientError> {
-    let existing = ExistingProject::find(context, &arguments.services).await?;
+    let existing = context.existing(&arguments.services).await?;
     existing.stop(&existing.selected(&arguments.services), arguments.timeout.seconds()).await
 }

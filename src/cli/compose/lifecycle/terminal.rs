@@ -1,12 +1,72 @@
-//! What the commands of this group take from the user besides flags, and where their progress goes.
+//! Connects the operations of `mesita_project` to the user: flags and variables go in, and events and questions come out.
 
-use crate::compose::context::Context;
-use crate::compose::progress::Progress;
+use mesita_client::ClientError;
+use mesita_compose::reader::Loaded;
+use mesita_project::containers::ResourceKind;
+use mesita_project::operations::{ApplyOptions, Event, ExistingProject, Observer, PreparedApply, Session};
+
+use crate::compose::context::{Context, NamedProject};
+use crate::compose::images::{self, ImageFlags};
+use crate::interaction::data_loss;
 use crate::output::Printer;
 
-/// The progress lines of a command that honours `--dry-run`.
-pub(super) fn progress(context: &Context) -> Progress {
-    context.progress.with_dry_run(context.flags.dry_run)
+impl Context {
+    /// What the global flags mean for an operation.
+    pub(super) fn session(&self) -> Session<'_> {
+        Session {
+            cluster: &self.global.cluster,
+            settings: &self.settings,
+            is_dry_run: self.flags.dry_run,
+            has_all_resources: self.flags.all_resources,
+            reporter: &self.printer,
+            observer: self,
+        }
+    }
+
+    /// Finds the project that the flags mean. The profiles of the `named` services are enabled.
+    pub(super) async fn existing(&self, named: &[String]) -> Result<ExistingProject<'_>, ClientError> {
+        let NamedProject { name, loaded } = self.project_or_name(named)?;
+        ExistingProject::find(self.session(), name, loaded.map(|loaded| loaded.project)).await
+    }
+
+    /// Gets the images of the selected services, and writes the request for them.
+    pub(in crate::compose) async fn prepare(
+        &self,
+        loaded: Loaded,
+        mut options: ApplyOptions,
+        flags: ImageFlags,
+    ) -> Result<PreparedApply<'_>, ClientError> {
+        (options.env_files, options.release.has_v1_names) =
+            (self.flags.env_files.clone(), self.flags.compatibility);
+        PreparedApply::new(self.session(), loaded, options, async |project| {
+            images::prepare(self, project, flags).await
+        })
+        .await
+    }
+}
+
+impl Observer for Context {
+    fn event(&self, event: Event<'_>) {
+        let progress = self.progress.with_dry_run(self.flags.dry_run);
+        match event {
+            Event::Step(kind, name, text) => progress.event(kind.name(), name, text),
+            Event::StillInUse(kind, name) => progress.warning(kind.name(), name, "Resource is still in use"),
+            Event::Failed(name, reason) => progress.error(ResourceKind::Container.name(), name, reason),
+            Event::Delayed(..) | Event::LocalPorts if progress.is_quiet() || progress.is_json() => {}
+            Event::Delayed(name, reason) => self.printer.note(&format!("{name} has not started yet: {reason}")),
+            Event::LocalPorts => self.printer.note(
+                "Published ports answer on 127.0.0.1 only. To open one to other machines, write it as 0.0.0.0:8000:80",
+            ),
+        }
+    }
+
+    fn can_ask(&self) -> bool {
+        data_loss::can_ask()
+    }
+
+    fn confirm(&self, question: &str) -> bool {
+        confirm(question, self.printer)
+    }
 }
 
 /// Whether one of Compose's variables is set to a word for true.

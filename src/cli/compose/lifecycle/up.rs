@@ -5,14 +5,15 @@ use std::collections::BTreeSet;
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
 use mesita_client::{ClientError, Exit};
+use mesita_project::operations::ApplyOptions;
 use tokio::sync::Notify;
 
-use super::apply::{ApplyOptions, PreparedApply};
 use super::create::Create;
 use super::stop::StopTimeout;
 use super::watch::Watcher;
 use crate::compose::context::Context;
 use crate::compose::foreground::{AttachFlags, Foreground, Plan};
+use crate::compose::images::ImageFlags;
 
 /// Arguments of `up`.
 #[derive(Debug, Args)]
@@ -71,7 +72,6 @@ impl Up {
         }
         options.release.stop_timeout_seconds = self.timeout.seconds();
         options.skips_dependencies = self.no_deps;
-        options.images.quiet_build = self.quiet_build;
         options.wait_timeout_seconds = self.wait_timeout;
         Ok(options)
     }
@@ -87,7 +87,8 @@ pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, Client
         true => Some(Box::pin(Watcher::start(context, &loaded, &named, !arguments.no_deps)).await?),
         false => None,
     };
-    let prepared = Box::pin(PreparedApply::new(context, loaded, options)).await?;
+    let images = ImageFlags { quiet_build: arguments.quiet_build, ..arguments.create.images() };
+    let prepared = Box::pin(context.prepare(loaded, options, images)).await?;
     if arguments.detach || arguments.wait || arguments.no_start || context.flags.dry_run {
         return Box::pin(prepared.run()).await.map(|()| Exit::Ok);
     }

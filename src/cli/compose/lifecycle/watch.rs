@@ -9,12 +9,12 @@ use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::Loaded;
 use mesita_compose::reader::model::PullPolicy;
 use mesita_project::containers::{ContainerChange, ProjectContainers};
+use mesita_project::operations::{ApplyOptions, ExistingProject};
 use mesita_project::release;
 use mesita_project::watch::{ProjectWatch, WatchBatch, images_of, prune, start_command};
 
-use super::apply::{ApplyOptions, PreparedApply};
-use super::existing::ExistingProject;
 use crate::compose::context::Context;
+use crate::compose::images::ImageFlags;
 use crate::interaction::attach::print;
 use crate::interaction::signals::EndSignals;
 
@@ -58,8 +58,8 @@ pub(super) async fn run(arguments: Watch, context: &Context) -> Result<Exit, Cli
         let developed =
             loaded.project.services.values_mut().filter(|one| one.build.is_some() && !one.watch.is_empty());
         developed.for_each(|service| service.pull_policy = PullPolicy::Build);
-        let options = watcher.options(arguments.services, Recreate::IfChanged);
-        Box::pin(Box::pin(PreparedApply::new(context, loaded, options)).await?.run()).await?;
+        let options = options(arguments.services, Recreate::IfChanged);
+        Box::pin(Box::pin(context.prepare(loaded, options, watcher.images())).await?.run()).await?;
     }
     let mut signals = EndSignals::install()?;
     tokio::select! {
@@ -114,9 +114,12 @@ impl<'a> Watcher<'a> {
         }
         if !batch.restarted.is_empty() {
             let files = &self.loaded.project;
-            let existing =
-                Box::pin(ExistingProject::of(self.context, files.name.clone(), Some(files.clone()), false))
-                    .await?;
+            let existing = Box::pin(ExistingProject::find(
+                self.context.session(),
+                files.name.clone(),
+                Some(files.clone()),
+            ))
+            .await?;
             let services = existing
                 .graph
                 .with_dependents(batch.restarted.iter().cloned().collect(), |need| need.is_followed);
@@ -152,9 +155,8 @@ impl<'a> Watcher<'a> {
                 if services.contains(name) { PullPolicy::Build } else { PullPolicy::Missing };
         }
         let earlier = images_of(services, &self.engine).await?;
-        let options =
-            ApplyOptions { ignores_orphans: true, ..self.options(services.to_vec(), Recreate::Always) };
-        let mut prepared = Box::pin(PreparedApply::new(self.context, loaded, options)).await?;
+        let options = ApplyOptions { ignores_orphans: true, ..options(services.to_vec(), Recreate::Always) };
+        let mut prepared = Box::pin(self.context.prepare(loaded, options, self.images())).await?;
         self.say(format!("service(s) {} successfully built", listed(services)))?;
         prepared.apply.services.iter_mut().for_each(|service| service.stays_completed = true);
         Box::pin(prepared.run()).await?;
@@ -164,18 +166,21 @@ impl<'a> Watcher<'a> {
         Ok(())
     }
 
-    /// The options that start the `named` services, and replace no container of their dependencies.
-    fn options(&self, named: Vec<String>, recreate: Recreate) -> ApplyOptions {
-        let mut options = ApplyOptions::default();
-        (options.release.named, options.release.recreate) = (named, recreate);
-        options.release.recreate_dependencies = Recreate::Never;
-        (options.images.quiet_build, options.images.quiet_pull) = (self.hides_builds, self.hides_builds);
-        options
+    fn images(&self) -> ImageFlags {
+        ImageFlags { quiet_build: self.hides_builds, quiet_pull: self.hides_builds, ..ImageFlags::default() }
     }
 
     fn say(&self, line: String) -> Result<(), ClientError> {
         self.context.printer.data(&[line])
     }
+}
+
+/// The options that start the `named` services, and replace no container of their dependencies.
+fn options(named: Vec<String>, recreate: Recreate) -> ApplyOptions {
+    let mut options = ApplyOptions::default();
+    (options.release.named, options.release.recreate) = (named, recreate);
+    options.release.recreate_dependencies = Recreate::Never;
+    options
 }
 
 /// Names as Compose lists them: `["a" "b"]`.

@@ -17,12 +17,11 @@ use mesita_compose::reader::{self, OneOffChanges};
 use mesita_docker::containerizer::AttachRequest;
 use mesita_project::containers::ProjectContainers;
 use mesita_project::one_off::{OneOffTask, await_removal};
+use mesita_project::operations::{ApplyOptions, PreparedApply, described};
 
 use super::target::Streams;
 use crate::compose::context::Context;
 use crate::compose::images::{ImageFlags, PullFlag};
-use crate::compose::lifecycle::apply::{ApplyOptions, PreparedApply};
-use crate::compose::lifecycle::described;
 use crate::compose::usage::truth;
 use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::signals::EndSignals;
@@ -166,17 +165,17 @@ async fn prepare<'a>(
     let mut options = ApplyOptions {
         skips_dependencies: arguments.no_deps,
         ignores_orphans: std::env::var("COMPOSE_IGNORE_ORPHANS").is_ok_and(|text| truth(&text) == Some(true)),
-        images: ImageFlags {
-            build: arguments.changes.build,
-            pull: arguments.pull,
-            quiet_build: arguments.quiet_build || arguments.quiet_pull,
-            quiet_pull: arguments.quiet_pull,
-            ..ImageFlags::default()
-        },
         ..ApplyOptions::default()
     };
+    let images = ImageFlags {
+        build: arguments.changes.build,
+        pull: arguments.pull,
+        quiet_build: arguments.quiet_build || arguments.quiet_pull,
+        quiet_pull: arguments.quiet_pull,
+        ..ImageFlags::default()
+    };
     (options.release.named, options.release.removes_orphans) = (named.to_vec(), arguments.remove_orphans);
-    let mut prepared = Box::pin(PreparedApply::new(context, loaded, options)).await?;
+    let mut prepared = Box::pin(context.prepare(loaded, options, images)).await?;
     task.mark(&mut prepared.apply);
     Ok((prepared, task))
 }

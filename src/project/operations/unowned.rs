@@ -1,21 +1,18 @@
-//! Changes containers that no running cluster owns, in the order of their dependencies, and prints the progress.
+//! Changes containers that no running cluster owns, in the order of their dependencies, and reports the progress.
 
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
 use mesita_client::ClientError;
 use mesita_compose::reader::model::Condition;
-use mesita_project::containers::{
-    ContainerChange, ProjectContainers, ResourceKind, ServiceContainer, ServiceGraph,
-};
 
 use super::steps::{KILL, REMOVE, RESTART, START, STOP};
-use super::terminal;
-use crate::compose::context::Context;
+use super::{Event, Session};
+use crate::containers::{ContainerChange, ProjectContainers, ResourceKind, ServiceContainer, ServiceGraph};
 
 /// Containers that a command changes through the engine.
 pub(super) struct Unowned<'a> {
-    pub(super) context: &'a Context,
+    pub(super) session: Session<'a>,
     pub(super) engine: &'a ProjectContainers,
     pub(super) graph: &'a ServiceGraph,
     pub(super) containers: Vec<&'a ServiceContainer>,
@@ -56,7 +53,7 @@ impl Unowned<'_> {
                 if need.condition != Condition::Started && awaited.insert(need.service.clone()) {
                     let waited = self.wait(&BTreeSet::from([need.service.clone()]), need.condition).await;
                     match waited {
-                        Err(error) if need.is_optional => self.context.printer.warning(&format!(
+                        Err(error) if need.is_optional => self.session.reporter.warning(&format!(
                             "optional dependency {:?} failed to start: {error}",
                             need.service
                         )),
@@ -107,15 +104,15 @@ impl Unowned<'_> {
     async fn step(
         &self,
         container: &ServiceContainer,
-        [before, after]: [&str; 2],
+        [before, after]: [&'static str; 2],
         work: impl Future<Output = Result<(), ClientError>>,
     ) -> Result<(), ClientError> {
-        let (progress, kind) = (terminal::progress(self.context), ResourceKind::Container.name());
-        progress.event(kind, &container.name, before);
-        if !self.context.flags.dry_run {
-            work.await.inspect_err(|error| progress.error(kind, &container.name, &error.message))?;
+        let (observer, kind) = (self.session.observer, ResourceKind::Container);
+        observer.event(Event::Step(kind, &container.name, before));
+        if !self.session.is_dry_run {
+            work.await.inspect_err(|error| observer.event(Event::Failed(&container.name, &error.message)))?;
         }
-        progress.event(kind, &container.name, after);
+        observer.event(Event::Step(kind, &container.name, after));
         Ok(())
     }
 

@@ -1,19 +1,18 @@
-//! Creates and removes the networks, volumes and images that no agent takes care of, and prints the progress.
+//! Creates and removes the networks, volumes and images that no agent takes care of, and reports the progress.
 
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
 use mesita_client::ClientError;
 use mesita_compose::reader::Project;
-use mesita_project::containers::{ProjectContainers, ResourceKind, Resources};
-use mesita_project::release;
 
-use super::terminal;
-use crate::compose::context::Context;
+use super::{Event, Session};
+use crate::containers::{ProjectContainers, ResourceKind, Resources};
+use crate::release;
 
 /// Creates the networks and volumes of the files that no enabled service uses, unless they are among those `present`.
 pub(super) async fn create_unused(
-    context: &Context,
+    session: Session<'_>,
     engine: &ProjectContainers,
     files: &Project,
     present: &Resources,
@@ -24,47 +23,45 @@ pub(super) async fn create_unused(
         files.networks.iter().filter(|(_, one)| !one.is_external && !networks.contains_key(&one.name))
     {
         if is_absent(ResourceKind::Network, &one.name) {
-            create(context, ResourceKind::Network, &one.name, engine.create_network(key, one)).await?;
+            create(session, ResourceKind::Network, &one.name, engine.create_network(key, one)).await?;
         }
     }
     for (key, one) in
         files.volumes.iter().filter(|(_, one)| !one.is_external && !volumes.contains_key(&one.name))
     {
         if is_absent(ResourceKind::Volume, &one.name) {
-            create(context, ResourceKind::Volume, &one.name, engine.create_volume(key, one)).await?;
+            create(session, ResourceKind::Volume, &one.name, engine.create_volume(key, one)).await?;
         }
     }
     Ok(())
 }
 
 async fn create(
-    context: &Context,
+    session: Session<'_>,
     kind: ResourceKind,
     name: &str,
     work: impl Future<Output = Result<(), ClientError>>,
 ) -> Result<(), ClientError> {
-    let progress = terminal::progress(context);
-    progress.event(kind.name(), name, "Creating");
-    if !context.flags.dry_run {
+    session.observer.event(Event::Step(kind, name, "Creating"));
+    if !session.is_dry_run {
         work.await?;
     }
-    progress.event(kind.name(), name, "Created");
+    session.observer.event(Event::Step(kind, name, "Created"));
     Ok(())
 }
 
 /// Removes these things, unless an agent has done so already, or a container uses them.
 pub(super) async fn remove(
-    context: &Context,
+    session: Session<'_>,
     engine: &ProjectContainers,
     resources: &BTreeSet<(ResourceKind, String)>,
 ) -> Result<(), ClientError> {
-    let progress = terminal::progress(context);
     let removing = resources.iter().map(async |(kind, name)| {
-        progress.event(kind.name(), name, "Removing");
-        if context.flags.dry_run || engine.remove_resource(*kind, name).await? {
-            progress.event(kind.name(), name, "Removed");
+        session.observer.event(Event::Step(*kind, name, "Removing"));
+        if session.is_dry_run || engine.remove_resource(*kind, name).await? {
+            session.observer.event(Event::Step(*kind, name, "Removed"));
         } else {
-            progress.warning(kind.name(), name, "Resource is still in use");
+            session.observer.event(Event::StillInUse(*kind, name));
         }
         Ok::<(), ClientError>(())
     });

@@ -1,6 +1,6 @@
-//! Starts the process of a project's cluster in the background. `background` is what that process does.
+//! Starts the process of a project's cluster in the background. `cli::own_cluster::background` is what that process does.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -8,10 +8,9 @@ use mesita_client::ClientError;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_os::files::private_options;
 use mesita_os::processes;
-use mesita_project::local::project_state::{ProjectState, last_lines};
 use nix::sys::signal::Signal;
 
-use super::setup;
+use crate::local::project_state::{ProjectState, last_lines};
 
 /// Interval between checks whether the new cluster is ready.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -24,7 +23,7 @@ const SHOWN_LOG_LINES: usize = 10;
 ///
 /// # Errors
 /// The process cannot be started, ends, or is not ready in time.
-pub(crate) async fn start_cluster(
+pub async fn start_cluster(
     state: &ProjectState,
     ends_if_unused: bool,
     timeout: Duration,
@@ -35,7 +34,7 @@ pub(crate) async fn start_cluster(
         |problem: std::io::Error| ClientError::new(format!("the cluster cannot be started: {problem}"));
     let log = private_options().create(true).append(true).open(state.log()).map_err(failed)?;
     let log_begin = log.metadata().map_err(failed)?.len();
-    let child = Command::new(setup::own_program()?)
+    let child = Command::new(own_program()?)
         .arg("dev")
         .arg(format!("--background={}", project.name.as_deref().unwrap_or_default()))
         .args(ends_if_unused.then_some("--end-if-unused"))
@@ -61,6 +60,15 @@ pub(crate) async fn start_cluster(
     let log = last_lines(&state.log(), log_begin, SHOWN_LOG_LINES);
     Err(ClientError::new(format!("the cluster of {} did not start: {problem}\n{log}", project.title()))
         .hint(format!("its log is {}", state.log().display())))
+}
+
+/// The path of this program, for other processes that start it again: agents as the launcher, `up` as a cluster.
+///
+/// # Errors
+/// The system does not know the path.
+pub fn own_program() -> Result<PathBuf, ClientError> {
+    std::env::current_exe()
+        .map_err(|error| ClientError::new(format!("the path of this program is unknown: {error}")))
 }
 
 /// The process of a cluster that is not ready yet. Dropping this value asks the process to end.

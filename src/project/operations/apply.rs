@@ -5,6 +5,7 @@
 //! release. [`PreparedApply::run`] does both.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use futures_util::future::LocalBoxFuture;
 use mesita_api::kept_container::{KeptContainer, compose_labels};
@@ -13,59 +14,58 @@ use mesita_client::ClientError;
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
 use mesita_compose::reader::{self, Loaded};
-use mesita_project::containers::{
-    ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
-};
-use mesita_project::generated_files::GeneratedFiles;
-use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::release::{self, ReleaseOptions};
-use mesita_project::sources::Definitions;
-use mesita_project::{cluster_search, rollout, start, volume_origin};
 
 use super::existing::{ExistingProject, finder};
 use super::follow::{self, Follower};
 use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
 use super::unowned::Unowned;
-use super::{prerequisites, resources, terminal};
-use crate::compose::context::Context;
-use crate::compose::images::{self, ImageFlags};
-use crate::interaction::data_loss;
-use crate::own_cluster::project_cluster::FoundCluster;
+use super::{Event, Session, prerequisites, resources};
+use crate::containers::{
+    ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
+};
+use crate::generated_files::GeneratedFiles;
+use crate::local::cluster_finder::FoundCluster;
+use crate::local::project_lock::ProjectLock;
+use crate::release::{self, ReleaseOptions};
+use crate::sources::Definitions;
+use crate::{cluster_search, rollout, start, volume_origin};
 
 /// What a command asks for. The default brings all enabled services up to date, and starts them.
 #[derive(Clone, Debug, Default)]
-pub(in crate::compose) struct ApplyOptions {
+pub struct ApplyOptions {
     /// The services, and what happens to their containers.
-    pub(in crate::compose) release: ReleaseOptions,
+    pub release: ReleaseOptions,
     /// Whether the services that the named ones depend on are left alone.
-    pub(in crate::compose) skips_dependencies: bool,
+    pub skips_dependencies: bool,
     /// Whether orphans get no warning.
-    pub(in crate::compose) ignores_orphans: bool,
-    /// When images are built and pulled.
-    pub(in crate::compose) images: ImageFlags,
+    pub ignores_orphans: bool,
+    /// The files with variables that the user names.
+    pub env_files: Vec<PathBuf>,
     /// Whether a volume whose definition has changed is replaced without a question.
-    pub(in crate::compose) replaces_volumes: bool,
+    pub replaces_volumes: bool,
     /// Maximum time for the services to become ready, in seconds. 0 for no limit.
-    pub(in crate::compose) wait_timeout_seconds: u32,
+    pub wait_timeout_seconds: u32,
 }
 
 /// A request that is ready to be sent.
-pub(in crate::compose) struct PreparedApply<'a> {
-    context: &'a Context,
+pub struct PreparedApply<'a> {
+    session: Session<'a>,
     options: ApplyOptions,
     /// The files. Only the selected services are enabled.
-    pub(in crate::compose) loaded: Loaded,
-    pub(in crate::compose) engine: ProjectContainers,
+    pub loaded: Loaded,
+    /// The way to the project's containers on this engine.
+    pub engine: ProjectContainers,
     project: Project,
     graph: ServiceGraph,
-    pub(in crate::compose) apply: Apply,
+    /// The request.
+    pub apply: Apply,
     files: Option<GeneratedFiles>,
     /// A service without a health check for whose health others would wait. These are not in the request.
     unchecked: Option<String>,
 }
 
 /// The cluster for a request, and the state of the project before it.
-pub(in crate::compose) struct Connection {
+pub struct Connection {
     /// `None` if no cluster runs and the request needs none: in a dry run, or without services.
     found: Option<FoundCluster>,
     members: Vec<Member>,
@@ -75,12 +75,12 @@ pub(in crate::compose) struct Connection {
 
 impl Connection {
     /// Whether the cluster uses the engine of this command.
-    pub(in crate::compose) fn is_here(&self) -> bool {
+    pub fn is_here(&self) -> bool {
         self.present.is_some()
     }
 
     /// The client of the cluster, if there is one.
-    pub(in crate::compose) fn client(&self) -> Option<&ProjectClient> {
+    pub fn client(&self) -> Option<&ProjectClient> {
         self.found.as_ref().map(|found| &found.client)
     }
 }
@@ -88,55 +88,65 @@ impl Connection {
 impl<'a> PreparedApply<'a> {
     /// Builds and pulls the images of the selected services. No container changes yet, unless the user lets a volume be
     /// replaced.
-    pub(in crate::compose) async fn new(
-        context: &'a Context,
+    ///
+    /// # Errors
+    /// A service is not valid, or an image cannot be had.
+    pub async fn new(
+        session: Session<'a>,
         mut loaded: Loaded,
         mut options: ApplyOptions,
+        provide_images: impl AsyncFnOnce(&mut reader::Project) -> Result<(), ClientError>,
     ) -> Result<Self, ClientError> {
         release::select(&mut loaded.project, &options.release.named, !options.skips_dependencies);
-        if loaded.project.services.is_empty() && !context.flags.all_resources {
+        if loaded.project.services.is_empty() && !session.has_all_resources {
             return Err(ClientError::new("no service selected"));
         }
         prerequisites::check_start_intervals(&loaded.project)?;
         let project = Project::of_compose(loaded.project.name.clone(), &loaded.project.folder);
         let engine = ProjectContainers::connect(&loaded.project.name).await?;
         let containers = engine.list().await?;
-        let running = finder(context, &project, &containers).running().await?;
+        let running = finder(session, &project, &containers).running().await?;
         let target = running.as_ref().map(|found| &found.cluster.target);
         if target.is_none_or(cluster_search::uses_this_engine) {
             prerequisites::check_shared(&loaded.project, &containers)?;
         }
-        Box::pin(images::prepare(context, &mut loaded.project, options.images)).await?;
+        Box::pin(provide_images(&mut loaded.project)).await?;
         if target.is_none_or(cluster_search::uses_this_engine) {
-            Box::pin(replace_volumes(context, &engine, &loaded.project, options.replaces_volumes)).await?;
+            Box::pin(replace_volumes(session, &engine, &loaded.project, options.replaces_volumes)).await?;
         }
-        let unchecked = match options.release.goal == Goal::Created || context.flags.dry_run {
+        let unchecked = match options.release.goal == Goal::Created || session.is_dry_run {
             true => None,
-            false => Box::pin(prerequisites::without_unchecked(&mut loaded, context.printer)).await?,
+            false => Box::pin(prerequisites::without_unchecked(&mut loaded, session.reporter)).await?,
         };
-        (options.release.acts_as_compose, options.release.has_v1_names) = (true, context.flags.compatibility);
+        options.release.acts_as_compose = true;
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
         options.release.remote = target.cloned().filter(cluster_search::is_remote);
-        options.release.labels.extend(file_labels(context, &loaded));
-        let files = (!context.flags.dry_run).then(|| GeneratedFiles::hold(project.clone())).flatten();
-        let apply = match context.flags.dry_run {
+        options.release.labels.extend(file_labels(&options.env_files, &loaded));
+        let files = (!session.is_dry_run).then(|| GeneratedFiles::hold(project.clone())).flatten();
+        let apply = match session.is_dry_run {
             true => Box::pin(release::preview(&loaded, &options.release)).await?,
-            false => Box::pin(release::prepare(&loaded, target, &options.release, &context.printer)).await?,
+            false => Box::pin(release::prepare(&loaded, target, &options.release, session.reporter)).await?,
         };
         let graph = ServiceGraph::of_project(&loaded.project);
-        Ok(Self { context, options, loaded, engine, project, graph, apply, files, unchecked })
+        Ok(Self { session, options, loaded, engine, project, graph, apply, files, unchecked })
     }
 
-    /// Sends the request, and prints the progress until the release has reached its goal.
-    pub(in crate::compose) async fn run(&self) -> Result<(), ClientError> {
+    /// Sends the request, and reports the progress until the release has reached its goal.
+    ///
+    /// # Errors
+    /// No cluster can be had, it refuses, or the release fails.
+    pub async fn run(&self) -> Result<(), ClientError> {
         let (connection, lock) = Box::pin(self.connect()).await?;
         Box::pin(self.send(&connection, lock)).await?.await
     }
 
     /// Takes the project's lock, finds or starts its cluster, and deals with what the cluster does not own.
-    pub(in crate::compose) async fn connect(&self) -> Result<(Connection, Option<ProjectLock>), ClientError> {
-        let (context, graph) = (self.context, &self.graph);
-        let lock = finder(context, &self.project, &[]).lock().await?;
+    ///
+    /// # Errors
+    /// The engine does not answer, or no cluster can be had.
+    pub async fn connect(&self) -> Result<(Connection, Option<ProjectLock>), ClientError> {
+        let (session, graph) = (self.session, &self.graph);
+        let lock = finder(session, &self.project, &[]).lock().await?;
         let (containers, present) = tokio::try_join!(self.engine.list(), self.engine.resources())?;
         let found = Box::pin(self.cluster(&containers)).await?;
         let is_here =
@@ -153,16 +163,19 @@ impl<'a> PreparedApply<'a> {
             one.is_managed && status.as_ref().is_some_and(|status| status.services.contains_key(name))
         };
         let unowned = containers.iter().filter(|one| !is_owned(one)).collect();
-        self.handle_orphans(&members, Unowned { context, engine: &self.engine, graph, containers: unowned })
+        self.handle_orphans(&members, Unowned { session, engine: &self.engine, graph, containers: unowned })
             .await?;
-        if context.flags.all_resources {
-            resources::create_unused(context, &self.engine, &self.loaded.project, &present).await?;
+        if session.has_all_resources {
+            resources::create_unused(session, &self.engine, &self.loaded.project, &present).await?;
         }
         Ok((Connection { found, members, present: Some(present).filter(|_| is_here) }, lock))
     }
 
-    /// Sends the request, and releases the lock. The result prints the progress until the release has reached its goal.
-    pub(in crate::compose) async fn send<'b>(
+    /// Sends the request, and releases the lock. The result reports the progress until the release has reached its goal.
+    ///
+    /// # Errors
+    /// The cluster refuses. The result fails if the release does.
+    pub async fn send<'b>(
         &'b self,
         connection: &'b Connection,
         lock: Option<ProjectLock>,
@@ -170,13 +183,13 @@ impl<'a> PreparedApply<'a> {
         let Some(client) = connection.client() else {
             let services = self.loaded.project.services.keys();
             let actions = services.map(|name| (name.clone(), ServiceAction::Create)).collect();
-            follow::print(self.context, self.steps(&actions, connection).finish(None));
+            follow::report(self.session, self.steps(&actions, connection).finish(None));
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
         let mut apply = self.apply.clone();
         Box::pin(rollout::replace_outdated(client, &mut apply)).await?;
         let change = ProjectChange::Apply(apply);
-        let mut follower = Follower::send(self.context, client, &self.engine, &self.graph, &change).await?;
+        let mut follower = Follower::send(self.session, client, &self.engine, &self.graph, &change).await?;
         drop(lock);
         if connection.found.as_ref().is_some_and(|found| found.cluster.own.is_some()) {
             self.note_local_ports(&follower.receipt.actions);
@@ -191,13 +204,12 @@ impl<'a> PreparedApply<'a> {
     }
 
     /// Stops services of the project, as a foreground `up` does at its end.
-    pub(in crate::compose) async fn stop(
-        &self,
-        services: &BTreeSet<String>,
-        timeout: Option<u32>,
-    ) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// The cluster or the engine refuses.
+    pub async fn stop(&self, services: &BTreeSet<String>, timeout: Option<u32>) -> Result<(), ClientError> {
         let files = &self.loaded.project;
-        ExistingProject::of(self.context, files.name.clone(), Some(files.clone()), false)
+        ExistingProject::find(self.session, files.name.clone(), Some(files.clone()))
             .await?
             .stop(services, timeout)
             .await
@@ -208,12 +220,8 @@ impl<'a> PreparedApply<'a> {
         let services = self.loaded.project.services.iter();
         let new = services.filter(|(name, _)| actions.get(*name) == Some(&ServiceAction::Create));
         let mut ports = new.flat_map(|(_, service)| &service.networking.ports);
-        let is_quiet =
-            self.context.flags.progress.as_deref().is_some_and(|mode| ["quiet", "json"].contains(&mode));
-        if !is_quiet && ports.any(|port| port.host_ip.is_none()) {
-            self.context.printer.note(
-                "Published ports answer on 127.0.0.1 only. To open one to other machines, write it as 0.0.0.0:8000:80",
-            );
+        if ports.any(|port| port.host_ip.is_none()) {
+            self.session.observer.event(Event::LocalPorts);
         }
     }
 
@@ -226,25 +234,24 @@ impl<'a> PreparedApply<'a> {
             && let Some(status) = client.status().await?
         {
             let failures = prerequisites::optional_failures(&self.loaded.project, &status);
-            failures.iter().for_each(|text| self.context.printer.warning(text));
+            failures.iter().for_each(|text| self.session.reporter.warning(text));
         }
         Ok(())
     }
 
     /// The cluster for the request. `None` if there is none and nothing would need one.
     async fn cluster(&self, containers: &[ServiceContainer]) -> Result<Option<FoundCluster>, ClientError> {
-        let (context, finder) = (self.context, finder(self.context, &self.project, containers));
-        if context.flags.dry_run || self.apply.services.is_empty() {
+        let (session, finder) = (self.session, finder(self.session, &self.project, containers));
+        if session.is_dry_run || self.apply.services.is_empty() {
             return finder.running().await;
         }
         let definitions = Definitions::of_compose(self.loaded.clone(), false);
         if containers.is_empty() {
-            volume_origin::take_over(&definitions, &context.printer).await?;
+            volume_origin::take_over(&definitions, session.reporter).await?;
         }
         let apps: Vec<_> = self.apply.services.iter().map(|service| service.app.clone()).collect();
         let found = Box::pin(finder.find_or_start(&apps)).await?;
-        Box::pin(start::take_over(&found.cluster, &definitions, &context.global.cluster, &context.printer))
-            .await?;
+        Box::pin(start::take_over(&found.cluster, &definitions, session.cluster, session.reporter)).await?;
         if let Some(files) = &self.files {
             files.keep_for(&found.cluster.target)?;
         }
@@ -267,7 +274,7 @@ impl<'a> PreparedApply<'a> {
             return unowned.end(&[stop, ContainerChange::Remove { with_volumes: false }]).await;
         }
         if !names.is_empty() && !self.options.ignores_orphans {
-            self.context.printer.warning(&format!(
+            self.session.reporter.warning(&format!(
                 "Found orphan containers ({}) for this project. No service of the files needs them; --remove-orphans removes them",
                 names.join(", ")
             ));
@@ -311,10 +318,9 @@ impl<'a> PreparedApply<'a> {
 }
 
 /// Compose's labels with the files of the project.
-fn file_labels(context: &Context, loaded: &Loaded) -> BTreeMap<String, String> {
-    let absolute = |path| std::path::absolute(path).unwrap_or_else(|_| std::path::PathBuf::clone(path));
-    let env_files: Vec<String> =
-        context.flags.env_files.iter().map(|path| absolute(path).display().to_string()).collect();
+fn file_labels(env_files: &[PathBuf], loaded: &Loaded) -> BTreeMap<String, String> {
+    let absolute = |path| std::path::absolute(path).unwrap_or_else(|_| PathBuf::clone(path));
+    let env_files: Vec<String> = env_files.iter().map(|path| absolute(path).display().to_string()).collect();
     let labels = [
         (compose_labels::CONFIG_FILES, rollout::config_files(loaded)),
         (compose_labels::ENVIRONMENT_FILE, env_files.join(",")),
@@ -328,12 +334,12 @@ fn file_labels(context: &Context, loaded: &Loaded) -> BTreeMap<String, String> {
 
 /// Removes the volumes whose definitions have changed, with the services that mount them, if the user agrees.
 async fn replace_volumes(
-    context: &Context,
+    session: Session<'_>,
     engine: &ProjectContainers,
     files: &reader::Project,
     is_confirmed: bool,
 ) -> Result<(), ClientError> {
-    if !is_confirmed && !data_loss::can_ask() {
+    if !is_confirmed && !session.observer.can_ask() {
         return Ok(());
     }
     let mut volumes = BTreeSet::new();
@@ -341,7 +347,7 @@ async fn replace_volumes(
         let question =
             format!("The volume {name} was created with other settings. Replace it, and lose its data?");
         if engine.has_outdated_volume(&files.volumes[&key]).await?
-            && (is_confirmed || terminal::confirm(&question, context.printer))
+            && (is_confirmed || session.observer.confirm(&question))
         {
             volumes.insert(name);
         }
@@ -354,7 +360,7 @@ async fn replace_volumes(
         .iter()
         .filter(|(_, one)| release::resources_of(files, [*one]).1.keys().any(|name| volumes.contains(name)));
     let services: BTreeSet<String> = users.map(|(name, _)| name.clone()).collect();
-    let existing = ExistingProject::of(context, files.name.clone(), Some(files.clone()), false).await?;
+    let existing = ExistingProject::find(session, files.name.clone(), Some(files.clone())).await?;
     let removal = Removal { services: Some(services.clone()), ..Removal::default() };
     if let Some(mut follower) = existing.send(&ProjectChange::Remove(removal)).await? {
         existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
@@ -365,7 +371,7 @@ async fn replace_volumes(
         .end(&[ContainerChange::Stop(None), ContainerChange::Remove { with_volumes: false }])
         .await?;
     resources::remove(
-        context,
+        session,
         engine,
         &volumes.into_iter().map(|name| (ResourceKind::Volume, name)).collect(),
     )

@@ -1,31 +1,30 @@
 //! Finds the cluster of a compose project, or starts it in the background.
 //!
-//! A command takes the project's lock ([`ClusterFinder::lock`]), calls [`ClusterFinder::find`] or
-//! [`ClusterFinder::find_or_start`], sends its request, and only then releases the lock. Until then, the project's own cluster
+//! A command takes the project's lock (`ClusterFinder::lock`), calls `ClusterFinder::find` or
+//! `ClusterFinder::find_or_start`, sends its request, and only then releases the lock. Until then, the project's own cluster
 //! does not end by itself.
 
 use std::path::Path;
 use std::time::Duration;
 
-use mesita_client::ClientError;
+use mesita_client::cluster::options::ClusterOptions;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Reporter};
 use mesita_node::DirectoryUse;
 use mesita_node::settings::{self, Settings};
-use mesita_project::cluster_search::{self, ProjectCluster};
-use mesita_project::containers::ServiceContainer;
-use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::local::project_state::ProjectState;
-use mesita_project::{leftovers, owners, start};
 use serde_json::Value;
 
 use super::held_ports;
 use super::spawn::start_cluster;
-use crate::options::global::Global;
-use crate::output::Printer;
+use crate::cluster_search::{self, ProjectCluster};
+use crate::containers::ServiceContainer;
+use crate::local::project_lock::ProjectLock;
+use crate::local::project_state::ProjectState;
+use crate::{leftovers, owners, start};
 
 /// Maximum time to wait for another command, and for a cluster that starts.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -38,10 +37,10 @@ pub(crate) struct ClusterFinder<'a> {
     pub(crate) project: &'a Project,
     /// Its containers on this engine. They lead to a cluster that was started with another state directory.
     pub(crate) containers: &'a [ServiceContainer],
-    pub(crate) global: &'a Global,
+    pub(crate) options: &'a ClusterOptions,
     /// The settings for a new cluster.
     pub(crate) settings: &'a Settings,
-    pub(crate) printer: Printer,
+    pub(crate) reporter: &'a dyn Reporter,
 }
 
 /// A cluster that has the API for projects.
@@ -53,13 +52,13 @@ pub(crate) struct FoundCluster {
 impl ClusterFinder<'_> {
     /// Waits until no other command starts or ends the cluster.
     pub(crate) async fn lock(&self) -> Result<Option<ProjectLock>, ClientError> {
-        ProjectLock::take(self.project, WAIT_TIMEOUT, &self.printer).await
+        ProjectLock::take(self.project, WAIT_TIMEOUT, self.reporter).await
     }
 
     /// The cluster that the user names, else the one that runs the project now, else that of this machine's node. This
     /// changes nothing, and needs no lock.
     pub(crate) async fn running(&self) -> Result<Option<FoundCluster>, ClientError> {
-        let options = &self.global.cluster;
+        let options = self.options;
         if let Some(address) = &options.addr {
             return self.connect(ProjectCluster::named(address, self.project, options)?).await.map(Some);
         }
@@ -69,7 +68,7 @@ impl ClusterFinder<'_> {
                 return self.connect_own(own).await.map(Some);
             }
         }
-        match Box::pin(start::find_cluster(self.project, false, true, options, &self.printer)).await? {
+        match Box::pin(start::find_cluster(self.project, false, true, options, self.reporter)).await? {
             Some((cluster, _)) => self.connect(*cluster).await.map(Some),
             None => Ok(None),
         }
@@ -102,14 +101,14 @@ impl ClusterFinder<'_> {
         Ok(Some(found))
     }
 
-    /// Does the same as [`ClusterFinder::find`], and starts a cluster in the background if there is none. Its APIs leave the
+    /// Does the same as `ClusterFinder::find`, and starts a cluster in the background if there is none. Its APIs leave the
     /// ports free that `apps` need. It ends by itself unless it has a release when the caller releases the lock.
     pub(crate) async fn find_or_start(&self, apps: &[Value]) -> Result<FoundCluster, ClientError> {
         if let Some(found) = self.find().await? {
             return Ok(found);
         }
         if self.containers.iter().any(|container| container.is_managed) {
-            Box::pin(leftovers::clean_up_before_start(self.project, &self.printer)).await?;
+            Box::pin(leftovers::clean_up_before_start(self.project, self.reporter)).await?;
         }
         let state = ProjectState::of(self.project.clone())?;
         let held = held_ports::hold(apps, &settings::node_config(self.settings)?);
@@ -123,7 +122,7 @@ impl ClusterFinder<'_> {
     }
 
     async fn connect_own(&self, own: RunningCluster) -> Result<FoundCluster, ClientError> {
-        let target = own.target().with_token(self.global.cluster.token()?).with_project(self.project);
+        let target = own.target().with_token(self.options.token()?).with_project(self.project);
         self.connect(ProjectCluster { target, own: Some(own) }).await
     }
 
@@ -148,9 +147,14 @@ impl ClusterFinder<'_> {
 
 /// The target of a command without definitions. If containers of the folder's project run without their cluster, as after a reboot,
 /// this starts the cluster again.
-pub(crate) async fn of_current_folder(global: &Global, printer: Printer) -> Result<Target, ClientError> {
-    let project =
-        folder::meant().ok().filter(|project| project.name.is_some() && global.cluster.addr.is_none());
+///
+/// # Errors
+/// No cluster is found, or it does not start.
+pub async fn of_current_folder(
+    options: &ClusterOptions,
+    reporter: &dyn Reporter,
+) -> Result<Target, ClientError> {
+    let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
     let lost = project.filter(|project| clusters::of_project(project).is_none());
     if let Some(record) = lost.and_then(|project| ProjectState::of(project).ok()?.started) {
         let state = ProjectState::of(record.project)?;
@@ -158,14 +162,14 @@ pub(crate) async fn of_current_folder(global: &Global, printer: Printer) -> Resu
         let running = owners::containers(&state.project.title()).await?;
         if running.iter().any(|container| data_dir.as_deref().is_some_and(|own| container.has_data_dir(own)))
         {
-            let _lock = ProjectLock::take(&state.project, WAIT_TIMEOUT, &printer).await?;
+            let _lock = ProjectLock::take(&state.project, WAIT_TIMEOUT, reporter).await?;
             // Another command may have started or removed the cluster meanwhile.
             if state.data_dir().exists() && announced(&state.data_dir()).await?.is_none() {
                 start_cluster(&state, true, WAIT_TIMEOUT).await?;
             }
         }
     }
-    cluster_search::of_current_folder(&global.cluster, &printer).await
+    cluster_search::of_current_folder(options, reporter).await
 }
 
 /// Waits until the process that uses a data directory has announced its cluster. `None` if no process uses it.

@@ -9,23 +9,23 @@ use mesita_client::ClientError;
 use mesita_client::local::project::Project;
 use mesita_compose::reader;
 use mesita_node::DirectoryUse;
-use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
-use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::{cluster_search, leftovers};
 
+use super::Session;
 use super::follow::Follower;
 use super::steps::{Member, RESTART, START, STOP};
 use super::unowned::Unowned;
-use crate::compose::context::{Context, NamedProject};
-use crate::own_cluster::project_cluster::{ClusterFinder, FoundCluster};
+use crate::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
+use crate::local::cluster_finder::{ClusterFinder, FoundCluster};
+use crate::local::project_lock::ProjectLock;
+use crate::{cluster_search, leftovers};
 
 /// The subject of a command that needs no files.
-pub(super) struct ExistingProject<'a> {
-    pub(super) context: &'a Context,
+pub struct ExistingProject<'a> {
+    pub(super) session: Session<'a>,
     pub(super) project: Project,
     pub(super) files: Option<reader::Project>,
     /// The enabled services of the files. Without files, the services that exist.
-    pub(super) graph: ServiceGraph,
+    pub graph: ServiceGraph,
     pub(super) engine: ProjectContainers,
     /// The containers on this engine. Empty if the user names a cluster that does not use it.
     pub(super) containers: Vec<ServiceContainer>,
@@ -39,15 +39,21 @@ pub(super) struct ExistingProject<'a> {
 }
 
 impl<'a> ExistingProject<'a> {
-    /// Finds the project that the flags mean. The profiles of the `named` services are enabled.
-    pub(super) async fn find(context: &'a Context, named: &[String]) -> Result<Self, ClientError> {
-        let NamedProject { name, loaded } = context.project_or_name(named)?;
-        Self::of(context, name, loaded.map(|loaded| loaded.project), false).await
+    /// Finds a project by its name.
+    ///
+    /// # Errors
+    /// The engine or the project's cluster does not answer, or its containers belong to another cluster.
+    pub async fn find(
+        session: Session<'a>,
+        name: String,
+        files: Option<reader::Project>,
+    ) -> Result<Self, ClientError> {
+        Self::of(session, name, files, false).await
     }
 
-    /// Finds a project by its name. The result has the lock if it `keeps_lock`.
+    /// The result has the lock if it `keeps_lock`.
     pub(super) async fn of(
-        context: &'a Context,
+        session: Session<'a>,
         name: String,
         files: Option<reader::Project>,
         keeps_lock: bool,
@@ -57,11 +63,11 @@ impl<'a> ExistingProject<'a> {
             Some(files) => Project::of_compose(name, &files.folder),
             None => Project { name: Some(name), folder: PathBuf::new() },
         };
-        let lock = finder(context, &project, &[]).lock().await?;
+        let lock = finder(session, &project, &[]).lock().await?;
         let mut containers = engine.list().await?;
-        let finder = finder(context, &project, &containers);
+        let finder = finder(session, &project, &containers);
         let found =
-            if context.flags.dry_run { finder.running().await? } else { Box::pin(finder.find()).await? };
+            if session.is_dry_run { finder.running().await? } else { Box::pin(finder.find()).await? };
         let status = match &found {
             Some(found) => found.client.status().await?,
             None => check_owners(&containers).await.map(|()| None)?,
@@ -75,11 +81,11 @@ impl<'a> ExistingProject<'a> {
             .as_ref()
             .map_or_else(|| graph_without_files(&containers, status.as_ref()), ServiceGraph::of_project);
         let lock = lock.filter(|_| keeps_lock);
-        Ok(Self { context, project, files, graph, engine, containers, members, found, status, lock })
+        Ok(Self { session, project, files, graph, engine, containers, members, found, status, lock })
     }
 
     /// The named services, or all enabled ones.
-    pub(super) fn selected(&self, named: &[String]) -> BTreeSet<String> {
+    pub fn selected(&self, named: &[String]) -> BTreeSet<String> {
         if named.is_empty() { self.graph.services() } else { named.iter().cloned().collect() }
     }
 
@@ -102,7 +108,7 @@ impl<'a> ExistingProject<'a> {
     /// Some of the containers, for changes through the engine.
     pub(super) fn through_engine(&self, is_meant: impl Fn(&ServiceContainer) -> bool) -> Unowned<'_> {
         let containers = self.containers.iter().filter(|container| is_meant(container)).collect();
-        Unowned { context: self.context, engine: &self.engine, graph: &self.graph, containers }
+        Unowned { session: self.session, engine: &self.engine, graph: &self.graph, containers }
     }
 
     /// The containers of these services that the cluster does not own, without those of one-off tasks.
@@ -113,7 +119,7 @@ impl<'a> ExistingProject<'a> {
     /// Sends a change to the cluster. `None` if no cluster has the project.
     pub(super) async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>, ClientError> {
         let Some(found) = self.found.as_ref().filter(|_| self.status.is_some()) else { return Ok(None) };
-        Follower::send(self.context, &found.client, &self.engine, &self.graph, change).await.map(Some)
+        Follower::send(self.session, &found.client, &self.engine, &self.graph, change).await.map(Some)
     }
 
     /// Expects steps of the cluster's containers that the receipt concerns.
@@ -131,12 +137,30 @@ impl<'a> ExistingProject<'a> {
         }
     }
 
+    /// Why there is nothing to start, in Compose's words.
+    pub fn nothing_to_start(&self, services: &BTreeSet<String>) -> Option<String> {
+        let is_empty = self.members.iter().all(|member| member.is_one_off)
+            && self.status.iter().all(|status| status.removed.is_empty());
+        match &self.files {
+            None if is_empty => Some(format!("no container found for project {:?}", self.project.title())),
+            None => services
+                .difference(&self.graph.services())
+                .next()
+                .map(|name| format!("no such service: {name}")),
+            Some(files) => {
+                let needs_container =
+                    |name: &&String| files.services.get(*name).is_some_and(|one| one.replicas > 0);
+                let service = services.iter().find(needs_container).filter(|_| is_empty)?;
+                Some(format!("service {service:?} has no container to start"))
+            }
+        }
+    }
+
     /// Stops services, and keeps their containers.
-    pub(super) async fn stop(
-        &self,
-        services: &BTreeSet<String>,
-        timeout: Option<u32>,
-    ) -> Result<(), ClientError> {
+    ///
+    /// # Errors
+    /// The cluster or the engine refuses, or another command changes the services meanwhile.
+    pub async fn stop(&self, services: &BTreeSet<String>, timeout: Option<u32>) -> Result<(), ClientError> {
         let selection = Selection {
             services: Some(services.clone()),
             stop_timeout_seconds: timeout,
@@ -150,7 +174,10 @@ impl<'a> ExistingProject<'a> {
     }
 
     /// Starts or restarts services. With `awaits_all`, this also waits until they are healthy.
-    pub(super) async fn start(
+    ///
+    /// # Errors
+    /// A service or one that it depends on does not start.
+    pub async fn start(
         &self,
         services: &BTreeSet<String>,
         change: ContainerChange<'_>,
@@ -197,16 +224,16 @@ impl<'a> ExistingProject<'a> {
 
 /// The search for the cluster of a project.
 pub(super) fn finder<'a>(
-    context: &'a Context,
+    session: Session<'a>,
     project: &'a Project,
     containers: &'a [ServiceContainer],
 ) -> ClusterFinder<'a> {
     ClusterFinder {
         project,
         containers,
-        global: &context.global,
-        settings: &context.settings,
-        printer: context.printer,
+        options: session.cluster,
+        settings: session.settings,
+        reporter: session.reporter,
     }
 }
 

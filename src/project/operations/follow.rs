@@ -1,4 +1,4 @@
-//! Waits for the verdict on a release, and prints its progress meanwhile.
+//! Waits for the verdict on a release, and reports its progress meanwhile.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -13,11 +13,10 @@ use mesita_base::time::Clock as _;
 use mesita_client::ClientError;
 use mesita_client::services::projects::ProjectClient;
 use mesita_compose::reader::model::Condition;
-use mesita_project::containers::{ProjectContainers, ResourceKind, ServiceGraph};
 
 use super::steps::{Line, Steps};
-use super::terminal;
-use crate::compose::context::Context;
+use super::{Event, Session};
+use crate::containers::{ProjectContainers, ResourceKind, ServiceGraph};
 
 /// Time after which the command says why a service has not started, and the interval at which it asks again.
 const REASONS_INTERVAL: Duration = Duration::from_secs(15);
@@ -30,7 +29,7 @@ const ACTIONS: [&str; 6] = ["create", "rename", "start", "kill", "die", "destroy
 
 /// Sends a change, and follows its release.
 pub(super) struct Follower<'a> {
-    context: &'a Context,
+    session: Session<'a>,
     client: &'a ProjectClient,
     engine: &'a ProjectContainers,
     graph: &'a ServiceGraph,
@@ -43,7 +42,7 @@ pub(super) struct Follower<'a> {
 impl<'a> Follower<'a> {
     /// Sends the request. The caller then adds the steps that follow from the receipt.
     pub(super) async fn send(
-        context: &'a Context,
+        session: Session<'a>,
         client: &'a ProjectClient,
         engine: &'a ProjectContainers,
         graph: &'a ServiceGraph,
@@ -51,33 +50,33 @@ impl<'a> Follower<'a> {
     ) -> Result<Self, ClientError> {
         let since = engine_time();
         let receipt =
-            if context.flags.dry_run { client.dry_run(change).await? } else { client.change(change).await? };
-        Ok(Self { context, client, engine, graph, since, receipt, steps: Steps::default() })
+            if session.is_dry_run { client.dry_run(change).await? } else { client.change(change).await? };
+        Ok(Self { session, client, engine, graph, since, receipt, steps: Steps::default() })
     }
 
-    /// Waits for the verdict, and prints the remaining lines.
+    /// Waits for the verdict, and reports the remaining lines.
     pub(super) async fn finish(mut self) -> Result<(), ClientError> {
         let verdict = self.verdict().await?;
         self.conclude(verdict, false).await
     }
 
-    /// Prints lines until the cluster has reached a verdict.
+    /// Reports lines until the cluster has reached a verdict.
     pub(super) async fn verdict(&mut self) -> Result<Verdict, ClientError> {
-        if self.context.flags.dry_run {
+        if self.session.is_dry_run {
             return Ok(Verdict::Succeeded);
         }
-        print(self.context, self.steps.begin());
-        let (client, context, engine) = (self.client, self.context, self.engine);
+        report(self.session, self.steps.begin());
+        let (client, session, engine) = (self.client, self.session, self.engine);
         let verdict = tokio::select! {
             verdict = client.verdict(self.receipt.release) => verdict?,
-            never = explain_delays(client, context) => match never {},
+            never = explain_delays(client, session) => match never {},
             never = async {
-                show_events(context, engine, &mut self.steps, &self.since, None).await;
+                show_events(session, engine, &mut self.steps, &self.since, None).await;
                 std::future::pending::<std::convert::Infallible>().await
             } => match never {},
         };
         if verdict != Verdict::Succeeded {
-            let rest = show_events(context, engine, &mut self.steps, &self.since, Some(engine_time()));
+            let rest = show_events(session, engine, &mut self.steps, &self.since, Some(engine_time()));
             // Without these events, only progress lines are missing.
             let _ = tokio::time::timeout(LAST_EVENTS_TIMEOUT, rest).await;
         }
@@ -97,15 +96,15 @@ impl<'a> Follower<'a> {
             }
             Verdict::Failed(failure) => return Err(self.error(&failure)),
         }
-        if asks_engine && !self.context.flags.dry_run {
-            print(self.context, self.steps.finish(Some(&["Started"])));
+        if asks_engine && !self.session.is_dry_run {
+            report(self.session, self.steps.finish(Some(&["Started"])));
             let here: BTreeSet<String> = self.engine.list().await?.into_iter().map(|one| one.name).collect();
             let mut names = self.steps.before("Healthy");
             names.retain(|name| here.contains(name));
             try_join_all(names.iter().map(|name| self.engine.await_condition(name, Condition::Healthy)))
                 .await?;
         }
-        print(self.context, self.steps.finish(None));
+        report(self.session, self.steps.finish(None));
         Ok(())
     }
 
@@ -117,21 +116,24 @@ impl<'a> Follower<'a> {
             needs.any(|need| need.service == failure.service && need.condition == Condition::Completed);
         let error = described(failure, container.map(String::as_str), must_complete);
         if let Some(name) = container {
-            terminal::progress(self.context).error(ResourceKind::Container.name(), name, &failure.message);
+            self.session.observer.event(Event::Failed(name, &failure.message));
         }
         error
     }
 }
 
-/// Prints progress lines.
-pub(super) fn print(context: &Context, lines: Vec<Line>) {
+/// Reports steps that have become true.
+pub(super) fn report(session: Session<'_>, lines: Vec<Line>) {
     for Line { kind, name, text } in lines {
-        terminal::progress(context).event(kind.name(), &name, text);
+        session.observer.event(Event::Step(kind, &name, text));
     }
 }
 
 /// Waits for `work`, but no longer than `--wait-timeout` allows. 0 means no limit.
-pub(super) async fn within(
+///
+/// # Errors
+/// The work fails, or takes too long.
+pub async fn within(
     seconds: u32,
     work: impl Future<Output = Result<(), ClientError>>,
 ) -> Result<(), ClientError> {
@@ -143,11 +145,7 @@ pub(super) async fn within(
 }
 
 /// The failure in Compose's words, which scripts match.
-pub(in crate::compose) fn described(
-    failure: &ReleaseFailure,
-    container: Option<&str>,
-    must_complete: bool,
-) -> ClientError {
+pub fn described(failure: &ReleaseFailure, container: Option<&str>, must_complete: bool) -> ClientError {
     let ReleaseFailure { service, message, .. } = failure;
     let container = container.unwrap_or(service);
     let problem = match failure.cause {
@@ -175,9 +173,9 @@ fn engine_time() -> String {
     format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
 }
 
-/// Prints the lines that the engine's events make true. If the engine sends none, the verdict decides alone.
+/// Reports the lines that the engine's events make true. If the engine sends none, the verdict decides alone.
 async fn show_events(
-    context: &Context,
+    session: Session<'_>,
     engine: &ProjectContainers,
     steps: &mut Steps,
     since: &str,
@@ -198,21 +196,20 @@ async fn show_events(
         };
         let actor = actor.unwrap_or_default();
         let name = actor.attributes.and_then(|mut attributes| attributes.remove("name")).or(actor.id);
-        print(context, steps.observe(kind, &name.unwrap_or_default(), &action.unwrap_or_default()));
+        report(session, steps.observe(kind, &name.unwrap_or_default(), &action.unwrap_or_default()));
     }
 }
 
 /// Says once for each reason why a service has not started after a while.
-async fn explain_delays(client: &ProjectClient, context: &Context) -> std::convert::Infallible {
+async fn explain_delays(client: &ProjectClient, session: Session<'_>) -> std::convert::Infallible {
     let mut told = BTreeSet::new();
     loop {
         tokio::time::sleep(REASONS_INTERVAL).await;
         // The request for the verdict reports a cluster that does not answer.
         let Ok(Some(status)) = client.status().await else { continue };
         for (name, service) in status.services.into_iter().filter(|(_, service)| service.will_start) {
-            let is_shown = !context.progress.is_quiet() && !context.progress.is_json();
-            if let Some(reason) = service.reasons.first().filter(|_| is_shown && told.insert(name.clone())) {
-                context.printer.note(&format!("{name} has not started yet: {reason}"));
+            if let Some(reason) = service.reasons.first().filter(|_| told.insert(name.clone())) {
+                session.observer.event(Event::Delayed(&name, reason));
             }
         }
     }

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use mesita_api::docker::OtherContainer;
 use mesita_api::projects::{ProjectStatus, TaskStatus};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::reader::model::{Condition, HealthTest, NetworkMode, Service, SharedNamespace};
 use mesita_compose::reader::{Loaded, Project};
-use mesita_project::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
-use mesita_project::release::{self, ReleaseOptions};
 
-use crate::output::Printer;
+use crate::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
+use crate::release::{self, ReleaseOptions};
 
 /// Time after the start in which the exit of a dependency is the better explanation than its missing health check.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -64,7 +63,7 @@ pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> 
 /// require one are disabled, and the result names such a dependency.
 pub(super) async fn without_unchecked(
     loaded: &mut Loaded,
-    printer: Printer,
+    reporter: &dyn Reporter,
 ) -> Result<Option<String>, ClientError> {
     let services = &loaded.project.services;
     let has_test = |service: &Service| {
@@ -93,7 +92,7 @@ pub(super) async fn without_unchecked(
                 continue;
             }
             if dependency.is_optional {
-                printer.warning(&format!(
+                reporter.warning(&format!(
                     "optional dependency {other:?} failed to start: it has no healthcheck configured"
                 ));
                 dependency.condition = Condition::Started;

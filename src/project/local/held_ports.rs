@@ -13,7 +13,7 @@ use serde_json::Value;
 
 /// Takes the host ports that the apps need and that the APIs of a cluster with this configuration could use. Dropping
 /// the result frees the ports: do that after the cluster has started, and before its services do.
-pub(crate) fn hold(apps: &[Value], config: &NodeConfig) -> Vec<TcpListener> {
+pub fn hold(apps: &[Value], config: &NodeConfig) -> Vec<TcpListener> {
     // If another program has a port, the cluster cannot take it either.
     let bind = |port: u16| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok();
     contested_ports(apps, config).into_iter().filter_map(bind).collect()

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesita_api::projects::{ProjectStatus, ServiceAction};
 use mesita_compose::reader::model::Condition;
-use mesita_project::containers::{ResourceKind, ServiceContainer, ServiceGraph};
+
+use crate::containers::{ResourceKind, ServiceContainer, ServiceGraph};
 
 pub(super) const STOP: [&str; 2] = ["Stopping", "Stopped"];
 pub(super) const START: [&str; 2] = ["Starting", "Started"];
@@ -143,6 +144,7 @@ impl Steps {
                 ServiceAction::Create | ServiceAction::Recreate => {
                     self.add(name, service, &[&["Recreate"], stop(old), &["Recreated"], start].concat());
                 }
+                ServiceAction::Start if old.is_running => self.add(&old.name, service, &["Running"]),
                 ServiceAction::Start | ServiceAction::Restart => {
                     self.add(name, service, &[stop(old), start].concat())
                 }

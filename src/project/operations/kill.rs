@@ -1,0 +1,92 @@
+//! Signals the containers of services, and removes those that have ended.
+
+use std::collections::BTreeSet;
+
+use mesita_api::projects::{Leftovers, ProjectChange, Removal, Selection};
+use mesita_client::ClientError;
+
+use super::existing::ExistingProject;
+use super::steps::{KILL, Member, REMOVE};
+use crate::containers::ContainerChange;
+
+impl ExistingProject<'_> {
+    /// Sends a signal to the containers of the `named` services, or of all. After SIGKILL, they stay stopped.
+    ///
+    /// # Errors
+    /// The cluster or the engine refuses, or the signal cannot reach another machine.
+    pub async fn kill(&self, named: &[String], signal: &str, has_orphans: bool) -> Result<(), ClientError> {
+        let mut services = self.selected(named);
+        if has_orphans && named.is_empty() {
+            services.extend(self.members.iter().map(|member| member.service.clone()));
+        }
+        let running = self.members.iter().filter(|one| one.is_running && services.contains(&one.service));
+        let running: BTreeSet<&str> = running.map(|member| member.name.as_str()).collect();
+        let is_fatal = ["KILL", "9"].contains(&signal.to_uppercase().trim_start_matches("SIG"));
+        let is_elsewhere = |name: &&&str| !self.containers.iter().any(|container| container.name == **name);
+        if let Some(name) = running.iter().find(is_elsewhere).filter(|_| !is_fatal) {
+            return Err(ClientError::new(format!(
+                "{name} runs on another machine, where only SIGKILL reaches it"
+            ))
+            .hint("send the signal with `mesita exec`"));
+        }
+        if running.is_empty() {
+            self.session.reporter.note("No container to kill");
+        }
+        // The engine sends the signal, because a stop would begin with the stop signal and the `pre_stop` hooks.
+        let here = self.through_engine(|one| running.contains(one.name.as_str()));
+        here.signal(signal).await?;
+        // Without a stop, the cluster would follow the restart policy.
+        let selection =
+            Selection { services: Some(services), stop_timeout_seconds: Some(0), ..Selection::default() };
+        if is_fatal && let Some(mut follower) = self.send(&ProjectChange::Stop(selection)).await? {
+            self.expect(&mut follower, |_, member| {
+                if member.is_running && is_elsewhere(&&member.name.as_str()) {
+                    KILL.to_vec()
+                } else {
+                    Vec::new()
+                }
+            });
+            follower.finish().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes the stopped containers of services, if `agrees` accepts their names. With `stops`, it stops the services first.
+    ///
+    /// # Errors
+    /// The cluster or the engine refuses.
+    pub async fn remove_stopped(
+        &self,
+        mut services: BTreeSet<String>,
+        stops: bool,
+        with_volumes: bool,
+        agrees: impl FnOnce(&[&str]) -> Result<bool, ClientError>,
+    ) -> Result<(), ClientError> {
+        if stops {
+            self.stop(&services, None).await?;
+        }
+        let (stopped, running): (Vec<&Member>, Vec<&Member>) =
+            self.members_of(&services).partition(|member| stops || !member.is_running);
+        let names: BTreeSet<&str> = stopped.iter().map(|member| member.name.as_str()).collect();
+        if names.is_empty() {
+            self.session.reporter.note("No stopped containers");
+            return Ok(());
+        }
+        if !agrees(&Vec::from_iter(names.iter().copied()))? {
+            return Ok(());
+        }
+        // A service stays in the cluster while one of its containers runs.
+        let in_use: BTreeSet<String> = running.iter().map(|member| member.service.clone()).collect();
+        services = &stopped.iter().map(|member| member.service.clone()).collect::<BTreeSet<_>>() - &in_use;
+        let leftovers = Leftovers { unnamed_volumes: with_volumes, ..Leftovers::default() };
+        let removal = Removal { services: Some(services), leftovers, ..Removal::default() };
+        if let Some(mut follower) = self.send(&ProjectChange::Remove(removal)).await? {
+            self.expect(&mut follower, |_, _| REMOVE.to_vec());
+            follower.finish().await?;
+        }
+        let rest = self.through_engine(|one| {
+            names.contains(one.name.as_str()) && (!self.is_owned(one) || in_use.contains(&one.service))
+        });
+        rest.end(&[ContainerChange::Remove { with_volumes }]).await
+    }
+}

@@ -1,0 +1,69 @@
+//! The operations that change what a compose project runs.
+//!
+//! [`PreparedApply`] turns the files into a request. The other operations act on what exists ([`ExistingProject`]): they send one
+//! request for the services of a cluster, and ask the engine for containers that no running cluster owns (`unowned`). `steps` says
+//! which events a receipt leads to, and `follow` reports each when it has become true, and turns the verdict into an error.
+
+mod apply;
+mod existing;
+mod follow;
+mod kill;
+mod prerequisites;
+mod remove;
+mod resources;
+mod steps;
+mod unowned;
+
+use mesita_client::Reporter;
+use mesita_client::cluster::options::ClusterOptions;
+use mesita_node::settings::Settings;
+
+pub use self::apply::{ApplyOptions, Connection, PreparedApply};
+pub use self::existing::ExistingProject;
+pub use self::follow::{described, within};
+pub use self::remove::{RemoveOptions, RemovedImages, remove};
+use crate::containers::ResourceKind;
+
+/// What all operations of one command share.
+#[derive(Clone, Copy)]
+pub struct Session<'a> {
+    /// The cluster that the user names, and the credentials for it.
+    pub cluster: &'a ClusterOptions,
+    /// The settings for a new cluster.
+    pub settings: &'a Settings,
+    /// Whether the events only say what would happen.
+    pub is_dry_run: bool,
+    /// Whether the networks and volumes count that no service uses.
+    pub has_all_resources: bool,
+    /// Gets notes and warnings.
+    pub reporter: &'a dyn Reporter,
+    /// Gets events and questions.
+    pub observer: &'a dyn Observer,
+}
+
+/// Follows an operation for its user.
+pub trait Observer: Sync {
+    /// Something has happened.
+    fn event(&self, event: Event<'_>);
+
+    /// Whether a person can answer a question.
+    fn can_ask(&self) -> bool;
+
+    /// Whether that person agrees.
+    fn confirm(&self, question: &str) -> bool;
+}
+
+/// What happens during an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event<'a> {
+    /// The named thing has reached a step, such as `Started`.
+    Step(ResourceKind, &'a str, &'static str),
+    /// The named thing stays, because a container uses it.
+    StillInUse(ResourceKind, &'a str),
+    /// A step of the named container has failed for this reason.
+    Failed(&'a str, &'a str),
+    /// The named service has not started after a while, for this reason.
+    Delayed(&'a str, &'a str),
+    /// A new service publishes a port that only this machine reaches.
+    LocalPorts,
+}

@@ -1,0 +1,237 @@
+//! Removes a project, or some of its services.
+//!
+//! One request removes the services of the cluster, with their containers, networks and volumes. The command then removes what
+//! no cluster owns, and ends the project's own cluster if that runs nothing else. If the command is killed, that cluster still
+//! finishes the request, and ends by itself.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use mesita_api::projects::{Leftovers, ProjectChange, Removal};
+use mesita_client::ClientError;
+use mesita_client::services::faults;
+use mesita_compose::apps::image_name;
+use mesita_compose::reader;
+use mesita_docker::engine::find_image;
+
+use super::existing::ExistingProject;
+use super::steps::{REMOVE, STOP};
+use super::{Session, resources};
+use crate::containers::{ContainerChange, ResourceKind, ServiceContainer};
+use crate::local::project_lock::ProjectLock;
+use crate::local::project_state::{DeploymentRecord, ProjectState};
+use crate::local::stop::end_process;
+use crate::{cluster_search, release, volume_origin};
+
+/// Maximum time to wait for a cluster that has another state directory than this command, and so ends by itself.
+const OWN_END_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What [`remove`] removes besides containers and networks.
+#[derive(Debug, Default)]
+pub struct RemoveOptions {
+    /// The services. Empty for all.
+    pub services: Vec<String>,
+    /// Whether the volumes of the project go, with their data.
+    pub removes_volumes: bool,
+    /// Whether one-off tasks go, and services that the files no longer have.
+    pub removes_orphans: bool,
+    /// The images that go.
+    pub images: Option<RemovedImages>,
+    /// Time between the stop signal and SIGKILL, instead of that of the services.
+    pub stop_timeout_seconds: Option<u32>,
+}
+
+/// A choice of images.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovedImages {
+    /// Those that were built for the project.
+    Built,
+    /// All that its services use.
+    All,
+}
+
+/// Stops services of the project with this name, and removes their containers and networks.
+///
+/// # Errors
+/// The cluster or the engine refuses, or the project's cluster does not end.
+pub async fn remove(
+    session: Session<'_>,
+    name: String,
+    mut files: Option<reader::Project>,
+    options: &RemoveOptions,
+) -> Result<(), ClientError> {
+    files.iter_mut().for_each(|files| release::select(files, &options.services, true));
+    let mut existing = ExistingProject::of(session, name, files, true).await?;
+    let named = existing.selected(&options.services);
+    if !options.services.is_empty() && named.is_disjoint(&existing.graph.services()) {
+        session.reporter.note(&format!("{} has none of these services", existing.project.title()));
+        return Ok(());
+    }
+    let mut services = existing.graph.with_dependents(named, |_| true);
+    services.extend(orphans(&existing).into_iter().filter(|_| options.removes_orphans));
+    let is_here =
+        existing.found.as_ref().is_none_or(|found| cluster_search::uses_this_engine(&found.cluster.target));
+    let doomed = if is_here { doomed_resources(&existing, options).await? } else { BTreeSet::new() };
+    if existing.members.is_empty()
+        && existing.status.is_none()
+        && doomed.is_empty()
+        && existing.files.is_none()
+    {
+        session
+            .reporter
+            .warning(&format!("No resource found to remove for project {:?}.", existing.project.title()));
+    }
+    let own = existing.found.as_ref().filter(|found| found.cluster.own.is_some());
+    if let Some(found) = own.filter(|_| options.services.is_empty() && !session.is_dry_run) {
+        Box::pin(faults::heal_agents(&found.cluster.target)).await;
+    }
+    Box::pin(remove_containers(&existing, &services, options)).await?;
+    let lock = existing.lock.take();
+    let ending = async {
+        if session.is_dry_run {
+            Ok(())
+        } else {
+            Box::pin(end_cluster(&existing, lock, options.removes_volumes)).await
+        }
+    };
+    let (removed, ended) = tokio::join!(resources::remove(session, &existing.engine, &doomed), ending);
+    removed.and(ended)
+}
+
+/// The services that exist although the files do not have them.
+fn orphans(existing: &ExistingProject<'_>) -> BTreeSet<String> {
+    let Some(files) = &existing.files else { return BTreeSet::new() };
+    let in_cluster =
+        existing.status.iter().flat_map(|status| &status.services).filter(|(_, one)| !one.is_one_off);
+    let names = in_cluster.map(|(name, _)| name).chain(existing.members.iter().map(|member| &member.service));
+    names
+        .filter(|name| !files.services.contains_key(*name) && !files.disabled_services.contains_key(*name))
+        .cloned()
+        .collect()
+}
+
+async fn remove_containers(
+    existing: &ExistingProject<'_>,
+    services: &BTreeSet<String>,
+    options: &RemoveOptions,
+) -> Result<(), ClientError> {
+    let (timeout, has_one_offs) = (options.stop_timeout_seconds, options.removes_orphans);
+    let is_meant = |one: &ServiceContainer| match one.is_one_off {
+        true => {
+            has_one_offs
+                && (options.services.is_empty() || services.contains(&one.service) || !one.is_running())
+        }
+        false => services.contains(&one.service),
+    };
+    let mut names = services.clone();
+    names.extend(
+        existing.containers.iter().filter(|one| one.is_one_off && is_meant(one)).map(|one| one.name.clone()),
+    );
+    let leftovers = Leftovers {
+        one_offs: has_one_offs && options.services.is_empty(),
+        unnamed_volumes: options.removes_volumes,
+        volumes: defined(existing).1.into_iter().filter(|_| options.removes_volumes).collect(),
+        all_volumes: options.removes_volumes && existing.files.is_none(),
+    };
+    let removal =
+        Removal { services: Some(names), leftovers, stop_timeout_seconds: timeout, keeps_definitions: false };
+    // The request goes first, so that the cluster has it even if this command is killed.
+    if let Some(mut follower) = existing.send(&ProjectChange::Delete(removal)).await? {
+        existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
+        follower.finish().await?;
+    }
+    let changes =
+        [ContainerChange::Stop(timeout), ContainerChange::Remove { with_volumes: options.removes_volumes }];
+    existing.through_engine(|one| is_meant(one) && !existing.is_owned(one)).end(&changes).await
+}
+
+/// The names of the networks and of the volumes that the files create for the selected services.
+fn defined(existing: &ExistingProject<'_>) -> (BTreeSet<String>, BTreeSet<String>) {
+    let Some(files) = &existing.files else { return Default::default() };
+    if existing.session.has_all_resources {
+        let networks = files.networks.values().filter(|one| !one.is_external).map(|one| one.name.clone());
+        let volumes = files.volumes.values().filter(|one| !one.is_external).map(|one| one.name.clone());
+        return (networks.collect(), volumes.collect());
+    }
+    let (networks, volumes) = release::resources_of(files, files.services.values());
+    (networks.into_keys().collect(), volumes.into_keys().collect())
+}
+
+/// The networks, volumes and images on this engine that the command removes.
+async fn doomed_resources(
+    existing: &ExistingProject<'_>,
+    options: &RemoveOptions,
+) -> Result<BTreeSet<(ResourceKind, String)>, ClientError> {
+    let ((networks, volumes), has_files) = (defined(existing), existing.files.is_some());
+    let mut present = existing.engine.resources().await?;
+    present.retain(|(kind, name), is_own| match kind {
+        ResourceKind::Network => *is_own && (!has_files || networks.contains(name)),
+        _ => options.removes_volumes && if has_files { volumes.contains(name) } else { *is_own },
+    });
+    let mut doomed: BTreeSet<(ResourceKind, String)> = present.into_keys().collect();
+    let Some(which) = options.images else { return Ok(doomed) };
+    let (project, services) = (existing.project.title(), existing.graph.services());
+    let built = existing.engine.built_images().await?.into_iter();
+    let mut images: Vec<String> = built
+        .filter(|(_, service)| options.removes_orphans || services.contains(service))
+        .map(|(name, _)| name)
+        .collect();
+    for (name, service) in existing.files.iter().flat_map(|files| &files.services) {
+        if which == RemovedImages::All || service.image.is_none() {
+            images.push(image_name(&project, name, service.image.as_deref()));
+        }
+    }
+    if which == RemovedImages::All && !has_files {
+        images.extend(
+            existing
+                .containers
+                .iter()
+                .filter(|one| !one.is_one_off)
+                .filter_map(|one| one.summary.image.clone()),
+        );
+    }
+    for image in images {
+        let Some(found) = find_image(&existing.engine.client, &image).await.map_err(ClientError::new)? else {
+            continue;
+        };
+        let tagged = format!("{image}:latest");
+        doomed.insert((
+            ResourceKind::Image,
+            if found.repo_tags.iter().flatten().any(|tag| *tag == tagged) { tagged } else { image },
+        ));
+    }
+    Ok(doomed)
+}
+
+/// Ends the project's own cluster and removes the project's state, unless services stay.
+async fn end_cluster(
+    existing: &ExistingProject<'_>,
+    lock: Option<ProjectLock>,
+    has_volumes: bool,
+) -> Result<(), ClientError> {
+    let project = &existing.project;
+    let Ok(state) = ProjectState::of(project.clone()) else { return Ok(()) };
+    if let Some(found) = &existing.found {
+        if found.client.status().await?.is_some() {
+            return Ok(());
+        }
+        if let Some(own) = found.cluster.own.as_ref().filter(|own| own.is_background) {
+            if !found.client.is_cluster_empty().await? {
+                return Ok(());
+            }
+            if !own.uses(&state.data_dir()) {
+                drop(lock);
+                own.has_ended(OWN_END_TIMEOUT).await;
+                return Ok(());
+            }
+            end_process(own, true).await?;
+        } else if state.data_dir().exists() {
+            // The user has named another cluster, and the project's own one goes on.
+            return DeploymentRecord::remove(project);
+        }
+    }
+    if has_volumes {
+        volume_origin::forget(project);
+    }
+    state.remove(false)
+}
