@@ -9,7 +9,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
-use mesita_project::local::cluster_finder;
+use mesita_project::cluster_finder;
 
 use crate::args::{Cli, Command};
 use crate::commands::{

@@ -1,6 +1,5 @@
 //! What a project has on this machine: its state, its lock and the process of its cluster.
 
-pub mod cluster_finder;
 pub mod held_ports;
 pub mod project_lock;
 pub mod project_state;

@@ -20,11 +20,11 @@ use super::follow::{self, Follower};
 use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
 use super::unowned::Unowned;
 use super::{Event, Session, prerequisites, resources};
+use crate::cluster_finder::FoundCluster;
 use crate::containers::{
     ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
 };
 use crate::generated_files::GeneratedFiles;
-use crate::local::cluster_finder::FoundCluster;
 use crate::local::project_lock::ProjectLock;
 use crate::release::{self, ReleaseOptions};
 use crate::sources::Definitions;

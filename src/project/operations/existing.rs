@@ -14,8 +14,8 @@ use super::Session;
 use super::follow::Follower;
 use super::steps::{Member, RESTART, START, STOP};
 use super::unowned::Unowned;
+use crate::cluster_finder::{ClusterFinder, FoundCluster};
 use crate::containers::{ContainerChange, ProjectContainers, ServiceContainer, ServiceGraph};
-use crate::local::cluster_finder::{ClusterFinder, FoundCluster};
 use crate::local::project_lock::ProjectLock;
 use crate::{cluster_search, leftovers};
 

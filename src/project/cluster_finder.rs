@@ -18,12 +18,12 @@ use mesita_node::DirectoryUse;
 use mesita_node::settings::{self, Settings};
 use serde_json::Value;
 
-use super::held_ports;
-use super::spawn::start_cluster;
 use crate::cluster_search::{self, ProjectCluster};
 use crate::containers::ServiceContainer;
+use crate::local::held_ports;
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::ProjectState;
+use crate::local::spawn::start_cluster;
 use crate::{leftovers, owners, start};
 
 /// Maximum time to wait for another command, and for a cluster that starts.
