@@ -12,6 +12,7 @@ pub mod future;
 pub mod host;
 pub mod id;
 pub mod nearest;
+pub mod netlink;
 #[cfg(planted)]
 pub mod planted;
 pub mod port;

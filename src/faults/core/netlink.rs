@@ -1,20 +1,16 @@
-//! The netlink messages that a relay passes to the kernel, and their answers. Relays run only on little-endian processors.
+//! The netlink messages that a relay passes to the kernel, and their answers. Relays have the byte order of this machine.
 
 use std::net::{IpAddr, SocketAddr};
+
+use mesita_base::netlink::{DUMP, SOCKETS, attribute, errno, message, messages};
 
 use super::packet::{field, octets};
 use super::plan::Route;
 
-const HEADER_BYTES: usize = 16;
-const NLMSG_ERROR: u16 = 2;
-const NLMSG_DONE: u16 = 3;
 const RTM_SETLINK: u16 = 19;
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
-const NLM_F_REQUEST: u16 = 0x001;
 const NLM_F_REPLACE: u16 = 0x100;
-const NLM_F_DUMP: u16 = 0x300;
 const NLM_F_CREATE: u16 = 0x400;
 const AF_INET: u8 = 2;
 const AF_INET6: u8 = 10;
@@ -41,12 +37,12 @@ pub(crate) fn forbid_own_address(device: u32) -> Vec<u8> {
 pub(crate) fn bring_up(device: u32) -> Vec<u8> {
     const IFF_UP: u32 = 1;
     const IFLA_TXQLEN: u16 = 13;
-    set_link(device, IFF_UP, attribute(IFLA_TXQLEN, &DEVICE_QUEUE_PACKETS.to_le_bytes()))
+    set_link(device, IFF_UP, attribute(IFLA_TXQLEN, &DEVICE_QUEUE_PACKETS.to_ne_bytes()))
 }
 
 fn set_link(device: u32, flags: u32, attribute: Vec<u8>) -> Vec<u8> {
     // `struct ifinfomsg`: family and type, index, flags, and the flags to change.
-    let link = [0, device, flags, flags].map(u32::to_le_bytes).concat();
+    let link = [0, device, flags, flags].map(u32::to_ne_bytes).concat();
     message(RTM_SETLINK, 0, &[link, attribute].concat())
 }
 
@@ -73,7 +69,7 @@ fn route_body(device: u32, route: Route) -> Vec<u8> {
         // `struct rtmsg`.
         vec![family, prefix, 0, 0, RT_TABLE_MAIN, RTPROT_STATIC, RT_SCOPE_LINK, RTN_UNICAST, 0, 0, 0, 0],
         attribute(RTA_DST, &octets(route.peer)),
-        attribute(RTA_OIF, &device.to_le_bytes()),
+        attribute(RTA_OIF, &device.to_ne_bytes()),
         attribute(RTA_PREFSRC, &octets(route.source)),
     ]
     .concat()
@@ -86,14 +82,14 @@ pub(crate) fn list_connections() -> [Vec<u8>; 2] {
     const STATES: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8;
     [AF_INET, AF_INET6].map(|family| {
         // `struct inet_diag_req_v2`, with an empty id of a socket.
-        let request = [[family, IPPROTO_TCP, 0, 0].as_slice(), &STATES.to_le_bytes(), &[0; 48]].concat();
-        message(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, &request)
+        let request = [[family, IPPROTO_TCP, 0, 0].as_slice(), &STATES.to_ne_bytes(), &[0; 48]].concat();
+        message(SOCKETS, DUMP, &request)
     })
 }
 
 /// The connections in an answer to [`list_connections`]. IPv4 addresses of IPv6 sockets get their IPv4 form.
 pub(crate) fn connections(answer: &[u8]) -> impl Iterator<Item = Connection> {
-    messages(answer).filter(|(kind, _)| *kind == SOCK_DIAG_BY_FAMILY).filter_map(|(_, body)| {
+    messages(answer).filter(|(kind, _)| *kind == SOCKETS).filter_map(|(_, body)| {
         // The offsets are those of `struct inet_diag_msg`.
         let end = |address, port| {
             let address = match *body.first()? {
@@ -108,32 +104,7 @@ pub(crate) fn connections(answer: &[u8]) -> impl Iterator<Item = Connection> {
 
 /// The `errno` in an answer, if the kernel has refused the request.
 pub(crate) fn refusal(answer: &[u8]) -> Option<i32> {
-    let (_, body) = messages(answer).find(|(kind, _)| [NLMSG_ERROR, NLMSG_DONE].contains(kind))?;
-    Some(i32::from_le_bytes(field(body, 0)?).saturating_neg()).filter(|errno| *errno != 0)
-}
-
-/// The type and the body of each message.
-fn messages(mut answer: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    std::iter::from_fn(move || {
-        let length = usize::try_from(u32::from_le_bytes(field(answer, 0)?)).ok()?;
-        let message = (u16::from_le_bytes(field(answer, 4)?), answer.get(HEADER_BYTES..length)?);
-        answer = answer.get(length.next_multiple_of(4)..).unwrap_or_default();
-        Some(message)
-    })
-}
-
-fn message(kind: u16, flags: u16, body: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(HEADER_BYTES + body.len()).unwrap_or(u32::MAX);
-    let flags = NLM_F_REQUEST | flags;
-    // The sequence number and the port are zero.
-    [length.to_le_bytes().as_slice(), &kind.to_le_bytes(), &flags.to_le_bytes(), &[0; 8], body].concat()
-}
-
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
-    let mut bytes = [length.to_le_bytes().as_slice(), &kind.to_le_bytes(), value].concat();
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
+    errno(answer).filter(|code| *code != 0)
 }
 
 #[cfg(test)]
@@ -146,10 +117,10 @@ mod tests {
     fn an_ipv4_connection_of_an_ipv6_socket_has_ipv4_addresses() {
         let mapped = |last| Ipv4Addr::new(10, 0, 0, last).to_ipv6_mapped().octets();
         let socket = [[AF_INET6, 1, 0, 0, 0, 80, 0x9c, 0x40].as_slice(), &mapped(3), &mapped(2)].concat();
-        let answer = [message(SOCK_DIAG_BY_FAMILY, 0, &socket), message(NLMSG_DONE, 0, &[0; 4])].concat();
+        let answer = [message(SOCKETS, 0, &socket), message(3, 0, &[0; 4])].concat();
         let (local, remote) = ("10.0.0.3:80".parse().unwrap(), "10.0.0.2:40000".parse().unwrap());
         assert_eq!(connections(&answer).collect::<Vec<_>>(), [Connection { local, remote }]);
         assert_eq!(refusal(&answer), None);
-        assert_eq!(refusal(&message(NLMSG_ERROR, 0, &(-13_i32).to_le_bytes())), Some(13));
+        assert_eq!(refusal(&message(2, 0, &(-13_i32).to_ne_bytes())), Some(13));
     }
 }

@@ -29,22 +29,15 @@ pub fn find(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<OpenSock
 mod netlink {
     use std::os::fd::AsRawFd as _;
 
+    use mesita_base::netlink::{SOCKETS, message, messages};
     use nix::sys::socket::{
         AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
     };
 
     use super::{IpAddr, OpenSocket, SocketAddr, canonical, io};
 
-    /// `SOCK_DIAG_BY_FAMILY`.
-    const BY_FAMILY: u16 = 20;
-    /// `NLM_F_REQUEST`.
-    const REQUEST: u16 = 1;
     /// `IPPROTO_TCP`.
     const TCP: u8 = 6;
-    /// Bytes of the request with its header.
-    const REQUEST_BYTES: u32 = 72;
-    /// Bytes of the answer's header.
-    const HEADER: usize = 16;
 
     pub(super) fn find(local: SocketAddr, remote: SocketAddr) -> io::Result<Option<OpenSocket>> {
         let (kind, flags) = (SockType::Datagram, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK);
@@ -64,14 +57,8 @@ mod netlink {
 
     fn request(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
         let family = if local.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
-        let mut bytes = Vec::with_capacity(72);
-        bytes.extend(REQUEST_BYTES.to_ne_bytes());
-        bytes.extend(BY_FAMILY.to_ne_bytes());
-        bytes.extend(REQUEST.to_ne_bytes());
-        // Sequence number and port are 0, because there is only one request and one answer.
-        bytes.extend([0; 8]);
         // No extensions; every state.
-        bytes.extend([u8::try_from(family as i32).unwrap_or(0), TCP, 0, 0]);
+        let mut bytes = vec![u8::try_from(family as i32).unwrap_or(0), TCP, 0, 0];
         bytes.extend(u32::MAX.to_ne_bytes());
         bytes.extend(local.port().to_be_bytes());
         bytes.extend(remote.port().to_be_bytes());
@@ -86,20 +73,15 @@ mod netlink {
         // Any interface, no cookie.
         bytes.extend([0; 4]);
         bytes.extend([0xff; 8]);
-        bytes
+        message(SOCKETS, 0, &bytes)
     }
 
     /// Reads the socket from an answer; `None` if it is an error, or if no program has the socket open.
     fn read(answer: &[u8]) -> Option<OpenSocket> {
-        let kind = answer.get(4..6).and_then(|bytes| bytes.try_into().ok()).map(u16::from_ne_bytes)?;
-        let number = |at: usize| {
-            answer
-                .get(HEADER + at..HEADER + at + 4)
-                .and_then(|bytes| bytes.try_into().ok())
-                .map(u32::from_ne_bytes)
-        };
+        let (kind, socket) = messages(answer).next()?;
+        let number = |at: usize| Some(u32::from_ne_bytes(*socket.get(at..)?.first_chunk()?));
         let (user, inode) = (number(64)?, number(68)?);
-        (kind == BY_FAMILY && inode != 0).then_some(OpenSocket { user, inode: inode.into() })
+        (kind == SOCKETS && inode != 0).then_some(OpenSocket { user, inode: inode.into() })
     }
 }
 

@@ -8,22 +8,15 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
+use mesita_base::netlink::{DUMP, SOCKETS, message, messages};
 use mesita_base::port::{Port, Protocol};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
 };
 
-use super::netlink::{HEADER_BYTES, REQUEST, error_of, message};
+use super::netlink::outcome;
 use super::netns::Namespace;
 
-/// `SOCK_DIAG_BY_FAMILY`.
-const BY_FAMILY: u16 = 20;
-/// `NLM_F_DUMP`: all sockets, and not a single one.
-const ALL: u16 = 0x0300;
-/// `NLMSG_ERROR`.
-const ERROR: u16 = 2;
-/// `NLMSG_DONE`.
-const DONE: u16 = 3;
 /// `IPPROTO_TCP` and `IPPROTO_UDP`.
 const TCP: u8 = 6;
 const UDP: u8 = 17;
@@ -84,26 +77,19 @@ impl ListeningPorts {
         let mut content = vec![family, number, 0, 0];
         content.extend(state.to_ne_bytes());
         content.extend([0; 48]);
-        let request = message(BY_FAMILY, REQUEST | ALL, &content);
+        let request = message(SOCKETS, DUMP, &content);
         sendto(self.0.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
         let mut buffer = vec![0; ANSWER_BYTES];
         loop {
             let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
-            let mut rest = buffer.get(..length).unwrap_or_default();
-            while let Some((kind, content, next)) = split(rest) {
-                match kind {
-                    BY_FAMILY => {
-                        let port = port(content).map(|number| Port { number, protocol });
-                        ports.extend(port.filter(|port| !may_be_of_client(*port)));
-                    }
-                    DONE => return Ok(()),
-                    ERROR => {
-                        let error = error_of(content);
-                        return error.unwrap_or_else(|| Err(io::ErrorKind::InvalidData.into()));
-                    }
-                    _ => {}
-                }
-                rest = next;
+            let answer = buffer.get(..length).unwrap_or_default();
+            let numbers =
+                messages(answer).filter(|(kind, _)| *kind == SOCKETS).filter_map(|(_, socket)| port(socket));
+            ports.extend(
+                numbers.map(|number| Port { number, protocol }).filter(|port| !may_be_of_client(*port)),
+            );
+            if let Some(ended) = outcome(answer) {
+                return ended;
             }
         }
     }
@@ -111,15 +97,6 @@ impl ListeningPorts {
 
 fn may_be_of_client(port: Port) -> bool {
     port.protocol == Protocol::Udp && port.number >= CLIENT_PORTS_BEGIN
-}
-
-/// Splits off the first message: its type, its content, and what follows it.
-fn split(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
-    let length = u32::from_ne_bytes(bytes.get(..4)?.try_into().ok()?);
-    let length = usize::try_from(length).ok()?;
-    let kind = u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?);
-    let next = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
-    Some((kind, bytes.get(HEADER_BYTES..length)?, next))
 }
 
 /// The port of a socket (`inet_diag_msg`). `None` if others cannot reach it over IPv4.
@@ -167,16 +144,6 @@ mod tests {
         }
         assert!(may_be_of_client(Port::udp(40_000)) && !may_be_of_client(Port::udp(53)));
         assert!(!may_be_of_client(Port::tcp(40_000)));
-    }
-
-    #[test]
-    fn an_answer_has_several_messages() {
-        let answer = [message(BY_FAMILY, 0, &[1; 6]), vec![0; 2], message(DONE, 0, &[0; 4])].concat();
-        let (kind, content, rest) = split(&answer).expect("a message");
-        assert_eq!((kind, content), (BY_FAMILY, &[1; 6][..]));
-        let (kind, _, rest) = split(rest).expect("another message");
-        assert!(kind == DONE && rest.is_empty() && split(rest).is_none());
-        assert!(split(&[3, 0, 0, 0, 0, 0, 0, 0]).is_none(), "shorter than its header");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd as _;
 
 use mesita_base::address::Subnet;
+use mesita_base::netlink::{attribute, errno, message};
 use nix::net::if_::if_nametoindex;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
@@ -12,10 +13,6 @@ use nix::sys::socket::{
 
 use super::netns::Namespace;
 
-/// Bytes of a message's header (`nlmsghdr` in linux/netlink.h).
-pub(super) const HEADER_BYTES: usize = 16;
-/// `NLM_F_REQUEST`.
-pub(super) const REQUEST: u16 = 0x01;
 /// `NLM_F_ACK`: the kernel also answers if it succeeds.
 const ACKNOWLEDGE: u16 = 0x04;
 /// `NLM_F_CREATE` and `NLM_F_EXCL`: the object must be new.
@@ -52,18 +49,6 @@ pub(super) enum Hop {
     Neighbours,
     /// To this host, which passes them on.
     Gateway(Ipv4Addr),
-}
-
-/// A message: its type, its flags and its content.
-pub(super) fn message(kind: u16, flags: u16, content: &[u8]) -> Vec<u8> {
-    let length = u32::try_from(HEADER_BYTES + content.len()).unwrap_or(u32::MAX);
-    let mut bytes = Vec::from(length.to_ne_bytes());
-    bytes.extend(kind.to_ne_bytes());
-    bytes.extend(flags.to_ne_bytes());
-    // The sequence number and the port can be 0, because each socket has only one request at a time.
-    bytes.extend([0; 8]);
-    bytes.extend(content);
-    bytes
 }
 
 /// Creates two connected devices (`veth`): one with this name, up, and a part of `bridge` if there is one; and `eth0`
@@ -153,33 +138,21 @@ fn device(index: u32, is_up: bool) -> Vec<u8> {
     [[0; 4], index.to_ne_bytes(), flags, flags].concat()
 }
 
-/// `rtattr`: a value, filled up to whole words. The length does not count the filling.
-fn attribute(kind: u16, value: &[u8]) -> Vec<u8> {
-    let length = u16::try_from(4 + value.len()).unwrap_or(u16::MAX);
-    let mut bytes = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
-    bytes.extend(value);
-    bytes.resize(bytes.len().next_multiple_of(4), 0);
-    bytes
-}
-
 /// Sends a request, and waits for the answer, which the kernel gives at once.
 fn ask(kind: u16, flags: u16, content: &[u8]) -> io::Result<()> {
     let protocol = SockProtocol::NetlinkRoute;
     let netlink = socket(AddressFamily::Netlink, SockType::Datagram, SockFlag::SOCK_CLOEXEC, protocol)?;
-    let request = message(kind, REQUEST | ACKNOWLEDGE | flags, content);
+    let request = message(kind, ACKNOWLEDGE | flags, content);
     sendto(netlink.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
     let mut answer = [0; 4_096];
     let length = recv(netlink.as_raw_fd(), &mut answer, MsgFlags::empty())?;
-    match error_of(answer.get(HEADER_BYTES..length).unwrap_or_default()) {
-        Some(error) => error,
-        None => Err(io::ErrorKind::InvalidData.into()),
-    }
+    outcome(answer.get(..length).unwrap_or_default())
+        .unwrap_or_else(|| Err(io::ErrorKind::InvalidData.into()))
 }
 
-/// Reads the content of an answer (`nlmsgerr`): a negative error number, or 0 for a success. `None` if it is too short.
-pub(super) fn error_of(content: &[u8]) -> Option<io::Result<()>> {
-    let code = i32::from_ne_bytes(content.get(..4)?.try_into().ok()?);
-    Some(if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code.saturating_neg())) })
+/// How an answer ends. `None` if it goes on.
+pub(super) fn outcome(answer: &[u8]) -> Option<io::Result<()>> {
+    errno(answer).map(|code| if code == 0 { Ok(()) } else { Err(io::Error::from_raw_os_error(code)) })
 }
 
 #[cfg(test)]
@@ -187,20 +160,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_fill_whole_words() {
-        let bytes = attribute(3, b"lo\0");
-        assert_eq!((bytes.len(), u16::from_ne_bytes([bytes[0], bytes[1]])), (8, 7));
-        assert_eq!(device(0, true).len(), 16);
-        let content = [attribute(1, &[0; 4]), attribute(2, &[0; 6])].concat();
-        assert_eq!(message(SET_DEVICE, 0, &content).len(), HEADER_BYTES + 8 + 12);
-    }
-
-    #[test]
     fn the_error_of_an_answer() {
-        let answer = |code: i32| error_of(&code.to_ne_bytes()).expect("long enough");
+        let answer = |code: i32| outcome(&message(2, 0, &code.to_ne_bytes())).expect("an end");
         assert!(answer(0).is_ok());
         // EEXIST.
         assert_eq!(answer(-17).expect_err("refused").kind(), io::ErrorKind::AlreadyExists);
-        assert!(error_of(&[]).is_none());
+        assert!(outcome(&[]).is_none());
     }
 }
