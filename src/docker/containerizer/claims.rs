@@ -19,13 +19,14 @@ use mesita_agent::core::container::LaunchSpec;
 use mesita_api::discovery::ProjectService;
 use mesita_api::docker::{OTHER_OWNER, is_name};
 use mesita_api::interfaces::ServiceGuard;
+use mesita_api::kept_container::compose_labels::PROJECT as COMPOSE_PROJECT;
 use mesita_api::task_labels::TaskService;
 use mesita_base::clock::SystemClock;
 use mesita_base::id::ContainerId;
 use mesita_base::time::Clock as _;
 
 use super::containers::Shared;
-use super::ownership::{self, COMPOSE_PROJECT, NewContainer, ProjectContainer, Role, UsedData};
+use super::ownership::{self, NewContainer, ProjectContainer, Role, UsedData};
 use super::reap::Reaper;
 use super::{holder_image, labels};
 use crate::engine::{EngineError, explain, is_absent, is_conflict};

@@ -20,17 +20,17 @@ pub(super) const AGENT: &str = "mesita.agent";
 /// The framework of its task.
 pub(super) const FRAMEWORK: &str = "mesita.framework";
 /// Its task.
-pub(super) const TASK: &str = "mesita.task";
+pub const TASK: &str = "mesita.task";
 /// The compose project of its task. Empty if the task belongs to none.
-pub(super) const PROJECT: &str = "mesita.project";
+pub const PROJECT: &str = "mesita.project";
 /// The service in that project.
-pub(super) const SERVICE: &str = "mesita.service";
+pub const SERVICE: &str = "mesita.service";
 /// Marks a task of `mesita run SERVICE`.
-pub(super) const ONE_OFF: &str = "mesita.one-off";
+pub const ONE_OFF: &str = "mesita.one-off";
 /// Marks a container that only holds a name (`claims`). Its value lists the data of the service.
-pub(super) const CLAIM: &str = "mesita.claim";
+pub const CLAIM: &str = "mesita.claim";
 /// The data directory of its node. A file in it names the process that uses the directory.
-pub(super) const OWNER: &str = "mesita.owner";
+pub const OWNER: &str = "mesita.owner";
 /// The machine, its boot and the container in which that path and the process id in the directory are valid.
 pub(super) const PLACE: &str = "mesita.place";
 /// Empty if that directory is temporary, so that no later node uses it.

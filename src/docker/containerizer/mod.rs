@@ -37,7 +37,7 @@ mod image;
 mod kept_plan;
 mod kept_runs;
 mod kept_start;
-pub(super) mod labels;
+pub mod labels;
 mod later_services;
 mod local_ports;
 mod logs;

@@ -11,14 +11,13 @@ use bollard::models::{ContainerSummary, ContainerSummaryStateEnum as State, Moun
 use mesita_api::discovery::ProjectService;
 use mesita_api::docker::{OTHER_OWNER, is_data_path};
 use mesita_api::kept_container::compose_labels;
+use mesita_api::kept_container::compose_labels::PROJECT as COMPOSE_PROJECT;
 use mesita_os::owner::{self, Owner};
 use serde::{Deserialize, Serialize};
 
 use super::container_plan::SANDBOX_PATH;
 use super::labels::{self, DataOwner};
 
-/// The label with the project of a container of Docker Compose.
-pub(super) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 /// Seconds after which a claim without a container is void, if this process cannot see whether its owner runs. An owner
 /// creates its container right after the claim.
 const UNUSED_CLAIM_SECONDS: i64 = 120;

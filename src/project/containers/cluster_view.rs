@@ -7,6 +7,7 @@ use std::time::Duration;
 use mesita_api::projects::{ProjectStatus, TaskStatus};
 use mesita_client::ClientError;
 use mesita_client::services::projects::ProjectClient;
+use mesita_docker::containerizer::labels;
 
 use super::list::{ProjectContainers, ServiceContainer};
 
@@ -15,9 +16,6 @@ const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Maximum number of these questions. The answer only changes a message, so it must not hold up the output for long.
 const MAX_EXIT_CHECKS: usize = 250;
-
-/// The label of a container with the task for which it was created.
-const TASK_LABEL: &str = "mesita.task";
 
 /// Whether a container that has just exited runs again, or gets a successor. The engine restarts the containers of Docker
 /// Compose, and the cluster its own.
@@ -76,7 +74,7 @@ pub fn elsewhere(status: &ProjectStatus, here: &[ServiceContainer]) -> BTreeSet<
     let is_here = |task: &TaskStatus| {
         here.iter().any(|container| {
             task.container.as_ref() == Some(&container.name)
-                || container.label(TASK_LABEL) == Some(task.task_id.as_str())
+                || container.label(labels::TASK) == Some(task.task_id.as_str())
         })
     };
     let mut found = BTreeSet::new();

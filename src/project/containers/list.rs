@@ -7,22 +7,8 @@ use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnu
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
 use mesita_client::ClientError;
+use mesita_docker::containerizer::labels;
 use mesita_docker::engine::{Engine, explain, is_absent};
-
-/// Label of every container that an agent has created: its compose project.
-const OWN_PROJECT: &str = "mesita.project";
-
-/// The label with the service in that project.
-const OWN_SERVICE: &str = "mesita.service";
-
-/// Marks the container of a one-off task.
-const OWN_ONE_OFF: &str = "mesita.one-off";
-
-/// Marks a container that only holds a name.
-const OWN_CLAIM: &str = "mesita.claim";
-
-/// The label with the data directory of the node that has created a container.
-const OWN_DATA_DIR: &str = "mesita.owner";
 
 /// The error for a request that the engine has refused.
 pub fn engine_error(error: bollard::errors::Error) -> ClientError {
@@ -51,21 +37,21 @@ pub struct ServiceContainer {
 impl ServiceContainer {
     /// `None` for a container that has only inherited labels from its image, or that only holds a name.
     pub(super) fn read(summary: ContainerSummary) -> Option<Self> {
-        let labels = summary.labels.as_ref().filter(|labels| !labels.contains_key(OWN_CLAIM))?;
+        let labels = summary.labels.as_ref().filter(|labels| !labels.contains_key(labels::CLAIM))?;
         let of_compose =
             || labels.get(compose_labels::CONFIG_HASH).and_then(|_| labels.get(compose_labels::SERVICE));
         let mut names = summary.names.iter().flatten().map(|name| name.trim_start_matches('/'));
         Some(Self {
             id: summary.id.clone()?,
             name: names.find(|name| !name.contains('/'))?.to_owned(),
-            service: labels.get(OWN_SERVICE).or_else(of_compose)?.clone(),
+            service: labels.get(labels::SERVICE).or_else(of_compose)?.clone(),
             number: labels
                 .get(compose_labels::CONTAINER_NUMBER)
                 .and_then(|text| text.parse().ok())
                 .unwrap_or(1),
-            is_one_off: labels.contains_key(OWN_ONE_OFF)
+            is_one_off: labels.contains_key(labels::ONE_OFF)
                 || labels.get(compose_labels::ONE_OFF).is_some_and(|text| text == "True"),
-            is_managed: labels.contains_key(OWN_PROJECT),
+            is_managed: labels.contains_key(labels::PROJECT),
             summary,
         })
     }
@@ -78,7 +64,7 @@ impl ServiceContainer {
 
     /// Its project.
     pub fn project(&self) -> Option<&str> {
-        self.label(OWN_PROJECT).or_else(|| self.label(compose_labels::PROJECT))
+        self.label(labels::PROJECT).or_else(|| self.label(compose_labels::PROJECT))
     }
 
     /// Its state as the engine names it, such as `running`.
@@ -88,7 +74,7 @@ impl ServiceContainer {
 
     /// The data directory of the node that has created it.
     pub fn data_dir(&self) -> Option<&std::path::Path> {
-        self.label(OWN_DATA_DIR).filter(|_| self.is_managed).map(std::path::Path::new)
+        self.label(labels::OWNER).filter(|_| self.is_managed).map(std::path::Path::new)
     }
 
     /// The value of one of its labels.
@@ -124,11 +110,11 @@ impl ProjectContainers {
     /// The engine does not answer.
     pub async fn list(&self) -> Result<Vec<ServiceContainer>, ClientError> {
         let (mut listed, more) =
-            tokio::try_join!(self.with_label(compose_labels::PROJECT), self.with_label(OWN_PROJECT))?;
+            tokio::try_join!(self.with_label(compose_labels::PROJECT), self.with_label(labels::PROJECT))?;
         listed.extend(more);
         let mut found: Vec<ServiceContainer> =
             listed.into_iter().filter_map(ServiceContainer::read).collect();
-        found.retain(|container| container.label(OWN_PROJECT).is_none_or(|own| own == self.project));
+        found.retain(|container| container.label(labels::PROJECT).is_none_or(|own| own == self.project));
         found.sort_by_cached_key(|one| (one.service.clone(), one.is_one_off, one.number, one.name.clone()));
         found.dedup_by(|one, other| one.id == other.id);
         Ok(found)

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
 use mesita_client::cluster::local_node::LocalNode;
 use mesita_client::cluster::target::Target;
@@ -37,9 +38,6 @@ use crate::options::global::Global;
 use crate::output::{Printer, Report};
 
 mod subject;
-
-/// Label of the volumes that Docker Compose has created for a project. mesita goes on using them.
-const COMPOSE_PROJECT_LABEL: &str = "com.docker.compose.project";
 
 /// Arguments of `down`.
 #[derive(Debug, Args)]
@@ -359,7 +357,7 @@ async fn remove_named_volumes(
     let mut volumes = named.clone();
     volumes.extend(volumes::unused_with_label(&format!("{PROJECT}={name}")).await?);
     if subject.definition.is_none() {
-        volumes.extend(volumes::unused_with_label(&format!("{COMPOSE_PROJECT_LABEL}={name}")).await?);
+        volumes.extend(volumes::unused_with_label(&format!("{}={name}", compose_labels::PROJECT)).await?);
     }
     volumes::remove_from_engine(&Vec::from_iter(volumes.difference(spared).cloned())).await
 }
