@@ -23,7 +23,7 @@ use super::handle::{Drained, Handle, Shared};
 use super::inbox::{Inbox, LoopEvent, LoopRequest, drain_requested, grace_is_over, next_message};
 use super::operator_calls::OperatorCalls;
 use super::outbox::Outbox;
-use super::sandboxes::{Collector, record_ends};
+use super::sandboxes::Collector;
 use super::{cancellation, secrets, token_key, volumes};
 use crate::containerizer::Containerizer;
 use crate::core::container::{ContainerEvent, Kind, LaunchFailure, LaunchSpec, Probe, Survivor};
@@ -201,7 +201,7 @@ impl AgentLoop {
             }
             let mut effects = Vec::new();
             state.agent.handle(input, now, &mut effects);
-            record_ends(state.agent.take_ended_sandboxes(), now.wall);
+            sandboxes.record_ends(state.agent.take_ended_sandboxes(), now);
             if state.agent.is_registered() {
                 state.backoff.reset();
             }

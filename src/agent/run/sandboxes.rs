@@ -28,6 +28,8 @@ use crate::core::sandboxes::{Disk, EndedSandbox, Retention, service_of};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between two rounds while the disk is short of space.
 const SHORTAGE_INTERVAL: Duration = Duration::from_secs(4);
+/// Number of ended tasks after which a round begins early. A crash loop would otherwise leave thousands of sandboxes.
+const MAX_ENDS_BETWEEN_ROUNDS: usize = 100;
 /// Suffix of the files that record the ends of tasks.
 const END_FILE_SUFFIX: &str = ".ended";
 /// Depth of the executors' directories below [`EXECUTOR_SANDBOXES`]: `ID/frameworks/ID/executors/ID`.
@@ -62,6 +64,8 @@ pub(super) struct Collector {
     next: Mono,
     /// The disk was short of space at the last check.
     was_short: bool,
+    /// Number of tasks that have ended since the last round began.
+    ends: usize,
 }
 
 impl Collector {
@@ -88,19 +92,20 @@ impl Collector {
         if let Err(error) = recorded.map_err(io::Error::other).and_then(|recorded| recorded) {
             tracing::warn!(%error, "cannot find all sandboxes of the previous run");
         }
-        Self { work_dir, retention, removals, round: None, next: Mono::default(), was_short: false }
+        Self { work_dir, retention, removals, round: None, next: Mono::default(), was_short: false, ends: 0 }
     }
 
     /// Begins the next round if it is due.
     pub(super) fn collect_if_due(&mut self, now: Now, is_short: bool) {
         // A new shortage starts a round at once.
-        let is_due = now.mono >= self.next || (is_short && !self.was_short);
+        let is_due =
+            now.mono >= self.next || (is_short && !self.was_short) || self.ends >= MAX_ENDS_BETWEEN_ROUNDS;
         self.was_short = is_short;
         if !is_due || self.round.as_ref().is_some_and(|round| !round.is_finished()) {
             return;
         }
         let interval = if is_short { SHORTAGE_INTERVAL } else { INTERVAL.min(self.retention.delay) };
-        self.next = now.mono.after(interval);
+        (self.next, self.ends) = (now.mono.after(interval), 0);
         let (work_dir, retention, removals) =
             (self.work_dir.clone(), self.retention, Arc::clone(&self.removals));
         self.round = Some(tokio::task::spawn_blocking(move || {
@@ -112,11 +117,15 @@ impl Collector {
             }
         }));
     }
-}
 
-/// Records the ends of tasks that the core has removed, each with its sandbox and whether the task failed.
-pub(super) fn record_ends(ended: Vec<(PathBuf, bool)>, at: Timestamp) {
-    ended.into_iter().for_each(|(sandbox, failed)| record_end(sandbox, failed, at));
+    /// Records the ends of tasks that the core has removed, each with its sandbox and whether the task failed.
+    pub(super) fn record_ends(&mut self, ended: Vec<(PathBuf, bool)>, now: Now) {
+        self.ends += ended.len();
+        ended.into_iter().for_each(|(sandbox, failed)| record_end(sandbox, failed, now.wall));
+        if self.ends >= MAX_ENDS_BETWEEN_ROUNDS {
+            self.collect_if_due(now, self.was_short);
+        }
+    }
 }
 
 /// Records one of these tasks in the background.
@@ -270,6 +279,34 @@ fn remove(work_dir: &Path, sandbox: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_crash_loop_does_not_wait_for_the_next_round() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let now = Now { mono: Mono::default(), wall: Timestamp::from_nanos(1_000_000_000_000_000_000) };
+        let mut collector = Collector {
+            work_dir: folder.path().to_owned(),
+            retention: Retention::default(),
+            removals: Arc::default(),
+            round: None,
+            next: now.mono.after(INTERVAL),
+            was_short: false,
+            ends: 0,
+        };
+        for task in 0..4 * MAX_ENDS_BETWEEN_ROUNDS {
+            let sandbox =
+                folder.path().join(format!("slaves/S/frameworks/F/executors/app.instance-{task}/runs/1"));
+            fs::create_dir_all(&sandbox).expect("made");
+            write_end(&sandbox, TaskEnd { at: now.wall.nanos(), failed: true }).expect("written");
+            // Without a sandbox, no file is written in the background.
+            collector.record_ends(vec![(folder.path().join("gone/runs/1"), true)], now);
+            if let Some(round) = collector.round.take() {
+                round.await.expect("a round");
+            }
+        }
+        let kept = Retention::default().max_per_service;
+        assert_eq!(sandboxes(folder.path()).expect("listed").len(), kept);
+    }
 
     #[test]
     fn sandboxes_of_ended_tasks_go_and_all_others_stay() {
