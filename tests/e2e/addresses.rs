@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
-use crate::engine::{engine, networks_of};
+use crate::engine::networks_of;
 use crate::support::{own_run_id, wait_for};
 
 const SERVER: &str = "echo hello > /www/index.html; exec httpd -f -p 80 -h /www";
@@ -82,15 +82,18 @@ fn a_fixed_address_and_a_subnet_survive_changes_of_their_service_and_their_netwo
 #[test]
 fn a_service_in_the_network_of_another_one_gets_it_back_after_a_crash() {
     let Some(folder) = ComposeFolder::new() else { return };
+    let crashing = "until [ -e /tmp/crash ]; do sleep 0.1; done; rm /tmp/crash; exit 1";
     folder.save(&json!({ "services": {
-        "owner": folder.service(IDLE, json!({ "restart": "always" })),
+        "owner": folder.service(crashing, json!({ "restart": "always" })),
         "web": folder.service(SERVER, json!({ "network_mode": "service:owner" })),
         "front": folder.service(IDLE, json!({})),
     } }));
     folder.says(&["up", "-d"]);
     reaches(&folder, "front", "owner");
-    let id = folder.containers("owner")[0]["Id"].as_str().expect("an id").to_owned();
-    assert_eq!(engine("POST", &format!("/containers/{id}/kill"), b"").0, 204);
+    let start = || Some(folder.containers("owner").first()?["State"]["StartedAt"].clone());
+    let first = start();
+    folder.says(&["compose", "exec", "-d", "owner", "touch", "/tmp/crash"]);
+    wait_for("the second start", || start().filter(|now| Some(now) != first.as_ref()));
     reaches(&folder, "front", "owner");
 }
 

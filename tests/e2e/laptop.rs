@@ -192,3 +192,18 @@ fn start_undoes_stop_whatever_the_file_says_by_then() {
     assert_eq!(shop.containers("web").len(), 0, "`rm` is not undone");
     assert!(shop.says(&["deploy", "--dry-run"]).contains("web") && shop.containers("web").is_empty());
 }
+
+#[test]
+fn up_fails_for_a_service_that_crashes_after_a_slow_dependency() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let health = json!({ "healthcheck": { "test": ["CMD-SHELL", "test -e /tmp/ready"], "interval": "200ms", "retries": 500 } });
+    let late = json!({ "restart": "on-failure", "depends_on": { "db": { "condition": "service_healthy" } } });
+    shop.save(&json!({ "services": {
+        "db": shop.service("sleep 2; touch /tmp/ready; exec sleep 1000", health),
+        "idle": shop.service(SLEEP, json!({})),
+        "worker": shop.service("sleep 0.2; exit 3", late),
+    } }));
+    let output = shop.run(&["up", "-d"]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains("worker does not run"), "{said}");
+}

@@ -1,6 +1,7 @@
 //! Waits for deployments, and shows their progress.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::time::Duration;
 
 use mesita_api::projects::Receipt;
@@ -10,6 +11,7 @@ use mesita_client::services::names::{short_service, with_short_names};
 use mesita_client::services::state::{Deployment, Service};
 use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter};
 use serde_json::Value;
+use tokio::time::Instant;
 
 use self::reruns::Reruns;
 use super::explanation;
@@ -150,11 +152,20 @@ pub async fn settled_and_stable(
     }
     let mut crashed = String::new();
     for _ in 0..MAX_EARLY_CRASHES {
-        settled(services, change, timeout, reporter).await?;
+        // The time in which other services become healthy counts, too.
+        let mut running_since = None;
+        let noting = async {
+            running_since = all_running(services, ends.keys()).await.ok();
+            std::future::pending::<Infallible>().await
+        };
+        tokio::select! {
+            done = Box::pin(settled(services, change, timeout, reporter)) => done?,
+            never = Box::pin(noting) => match never {},
+        }
         if ends.is_empty() {
             return Ok(());
         }
-        tokio::time::sleep(MIN_RUN_TIME).await;
+        tokio::time::sleep_until(running_since.unwrap_or_else(Instant::now) + MIN_RUN_TIME).await;
         let mut is_stable = true;
         for (id, before) in &mut ends {
             let now = recent_ends(services, id).await?;
@@ -170,6 +181,19 @@ pub async fn settled_and_stable(
     }
     let failure = DeploymentFailure::Blocked { service: crashed, reason: CRASH_LOOP.to_owned() };
     Err(Box::pin(failure.in_running_cluster(services, change, timeout)).await)
+}
+
+/// Waits until each of these services has run its present configuration, and returns that time.
+async fn all_running(
+    services: &MarathonClient,
+    ids: impl Iterator<Item = &String>,
+) -> Result<Instant, ClientError> {
+    for id in ids {
+        while !services.find(id).await?.is_some_and(|service| service.is_up_to_date()) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    Ok(Instant::now())
 }
 
 /// How often tasks of a service ended lately although it still needed them.
