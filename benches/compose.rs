@@ -1,4 +1,4 @@
-//! Compares `mesita compose` with Docker Compose v5 on the stack `testdata/compose-stacks/notes`, command by command.
+//! Compares `mesita compose` and `mesita` with Docker Compose v5 on the stack `testdata/compose-stacks/notes`, command by command.
 //!
 //! `scripts/bench.sh` runs it. The programs take turns in one run: compare the ratios, not the times. This is not a test.
 
@@ -17,25 +17,29 @@ use support::{median, notes, now, row};
 /// How often each program runs the project.
 const ROUNDS: usize = 5;
 
-/// What is measured in each round: a name, the arguments, and the value of a variable of `web` and `worker`.
-const WORK: [(&str, &[&str], &str); 10] = [
-    ("up", &["up", "-d", "--wait"], "1"),
-    ("up without a change", &["up", "-d", "--wait"], "1"),
-    ("up with a change", &["up", "-d", "--wait"], "2"),
-    ("restart", &["restart"], "2"),
+/// A command: its name, its arguments for Compose and for mesita's own command line, and the value of a variable of `web` and `worker`.
+type Work = (&'static str, &'static str, &'static str, &'static str);
+
+/// What is measured in each round.
+const WORK: [Work; 10] = [
+    ("up", "up -d --wait", "up -d", "1"),
+    ("up without a change", "up -d --wait", "up -d", "1"),
+    ("up with a change", "up -d --wait", "up -d", "2"),
+    ("restart", "restart", "restart", "2"),
     // A process that gets SIGTERM before it has a handler for it would make `down` wait for the grace period.
-    ("up after the restart", &["up", "-d", "--wait"], "2"),
-    ("ps", &["ps"], "2"),
-    ("exec", &["exec", "-T", "redis", "true"], "2"),
-    ("logs", &["logs"], "2"),
-    ("run", &["run", "--rm", "-T", "worker", "true"], "2"),
-    ("down", &["down"], "2"),
+    ("up after the restart", "up -d --wait", "up -d", "2"),
+    ("ps", "ps", "ps", "2"),
+    ("exec", "exec -T redis true", "exec redis true", "2"),
+    ("logs", "logs", "logs", "2"),
+    ("run", "run --rm -T worker true", "run worker true", "2"),
+    ("down", "down", "down", "2"),
 ];
 
-/// A program with Compose's command line.
+/// A command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Program {
     DockerCompose,
+    MesitaCompose,
     Mesita,
 }
 
@@ -46,14 +50,14 @@ struct Project {
 }
 
 impl Project {
-    fn command(&self, program: Program, arguments: &[&str], revision: &str) -> Command {
+    fn command(&self, program: Program, arguments: &str, revision: &str) -> Command {
         let mut command = match program {
             Program::DockerCompose => Command::new("docker-compose"),
-            Program::Mesita => Command::new(env!("CARGO_BIN_EXE_mesita")),
+            Program::MesitaCompose | Program::Mesita => Command::new(env!("CARGO_BIN_EXE_mesita")),
         };
         command
-            .args((program == Program::Mesita).then_some("compose"))
-            .args(arguments)
+            .args((program == Program::MesitaCompose).then_some("compose"))
+            .args(arguments.split(' '))
             .current_dir(notes::FOLDER)
             .env("COMPOSE_PROJECT_NAME", &self.name)
             .env("REVISION", revision)
@@ -64,7 +68,7 @@ impl Project {
     }
 
     /// Runs a command to its end, which must be successful, and returns its time.
-    fn run(&self, program: Program, arguments: &[&str], revision: &str) -> Duration {
+    fn run(&self, program: Program, arguments: &str, revision: &str) -> Duration {
         let start = now();
         let output = self.command(program, arguments, revision).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
@@ -75,9 +79,9 @@ impl Project {
 
 impl Drop for Project {
     fn drop(&mut self) {
-        for program in [Program::Mesita, Program::DockerCompose] {
+        for program in [Program::MesitaCompose, Program::DockerCompose] {
             // The first one leaves nothing to remove, unless the benchmark has failed.
-            let _ = self.command(program, &["down", "--volumes", "--rmi", "local"], "2").output();
+            let _ = self.command(program, "down --volumes --rmi local", "2").output();
         }
     }
 }
@@ -87,7 +91,7 @@ fn main() {
     if std::env::args().any(|argument| argument == "--test") {
         return;
     }
-    row("work", "Docker Compose", "mesita", "mesita / Docker Compose", "target");
+    row("work", "Docker Compose", "mesita compose", "mesita", "target");
     row("---", "---", "---", "---", "---");
     if let Some(obstacle) = notes::obstacle() {
         return row("skipped", &obstacle, "", "", "");
@@ -95,28 +99,24 @@ fn main() {
     let project =
         Project { state: tempfile::tempdir().unwrap(), name: format!("notes{}", std::process::id()) };
     // Both programs then find the images, and a database that is set up.
-    project.run(Program::Mesita, &["up", "-d", "--wait"], "1");
-    project.run(Program::Mesita, &["down"], "1");
-    let mut times: [[Vec<Duration>; WORK.len()]; 2] = Default::default();
+    project.run(Program::MesitaCompose, "up -d --wait", "1");
+    project.run(Program::MesitaCompose, "down", "1");
+    let mut times: [[Vec<Duration>; WORK.len()]; 3] = Default::default();
     for round in 0..ROUNDS {
-        let mut programs = [Program::DockerCompose, Program::Mesita];
+        let mut programs = [Program::DockerCompose, Program::MesitaCompose, Program::Mesita];
         // Each one is the first in turn.
-        programs.rotate_left(round % 2);
+        programs.rotate_left(round % 3);
         for program in programs {
-            for (times, (_, arguments, revision)) in times[program as usize].iter_mut().zip(WORK) {
+            for (times, (_, of_compose, own, revision)) in times[program as usize].iter_mut().zip(WORK) {
+                let arguments = if program == Program::Mesita { own } else { of_compose };
                 times.push(project.run(program, arguments, revision));
             }
         }
     }
-    let [theirs, ours] = times;
-    for (((work, ..), theirs), ours) in WORK.into_iter().zip(theirs).zip(ours) {
-        let (theirs, ours) = (median(theirs), median(ours));
-        row(
-            work,
-            &format!("{theirs:.0} ms"),
-            &format!("{ours:.0} ms"),
-            &format!("{:.2}×", ours / theirs),
-            "≤ 0.9×",
-        );
+    for (index, (work, ..)) in WORK.into_iter().enumerate() {
+        let [theirs, compose, own] = times.each_ref().map(|times| median(times[index].clone()));
+        let ratio = |ours: f64| format!("{:.2}×", ours / theirs);
+        let target = if ["restart", "down"].contains(&work) { "≤ 1.0×" } else { "≤ 0.9×" };
+        row(work, &format!("{theirs:.0} ms"), &ratio(compose), &ratio(own), target);
     }
 }
