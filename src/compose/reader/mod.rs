@@ -299,6 +299,7 @@ fn only_stops_container(problem: &ProblemKind, key: &str) -> bool {
         ProblemKind::Unreadable { .. } => key.starts_with("env_file"),
         ProblemKind::MissingVariable { .. } => key.starts_with("secrets") || key.starts_with("configs"),
         ProblemKind::Unsupported { .. } => !key.starts_with("build"),
+        ProblemKind::Invalid { expected, .. } => expected == typed::ABSOLUTE_TARGET,
         _ => false,
     }
 }

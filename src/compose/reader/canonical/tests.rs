@@ -88,17 +88,19 @@ fn the_hashed_text_leaves_out_what_replaces_no_container() {
 }
 
 #[test]
-fn a_missing_env_file_matters_only_to_services_that_are_needed() {
-    let files = memory(&[(
-        "compose.yaml",
-        "services: {a: {image: x}, b: {image: x, env_file: absent.env}, c: {image: x, depends_on: [b]}}",
-    )]);
-    for (services, creates_no_containers, is_valid) in
-        [("a", false, true), ("c", false, false), ("", false, false), ("", true, true)]
-    {
-        let services: Vec<String> = services.split_terminator(' ').map(str::to_owned).collect();
-        let request = Request { services, creates_no_containers, ..request() };
-        assert_eq!(load(&request, &files).is_ok(), is_valid, "{:?}", request.services);
+fn what_only_stops_a_container_matters_only_to_services_that_are_needed() {
+    for fault in ["env_file: absent.env", "volumes: [work]", "volumes: [{type: tmpfs, target: work}]"] {
+        let text = format!(
+            "services: {{a: {{image: x}}, b: {{image: x, {fault}}}, c: {{image: x, depends_on: [b]}}}}"
+        );
+        let files = memory(&[("compose.yaml", &text)]);
+        for (services, creates_no_containers, is_valid) in
+            [("a", false, true), ("c", false, false), ("", false, false), ("", true, true)]
+        {
+            let services: Vec<String> = services.split_terminator(' ').map(str::to_owned).collect();
+            let request = Request { services, creates_no_containers, ..request() };
+            assert_eq!(load(&request, &files).is_ok(), is_valid, "{fault} {:?}", request.services);
+        }
     }
 }
 

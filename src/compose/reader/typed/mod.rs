@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mesita_base::nearest::similar;
-pub(super) use mounts::target as mount_target;
+pub(super) use mounts::{ABSOLUTE_TARGET, target as mount_target};
 pub(super) use order::start_order;
 
 use self::references::{Definitions, References, Target};

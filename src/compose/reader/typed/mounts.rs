@@ -83,10 +83,14 @@ fn clean(path: &str) -> String {
     format!("{}{}", if path.starts_with('/') { "/" } else { "" }, parts.join("/"))
 }
 
+/// What the engine expects of a target when it creates a container.
+pub(in crate::reader) const ABSOLUTE_TARGET: &str =
+    "an absolute path in the container, such as data:/var/lib/data or ./data:/data:ro";
+
 fn container_path(entry: &Cursor<'_>, path: &str) -> Option<String> {
     let is_absolute = path.starts_with('/');
     if !is_absolute {
-        entry.invalid("an absolute path in the container, such as data:/var/lib/data or ./data:/data:ro");
+        entry.invalid(ABSOLUTE_TARGET);
     }
     Some(clean(path)).filter(|_| is_absolute)
 }
