@@ -147,3 +147,26 @@ fn attach_gives_input_to_a_service_and_wait_returns_its_exit_code() {
     end(&mut attached);
     assert_eq!((line.as_deref(), code_of(&shop, "wait flaky")), (Ok("got 4"), Some(5)));
 }
+
+#[test]
+fn a_generated_file_without_an_owner_belongs_to_the_user_of_each_service() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let reader = |user: &str, config: Value| {
+        shop.service("exec sleep 1000", json!({ "user": user, "configs": [config] }))
+    };
+    let private = json!({ "source": "key", "mode": 0o400 });
+    let services = json!({
+        "one": reader("1001", private.clone()),
+        "two": reader("1002", private),
+        "other": reader("1003", json!({ "source": "key", "mode": 0o400, "uid": "0" })),
+    });
+    shop.save(&json!({ "services": services, "configs": { "key": { "content": "value" } } }));
+    shop.says(&["compose", "up", "-d"]);
+    for service in ["one", "two"] {
+        assert_eq!(shop.says(&["compose", "exec", "-T", service, "cat", "/key"]), "value");
+    }
+    assert!(!shop.run(&["compose", "exec", "-T", "other", "cat", "/key"]).status.success());
+    let first = shop.containers("one")[0]["Id"].clone();
+    shop.says(&["compose", "up", "-d"]);
+    assert_eq!(shop.containers("one")[0]["Id"], first);
+}

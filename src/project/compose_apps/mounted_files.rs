@@ -1,6 +1,6 @@
 //! The secrets and configs that the services of a project mount from this machine.
 //!
-//! `write` writes those that are not files of the user, and copies a secret that the user of its service could not
+//! `write` writes those that are not files of the user, and copies a file that the user of its service could not
 //! read. `generated_files` removes them. It also records a digest of each content and the time of its last change. Each app
 //! gets the latest of its times as a label, by which `services::changed_inputs` finds the instances to replace.
 
@@ -72,7 +72,9 @@ pub(super) async fn write(
                     .write(&path, file.content.as_bytes(), access, version.is_recorded)
                     .await
                     .map_err(failed)?;
-            } else if mounted.is_secret {
+            }
+            // Docker Compose gives a generated file without `uid` to the user of the container.
+            if generated.map_or(mounted.is_secret, |file| file.uid.is_none()) {
                 let copy = copy_path(state, name, &path);
                 if writer.copy_if_unreadable(service, &path, &copy).await.map_err(failed)? {
                     *mounted.host_path = copy.to_string_lossy().into_owned();
@@ -96,7 +98,7 @@ pub fn preview(project: &Project, options: &Options, mapped: &mut Mapped) {
             let generated = mapped.files.iter().find(|file| file.path == path);
             changed_at = changed_at.max(Version::of(state, &path, generated).map(|version| version.since));
             let copy = copy_path(state, name, &path);
-            if mounted.is_secret && copy.exists() {
+            if generated.map_or(mounted.is_secret, |file| file.uid.is_none()) && copy.exists() {
                 *mounted.host_path = copy.to_string_lossy().into_owned();
             }
         }
