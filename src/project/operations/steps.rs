@@ -273,6 +273,14 @@ mod tests {
     }
 
     #[test]
+    fn a_start_leaves_the_running_containers_of_its_service_alone() {
+        let (mut steps, names) = (Steps::default(), ["web-1".to_owned(), "web-2".to_owned()]);
+        let before = [running(1), Member { is_running: false, ..running(2) }];
+        steps.add_applied("web", ServiceAction::Start, &names, &before, true);
+        assert_eq!(shown(&steps.finish(None)), "web-1 Running, web-2 Starting, web-2 Started");
+    }
+
+    #[test]
     fn scaling_down_removes_the_highest_numbers() {
         let mut steps = Steps::default();
         steps.add_applied(

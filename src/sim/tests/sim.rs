@@ -19,7 +19,7 @@ const SECONDS: u64 = 60;
 const FAILED: &str = include_str!("../../../testdata/sim/seeds.txt");
 /// Data worlds that failed once: a task returns to a volume that was given up, later backups lack a volume of earlier ones, and a
 /// new volume gets no stamp while the removal of an old copy waits.
-const FAILED_DATA_WORLDS: [u64; 3] = [15_400_272, 15_401_843, 15_401_050];
+const FAILED_DATA_WORLDS: [u64; 4] = [15_400_272, 15_401_843, 15_401_050, 15_402_819];
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
