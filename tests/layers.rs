@@ -15,6 +15,7 @@ const PURE: &[&str] = &[
     "base/host",
     "base/id",
     "base/nearest",
+    "base/netlink",
     "base/planted",
     "base/port",
     "base/rng",
