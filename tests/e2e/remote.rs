@@ -135,6 +135,12 @@ fn a_deployment_needs_no_engine_on_the_machine_of_its_user() {
         "the leading master cannot get the image 127.0.0.1:1/absent",
     );
     assert_says(without_engine(&["stop"]), true, "stopped db");
+    // The node would remove the unused network later, unless it has done so already.
+    wait_for("the removal of the network", || {
+        [204, 404]
+            .contains(&engine("DELETE", &format!("/networks/{}_default", shop.name), b"").0)
+            .then_some(())
+    });
 }
 
 #[test]
