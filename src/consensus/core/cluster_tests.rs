@@ -539,6 +539,24 @@ fn members_on_standby_lose_their_votes_only_if_others_can_lead() {
 }
 
 #[test]
+fn a_follower_counts_as_active_at_every_moment_until_it_is_silent() {
+    let mut cluster = Cluster::new(&[1, 2, 3], 7);
+    let leader = cluster.elect();
+    let active = |cluster: &mut Cluster| {
+        let members = cluster.member(leader).expect("it runs").status().members;
+        members.iter().filter(|member| member.is_active).count()
+    };
+    for tick in 0..30 {
+        cluster.tick();
+        assert_eq!(active(&mut cluster), 3, "before the answers to tick {tick}");
+        cluster.settle();
+    }
+    cluster.crash(leader % 3 + 1);
+    cluster.run(10);
+    assert_eq!(active(&mut cluster), 2);
+}
+
+#[test]
 fn a_planned_stop_transfers_leadership() {
     let mut cluster = Cluster::new(&[1, 2, 3], 8);
     let leader = cluster.elect();

@@ -65,6 +65,9 @@ pub struct Consensus {
     pub(super) members_due: bool,
     /// Ticks since the start.
     pub(super) ticks: u64,
+    /// The tick at which each member last answered this one as its leader. Raft clears `recent_active` at each check of the
+    /// quorum, so by that flag alone all followers look dead until their next answer.
+    pub(super) last_answers: BTreeMap<u64, u64>,
     /// For each member that receives a snapshot, the tick at which the transfer was first seen.
     pub(super) snapshot_transfers: BTreeMap<u64, u64>,
     /// Number of the newest [`Effect::Wake`]; the core ignores older alarms.
@@ -129,6 +132,7 @@ impl Consensus {
             standby: BTreeSet::new(),
             members_due: true,
             ticks: 0,
+            last_answers: BTreeMap::new(),
             snapshot_transfers: BTreeMap::new(),
             alarm: 0,
             early_election: None,
@@ -475,7 +479,7 @@ impl Consensus {
             .map(|(&id, progress)| Progress {
                 id,
                 is_voter: voters.contains(id),
-                is_active: id == raft.id || progress.recent_active,
+                is_active: id == raft.id || progress.recent_active || self.last_answers.contains_key(&id),
                 matched: progress.matched,
             })
             .collect();

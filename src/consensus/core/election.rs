@@ -55,6 +55,8 @@ impl Consensus {
         // Raft draws a timeout of its own whenever it resets, also within a term. This replaces it.
         raft.set_randomized_election_timeout(timeout);
         self.ticks += 1;
+        let max_age = u64::try_from(raft.election_timeout()).unwrap_or(u64::MAX);
+        self.last_answers.retain(|_, tick| self.ticks - *tick < max_age);
         self.members_due = true;
         if !self.is_installing() {
             self.node.tick();

@@ -56,7 +56,12 @@ impl Consensus {
         if planted::has(Bug::VoteTwice) && message.get_msg_type() == MessageType::MsgRequestVote {
             self.node.raft.vote = raft::INVALID_ID;
         }
+        let is_answer = matches!(
+            message.get_msg_type(),
+            MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse
+        );
         match self.node.step(message) {
+            Ok(()) if is_answer => drop(self.last_answers.insert(from, self.ticks)),
             Ok(()) => {}
             Err(raft::Error::StepPeerNotFound) => {
                 effects.push(ignored("its sender is no member of the group"))
