@@ -17,6 +17,9 @@ pub const PATH: &str = "/mesita/v1/projects";
 /// Time after its client's last sign of life at which the cluster ends a one-off task, in seconds.
 pub const LEASE_SECONDS: u64 = 10;
 
+/// Longest time for which a release with [`Apply::min_run_ms`] waits for the end of a service that had completed before it.
+pub const MAX_RERUN_WAIT_MS: u64 = 10_000;
+
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProjectRequest {
@@ -105,6 +108,10 @@ pub struct Apply {
     pub monitor_ms: Option<u64>,
     /// Time after which a monitored release fails if its services are not healthy.
     pub timeout_seconds: Option<u64>,
+    /// Time for which changed services without a health check must run, unless they complete. With any value, the release also
+    /// waits for services that had completed before it, and fails if a service lacks its image or its data.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_run_ms: Option<u64>,
 }
 
 /// How the cluster monitors a release.

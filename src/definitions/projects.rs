@@ -83,6 +83,9 @@ pub struct ReleaseOrder {
     pub ends_project: bool,
     /// Set if the cluster monitors it.
     pub monitoring: Option<Monitoring>,
+    /// Set if the request has a minimal run time: the apps that must complete or run for a while, each with that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub probation_ms: Option<BTreeMap<String, u64>>,
     /// Who asked for it.
     pub author: String,
     /// What it changes, for people.

@@ -6,7 +6,8 @@
 //! 3. `progress` looks at the open releases after each change. `verdict` says whether one has succeeded or failed, and `pruning`
 //!    has agents remove the containers, networks and volumes that the project no longer needs.
 //! 4. `monitoring` delays the success of a release until its services have stayed healthy. If such a release fails, `rollback`
-//!    plans the next one from the definitions that `history` has put into the record of the last success.
+//!    plans the next one from the definitions that `history` has put into the record of the last success. `probation` is
+//!    the short form of that for `mesita up`.
 //!
 //! A new leader finds the open releases in the registry, and goes on with them.
 
@@ -14,6 +15,9 @@ mod containers;
 mod history;
 mod monitoring;
 mod planning;
+mod probation;
+#[cfg(test)]
+mod probation_tests;
 mod progress;
 mod pruning;
 mod rollback;

@@ -179,6 +179,7 @@ impl ReleaseDraft<'_> {
             }
         }
         self.order.monitoring = self.monitoring(apply);
+        self.order.probation_ms = self.probation_ms(apply);
         Ok(())
     }
 

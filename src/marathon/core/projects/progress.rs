@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::containers::{is_create_only, is_one_off, scale_of};
 use super::monitoring::MonitorClock;
+use super::probation::Probation;
 use super::pruning::Pruning;
 use crate::core::app_state::AppState;
 use crate::core::{ClusterAgent, Effect, Services, plan};
@@ -38,6 +39,7 @@ pub(in crate::core) struct ProjectProgress {
     pub(super) pruning: Pruning,
     /// The clocks of the open releases that are monitored.
     pub(super) clocks: BTreeMap<(String, u64), MonitorClock>,
+    probations: BTreeMap<(String, u64), Probation>,
     /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
     /// gets this number first, the framework decides again.
     rollbacks: BTreeMap<(String, u64), u64>,
@@ -143,9 +145,20 @@ impl Services {
         if !std::mem::take(&mut self.projects.needs_check) && !is_due {
             return;
         }
+        let mut probations = std::mem::take(&mut self.projects.probations);
         for release in self.undecided_releases() {
             self.relaunch_for(&release, now, effects);
-            let verdict = self.verdict(&release, now);
+            let verdict = match &release.order.probation_ms {
+                Some(periods_ms) => {
+                    let key = (mesita_definitions::project_group(&release.project), release.number);
+                    let mut probation =
+                        probations.remove(&key).unwrap_or_else(|| Probation::new(self, &release, now.mono));
+                    let verdict = probation.verdict(self, &release, periods_ms, now);
+                    self.projects.probations.insert(key, probation);
+                    verdict
+                }
+                None => self.verdict(&release, &BTreeMap::new(), now),
+            };
             let verdict = match self.monitored(&release, verdict, now) {
                 Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
                     self.prune_for(&release, now, effects)
@@ -158,9 +171,10 @@ impl Services {
         }
         self.prune_requested(|projects, group| projects.of_group(group).next().is_none(), now, effects);
         self.end_one_offs(now, effects);
-        let ProjectProgress { open, one_offs, pruning, .. } = &self.projects;
+        let ProjectProgress { open, one_offs, pruning, probations, .. } = &self.projects;
         let soon = (!open.is_empty() || !one_offs.is_empty()).then(|| now.mono.after(CHECK_INTERVAL));
-        self.projects.next_check = soon.into_iter().chain(pruning.next_attempt(now.mono)).min();
+        let ends = probations.values().filter_map(|probation| probation.end);
+        self.projects.next_check = ends.chain(soon).chain(pruning.next_attempt(now.mono)).min();
     }
 
     /// Gives up the ended tasks that get successors in a release.

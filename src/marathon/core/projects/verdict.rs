@@ -1,6 +1,6 @@
 //! Decides whether a release has reached its goal, or cannot reach it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::projects::{FailureCause, Goal, ReleaseFailure, Verdict};
 use mesita_api::v1::TaskState;
@@ -27,8 +27,14 @@ pub(in crate::core) fn exit_code(end: &InstanceEnd) -> i32 {
 }
 
 impl Services {
-    /// The verdict on a release as far as tasks are concerned. `None` while it is open.
-    pub(super) fn verdict(&self, release: &OpenRelease, now: Now) -> Option<Verdict> {
+    /// The verdict on a release as far as tasks are concerned. `None` while it is open. `ends_before` has the ends of
+    /// tasks that do not count.
+    pub(super) fn verdict(
+        &self,
+        release: &OpenRelease,
+        ends_before: &BTreeMap<String, u32>,
+        now: Now,
+    ) -> Option<Verdict> {
         let order = &release.order;
         let is_stopped = |id: &String| {
             self.app(id).is_none_or(|app| {
@@ -49,9 +55,11 @@ impl Services {
             return Some(Verdict::Superseded);
         }
         // A failed dependency says more than the failure of the same service on its own.
-        let failure = order.started.iter().find_map(|id| self.dependency_failure(id, release, now));
-        let failure = failure
-            .or_else(|| order.started.iter().find_map(|id| self.own_failure(id, order.goal, release, now)));
+        let failure =
+            order.started.iter().find_map(|id| self.dependency_failure(id, release, ends_before, now));
+        let failure = failure.or_else(|| {
+            order.started.iter().find_map(|id| self.own_failure(id, order.goal, release, ends_before, now))
+        });
         if let Some(failure) = failure {
             return Some(Verdict::Failed(failure));
         }
@@ -103,7 +111,14 @@ impl Services {
     }
 
     /// Why a service cannot reach a goal, apart from its dependencies.
-    fn own_failure(&self, id: &str, goal: Goal, release: &OpenRelease, now: Now) -> Option<ReleaseFailure> {
+    fn own_failure(
+        &self,
+        id: &str,
+        goal: Goal,
+        release: &OpenRelease,
+        ends_before: &BTreeMap<String, u32>,
+        now: Now,
+    ) -> Option<ReleaseFailure> {
         let is_monitored = release.order.monitoring.iter().any(|one| one.periods_ms.contains_key(id));
         let (goal, max_ends) = match self.app(id).filter(|_| is_monitored) {
             Some(app) => (Goal::Healthy, app.definition.instances.saturating_add(MAX_MONITORED_ENDS)),
@@ -132,21 +147,30 @@ impl Services {
         let is_own_fault = |state: &str| {
             [TaskState::TaskFailed, TaskState::TaskError].iter().any(|own| own.as_str_name() == state)
         };
-        if let Some(last) = last
-            .filter(|last| goal != Goal::Settled && last.has_run == Some(false) && is_own_fault(&last.state))
+        let has_one_attempt = goal != Goal::Settled && release.order.probation_ms.is_none();
+        if let Some(last) =
+            last.filter(|last| has_one_attempt && last.has_run == Some(false) && is_own_fault(&last.state))
         {
             return Some(self.failure(id, None, FailureCause::NotStarted, last.message.clone()));
         }
         let has_new_ends =
             self.last_end_time(id, now.mono).is_some_and(|time| time.nanos() >= release.time_ns);
-        (needs_health && has_new_ends && self.recent_end_count(id, now.mono) >= max_ends).then(|| {
+        let ends =
+            self.recent_end_count(id, now.mono).saturating_sub(ends_before.get(id).copied().unwrap_or(0));
+        (needs_health && has_new_ends && ends >= max_ends).then(|| {
             let cause = last.map(|last| format!("; the last time: {}", last.message)).unwrap_or_default();
             self.failure(id, None, FailureCause::CrashLoop, format!("its tasks end again and again{cause}"))
         })
     }
 
     /// The failure of a service that another one waits for, directly or through others.
-    fn dependency_failure(&self, id: &str, release: &OpenRelease, now: Now) -> Option<ReleaseFailure> {
+    fn dependency_failure(
+        &self,
+        id: &str,
+        release: &OpenRelease,
+        ends_before: &BTreeMap<String, u32>,
+        now: Now,
+    ) -> Option<ReleaseFailure> {
         let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
         while let Some(definitions) = waiting.pop().map(|id| self.unstarted(id)) {
             let dependencies = definitions.iter().flat_map(|definitions| &definitions.current.app.depends_on);
@@ -166,7 +190,9 @@ impl Services {
                     .filter(|_| dependency.condition == DependencyCondition::Healthy);
                 let exited =
                     || ends.find_map(|status| Some(self.exit_failure(status, status.instance.end.as_ref()?)));
-                if let Some(failure) = self.own_failure(other, goal, release, now).or_else(exited) {
+                if let Some(failure) =
+                    self.own_failure(other, goal, release, ends_before, now).or_else(exited)
+                {
                     return Some(ReleaseFailure {
                         is_dependency: failure.cause != FailureCause::NotStarted,
                         ..failure
