@@ -6,11 +6,9 @@ use mesita_client::cluster::target::{self, Target};
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit};
+use mesita_project::apply::{self, DeploymentPlan};
 use mesita_project::cluster_search::ProjectCluster;
-use mesita_project::deployments::wait;
-use mesita_project::foreign_owner::RefusalWatch;
 use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::rollout::Rollout;
 use mesita_project::sources::Definitions;
 use mesita_project::start;
 use mesita_project::watch::Watch;
@@ -48,20 +46,13 @@ pub(crate) async fn update(
     let services = MarathonClient::new(target)?;
     Box::pin(start::take_over(cluster, &definitions, &global.cluster, &printer)).await?;
     let mut interrupt = Interrupt::install()?;
-    let files = definitions.hold_files();
-    let apps = tokio::select! {
-        apps = Box::pin(definitions.clone().into_apps_for(Some(target), &printer)) => apps?,
+    let mut plan = tokio::select! {
+        plan = DeploymentPlan::new(definitions.clone(), Some(target), &printer) => plan?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    if let Some(files) = &files {
-        files.keep_for(target)?;
-    }
     let deploying = Box::pin(async {
         let lock = ProjectLock::take(&project, timeout, &printer).await?;
-        let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
-        refusals
-            .during(Box::pin(deploy_project(&services, &definitions, &apps, lock, timeout, printer)))
-            .await?
+        apply::up(&mut plan, &services, lock, timeout, &printer).await?
     });
     tokio::select! {
         deployed = deploying => deployed?,
@@ -69,7 +60,7 @@ pub(crate) async fn update(
     }
     let watch = match afterwards {
         AfterUpdate::Report => {
-            return printer.report(&started(&project, target, &services).await?).map(|()| Exit::Ok);
+            return printer.report(&started(&project, &services).await?).map(|()| Exit::Ok);
         }
         AfterUpdate::Follow => None,
         AfterUpdate::Develop(watch) if printer.is_json() => {
@@ -80,7 +71,7 @@ pub(crate) async fn update(
     printer.note(&format!("the project runs already at {}; Ctrl-C ends only this output", target.address()));
     let watching = Box::pin(async {
         match watch {
-            Some(watch) => watch.run(apps, &services, target, &printer).await,
+            Some(watch) => watch.run(plan.apps.clone(), &services, target, &printer).await,
             None => std::future::pending().await,
         }
     });
@@ -108,30 +99,9 @@ fn ready_line(target: &Target) -> String {
     line.to_string()
 }
 
-/// Deploys the project to its cluster, and waits until its services are healthy. If nothing changed, this returns at once.
-/// The lock is released as soon as the cluster has the definitions.
-pub(crate) async fn deploy_project(
-    services: &MarathonClient,
-    definitions: &Definitions,
-    apps: &[Value],
-    lock: Option<ProjectLock>,
-    timeout: Duration,
-    printer: Printer,
-) -> Result<(), ClientError> {
-    if apps.is_empty() {
-        return definitions.orphans().apply(services, timeout, &printer).await;
-    }
-    let change = Box::pin(Rollout::of(definitions).send(services, apps, true, timeout, &printer)).await?;
-    drop(lock);
-    wait::settled_and_stable(services, &change, timeout, &printer).await
-}
-
 /// What runs now, and where.
-pub(crate) async fn started(
-    project: &Project,
-    target: &Target,
-    services: &MarathonClient,
-) -> Result<Report, ClientError> {
+pub(crate) async fn started(project: &Project, services: &MarathonClient) -> Result<Report, ClientError> {
+    let target = services.target();
     let ids: Vec<String> = services.list().await?.into_iter().map(|service| service.id).collect();
     let mut lines = foreground::addresses(services).await?;
     lines.push(format!("{} runs at {}; `mesita down` stops it", project.title(), target.address()));

@@ -9,6 +9,7 @@
 //! 4. [`rollout::Rollout::send`] sends them, and [`deployments::wait::settled`] waits for the verdict.
 
 pub mod app_files;
+pub mod apply;
 pub mod cluster_finder;
 pub mod cluster_search;
 pub mod compose_apps;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
 use mesita_api::task_labels::PROJECT;
-use mesita_client::services::client::{Change, MarathonClient};
+use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Exit, Reporter};
 use mesita_compose::reader::Loaded;
@@ -30,6 +30,8 @@ pub struct Rollout {
     pub rolls_back: bool,
     /// Time for which changed services must stay healthy, instead of that in the files.
     pub monitor: Option<Duration>,
+    /// Time for which changed services without a health check must run.
+    pub min_run: Duration,
 }
 
 impl Rollout {
@@ -57,19 +59,29 @@ impl Rollout {
         reporter: &dyn Reporter,
     ) -> Result<Change, ClientError> {
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
-            let apply = Apply {
+            let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
+            let mut apply = Apply {
                 waits_its_turn: !force,
                 rolls_back: self.rolls_back,
-                monitor_ms: self.monitor.map(|period| u64::try_from(period.as_millis()).unwrap_or(u64::MAX)),
+                monitor_ms: self.monitor.map(millis),
+                min_run_ms: Some(millis(self.min_run)),
                 timeout_seconds: Some(timeout.as_secs()),
                 ..self.request(loaded, &client, apps).await?
             };
             let list = services.list().await?;
-            if let Some(change) =
-                if_allowed(services.apply(&client.apply_path(), &apply, &list, reporter).await)?
-            {
+            let mut sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
+            // The verdict of an earlier version counts only for a monitored release.
+            if sent.as_ref().is_err_and(|error| error.message.contains("unknown field `minRunMs`")) {
+                apply.min_run_ms = None;
+                sent = services.apply(&client.apply_path(), &apply, &list, reporter).await;
+            }
+            if let Some((change, receipt)) = if_allowed(sent)? {
                 self.orphans.report(&list, reporter);
-                return Ok(change);
+                let longest = receipt.monitoring.and_then(|one| one.periods_ms.into_values().max());
+                let (project, monitor) = (loaded.project.name.clone(), longest.map(Duration::from_millis));
+                let release = AwaitedRelease { project, number: receipt.release, monitor };
+                let release = (monitor.is_some() || apply.min_run_ms.is_some()).then_some(release);
+                return Ok(Change { release, min_run: self.min_run, ..change });
             }
         }
         if self.rolls_back || self.monitor.is_some() {
@@ -79,7 +91,7 @@ impl Rollout {
         }
         self.orphans.apply(services, timeout, reporter).await?;
         let change = services.deploy(apps, force, reporter).await?;
-        services.end_launch_delays(apps).await.map(|()| change)
+        services.end_launch_delays(apps).await.map(|()| Change { min_run: self.min_run, ..change })
     }
 
     /// What [`Rollout::send`] would do with each service, by name. `None` if it would use `/v2`, which has no dry run.

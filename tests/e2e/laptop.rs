@@ -193,17 +193,32 @@ fn start_undoes_stop_whatever_the_file_says_by_then() {
     assert!(shop.says(&["deploy", "--dry-run"]).contains("web") && shop.containers("web").is_empty());
 }
 
+/// The outcome and the cause of each release that has ended.
+fn verdicts(shop: &ComposeFolder) -> Vec<(Value, Value)> {
+    let listed: Value = serde_json::from_str(&shop.says(&["releases", "--json"])).expect("JSON");
+    let verdicts = listed["releases"].as_array().expect("a list").iter().map(|one| &one["verdict"]);
+    verdicts.map(|verdict| (verdict["outcome"].clone(), verdict["cause"].clone())).collect()
+}
+
 #[test]
-fn up_fails_for_a_service_that_crashes_after_a_slow_dependency() {
+fn up_and_the_cluster_agree_that_a_crash_loop_has_failed() {
     let Some(shop) = ComposeFolder::new() else { return };
-    let health = json!({ "healthcheck": { "test": ["CMD-SHELL", "test -e /tmp/ready"], "interval": "200ms", "retries": 500 } });
-    let late = json!({ "restart": "on-failure", "depends_on": { "db": { "condition": "service_healthy" } } });
-    shop.save(&json!({ "services": {
-        "db": shop.service("sleep 2; touch /tmp/ready; exec sleep 1000", health),
-        "idle": shop.service(SLEEP, json!({})),
-        "worker": shop.service("sleep 0.2; exit 3", late),
+    // The worker cannot count as started before it has crashed once, however slow the machine is.
+    let check = json!({ "test": ["CMD-SHELL", "test $$(wc -l < /shared/runs) -gt 1"], "interval": "200ms", "retries": 5000 });
+    let worker = "echo >> /shared/runs; echo no such table >&2; exit 3";
+    shop.save(&json!({ "volumes": { "shared": {} }, "services": {
+        "db": shop.service(SLEEP, json!({ "healthcheck": check, "volumes": ["shared:/shared"] })),
+        "worker": shop.service(worker, json!({ "restart": "on-failure", "volumes": ["shared:/shared"] })),
     } }));
     let output = shop.run(&["up", "-d"]);
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains("worker does not run"), "{said}");
+    assert_eq!(output.status.code(), Some(5), "{said}");
+    assert!(said.contains("worker does not run: its tasks end again and again"), "{said}");
+    assert_eq!(verdicts(&shop), [(json!("failed"), json!("crashLoop"))]);
+
+    shop.save(
+        &json!({ "volumes": { "shared": {} }, "services": { "worker": shop.service(SLEEP, json!({})) } }),
+    );
+    shop.says(&["up", "-d", "--remove-orphans"]);
+    assert!(verdicts(&shop).contains(&(json!("succeeded"), Value::Null)), "`up` returns with the verdict");
 }

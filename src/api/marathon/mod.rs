@@ -4,6 +4,7 @@ mod app;
 mod checks;
 mod environment;
 mod event;
+mod explanation;
 mod isolation;
 mod messages;
 mod number;
@@ -23,6 +24,7 @@ pub use app::{
 pub use checks::{Check, ExecCheck, ExecCommand, HttpCheck, ReadinessCheck, TcpCheck};
 pub use environment::{EnvValue, SecretSource};
 pub use event::{EncodedEvent, Event, TaskAddress};
+pub use explanation::{EndedInstance, Explanation, TaskOnAgent};
 pub use isolation::{
     ExecutorResources, ExternalVolume, IpcInfo, LinuxInfo, PullConfig, ResourceLimit, ResourceLimits, Seccomp,
 };

@@ -1,16 +1,11 @@
 //! `mesita deploy`: deploys apps from files and waits until they are healthy.
 
 use clap::Args;
-use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit};
 use mesita_project::app_files;
-use mesita_project::cluster_search::{self, ProjectCluster};
-use mesita_project::deployments::wait;
-use mesita_project::foreign_owner::RefusalWatch;
-use mesita_project::rollout::Rollout;
-use mesita_project::sources::{Definitions, no_definitions};
-use mesita_project::start::{Destination, Start, take_over};
+use mesita_project::apply::{self, DeploymentPlan};
+use mesita_project::sources::no_definitions;
 use serde_json::json;
 
 use crate::interaction::signals;
@@ -43,32 +38,31 @@ pub(crate) struct Deploy {
     pub(crate) timeout: std::time::Duration,
 }
 
-/// Deploys definitions that the caller has read as one deployment, and waits for its end.
-pub(crate) async fn deploy_definitions(
-    definitions: Definitions,
+/// Runs `mesita deploy` on the cluster that runs the project. A new project goes to the cluster that other commands find.
+///
+/// # Errors
+/// The definitions have mistakes, another owner runs one of the services, or the deployment fails.
+pub(crate) async fn deploy(
     arguments: Deploy,
-    target: &Target,
+    global: &Global,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
+    let definitions = arguments.sources.to_sources().read()?;
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));
     }
-    let rollout =
-        Rollout { rolls_back: arguments.rollback, monitor: arguments.monitor, ..Rollout::of(&definitions) };
-    let files = definitions.hold_files();
-    let apps = Box::pin(definitions.into_apps_for(Some(target), &printer)).await?;
-    if let Some(files) = &files {
-        files.keep_for(target)?;
-    }
-    let services = MarathonClient::new(target)?;
-    let ids = app_files::ids(&apps);
-    let change =
-        Box::pin(rollout.send(&services, &apps, arguments.force, arguments.timeout, &printer)).await?;
-    let unchanged = services.unchanged(&change).await?;
+    let target =
+        Box::pin(apply::running_cluster(&definitions, arguments.timeout, &global.cluster, &printer)).await?;
+    let mut plan = DeploymentPlan::new(definitions, Some(&target), &printer).await?;
+    (plan.rollout.rolls_back, plan.rollout.monitor) = (arguments.rollback, arguments.monitor);
+    let services = MarathonClient::new(&target)?;
+    let sent = plan.send(&services, arguments.force, arguments.timeout, &printer).await?;
+    let (ids, change) = (app_files::ids(&plan.apps), &sent.change);
+    let unchanged = services.unchanged(change).await?;
     if !arguments.detach {
         let mut interrupt = signals::Interrupt::install()?;
         tokio::select! {
-            waited = wait::settled(&services, &change, arguments.timeout, &printer) => waited?,
+            waited = sent.settled(arguments.timeout) => waited??,
             () = interrupt.wait() => {
                 printer.note(&format!("the deployment {} goes on; `mesita ps` shows it", change.deployment));
                 return Ok(Exit::Command(130));
@@ -84,44 +78,4 @@ pub(crate) async fn deploy_definitions(
         ids,
     })?;
     Ok(Exit::Ok)
-}
-
-/// Runs `mesita deploy` on the cluster that runs the project. A new project goes to the cluster that other commands find.
-///
-/// # Errors
-/// The definitions have mistakes, another owner runs one of the services, or the deployment fails.
-pub(crate) async fn deploy(
-    arguments: Deploy,
-    global: &Global,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
-    let definitions = arguments.sources.to_sources().read()?;
-    if definitions.is_empty() {
-        return Err(no_definitions("deploy"));
-    }
-    if !definitions.are_compose() {
-        let target = cluster_search::of_current_folder(&global.cluster, &printer).await?;
-        return Box::pin(deploy_definitions(definitions, arguments, &target, printer)).await;
-    }
-    let (project, named) = (definitions.project()?, global.cluster.addr.as_deref());
-    let start = Start {
-        definitions: &definitions,
-        named,
-        data_dir: None,
-        is_one_off: false,
-        // `deploy` starts no cluster, and its fallback below prefers the node.
-        uses_node: false,
-        timeout: arguments.timeout,
-    };
-    let cluster = match Box::pin(start.prepare(&global.cluster, &printer)).await? {
-        Destination::Running(cluster, _) => *cluster,
-        Destination::New(_) => {
-            ProjectCluster { target: cluster_search::fallback(&project, &global.cluster)?, own: None }
-        }
-    };
-    let services = MarathonClient::new(&cluster.target)?;
-    take_over(&cluster, &definitions, &global.cluster, &printer).await?;
-    let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
-    let deploying = Box::pin(deploy_definitions(definitions, arguments, &cluster.target, printer));
-    refusals.during(deploying).await?
 }

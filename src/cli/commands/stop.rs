@@ -8,7 +8,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose, ResolvedName};
 use mesita_client::{ClientError, Exit};
-use mesita_project::deployments::{stop, wait};
+use mesita_project::deployments::stop;
 use serde_json::json;
 
 use crate::interaction::data_loss;
@@ -51,18 +51,8 @@ pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> 
     // An instance ends with its service.
     single.retain(|(service, _)| !whole.iter().any(|one| one.id == service.id));
     data_loss::confirm(&services, &whole, arguments.yes, printer).await?;
-    let change = if single.is_empty() { None } else { Some(services.end_instances(&single).await?) };
-    match (stop::shelve(&services, &whole).await?, arguments.detach) {
-        (Some(_), true) => {}
-        (Some((client, release)), false) => {
-            stop::await_removal(&client, release, &whole, arguments.timeout, &printer).await?
-        }
-        (None, true) => stop::withdraw(&services, &whole).await?,
-        (None, false) => stop::stop_in_order(&services, &whole, arguments.timeout, &printer).await?,
-    }
-    if let Some(change) = change.filter(|_| !arguments.detach) {
-        wait::settled(&services, &change, arguments.timeout, &printer).await?;
-    }
+    let timeout = (!arguments.detach).then_some(arguments.timeout);
+    stop::stop(&services, &whole, &single, timeout, &printer).await?;
     printer.report(&Report { json: json!({ "schema": 1, "services": ids }), items: None, lines, ids })?;
     Ok(Exit::Ok)
 }

@@ -3,19 +3,16 @@
 //! If a cluster runs the project, or a node runs on this machine (`mesita_project::start`), [`update`] deploys to it, and
 //! without `--detach` shows the output.
 //! Otherwise, `up` does what `mesita dev` does, or with `--detach` starts a process for the project's cluster
-//! ([`start_cluster`], `background`) and deploys to that.
+//! ([`BackgroundCluster`], `background`) and deploys to that.
 
 use std::time::Duration;
 
 use clap::Args;
-use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit};
-use mesita_node::settings::{self, Settings};
-use mesita_project::foreign_owner::RefusalWatch;
+use mesita_node::settings::Settings;
+use mesita_project::apply::{self, BackgroundCluster};
 use mesita_project::local::project_lock::ProjectLock;
 use mesita_project::local::project_state::ProjectState;
-use mesita_project::local::spawn::start_cluster;
-use mesita_project::local::{held_ports, stop};
 use mesita_project::sources::{Definitions, no_definitions};
 use mesita_project::start::{Destination, Start};
 
@@ -24,7 +21,7 @@ use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
 use crate::output::Printer;
 use crate::own_cluster::{foreground, setup};
-use crate::project_update::{AfterUpdate, deploy_project, interrupted, started, update};
+use crate::project_update::{AfterUpdate, interrupted, started, update};
 
 /// Arguments of `up`.
 #[derive(Debug, Args)]
@@ -84,38 +81,18 @@ async fn start_in_background(
     printer: Printer,
 ) -> Result<Exit, ClientError> {
     let project = definitions.project()?;
-    let state = ProjectState::of(project.clone())?;
-    if let Some(earlier) = state.started.as_ref().filter(|earlier| earlier.project.folder != project.folder) {
-        printer.warning(&project.takeover_warning(&earlier.project));
-    }
     let mut interrupt = Interrupt::install()?;
-    let _files = definitions.hold_files();
-    let starting = async {
-        let apps = Box::pin(definitions.clone().into_apps(&printer)).await?;
-        let _held = held_ports::hold(&apps, &settings::node_config(settings)?);
-        Ok::<_, ClientError>((start_cluster(&state, false, timeout).await?, apps))
-    };
-    let (cluster, apps) = tokio::select! {
-        started = starting => started?,
+    let (cluster, mut plan) = tokio::select! {
+        started = Box::pin(BackgroundCluster::start(definitions, timeout, settings, &global.cluster, &printer)) => started?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    let target = cluster.target().with_token(global.cluster.token()?).with_project(&project);
-    let services = MarathonClient::new(&target)?;
-    let refusals = RefusalWatch::begin(&services, definitions.compose_services()).await?;
-    let deploying = Box::pin(deploy_project(&services, &definitions, &apps, lock, timeout, printer));
     let deployed = tokio::select! {
-        deployed = refusals.during(deploying) => deployed,
+        deployed = Box::pin(apply::up(&mut plan, &cluster.services, lock, timeout, &printer)) => deployed,
         () = interrupt.wait() => return Ok(interrupted(printer)),
     };
     if deployed.is_err() {
-        let _lock = ProjectLock::take(&project, timeout, &printer).await?;
-        stop::end_process(&cluster, true).await?;
-        // The data directory of an earlier cluster may have services that the user still needs.
-        if state.started.is_none() {
-            state.remove(false)?;
-        }
+        cluster.discard(&project, timeout, &printer).await?;
     }
     deployed??;
-    printer.report(&started(&project, &target, &services).await?)?;
-    Ok(Exit::Ok)
+    printer.report(&started(&project, &cluster.services).await?).map(|()| Exit::Ok)
 }

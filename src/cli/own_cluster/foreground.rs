@@ -15,13 +15,12 @@ use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::Settings;
+use mesita_project::apply::DeploymentPlan;
 use mesita_project::containers::adoption;
-use mesita_project::deployments::wait::{self, DEPLOY_TIMEOUT, DeploymentFailure};
-use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::deployments::wait::{DEPLOY_TIMEOUT, DeploymentFailure};
 use mesita_project::local::held_ports;
 use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::rollout::Rollout;
-use mesita_project::sources::{ComposeServices, Definitions};
+use mesita_project::sources::Definitions;
 use mesita_project::watch::Watch;
 use serde_json::{Value, json};
 
@@ -37,13 +36,9 @@ const PROGRESS_ONLY_PERIOD: Duration = Duration::from_secs(5);
 
 /// What `dev` runs in its cluster.
 struct Content {
-    apps: Vec<Value>,
-    /// Those of them that come from a compose project.
-    compose: Option<ComposeServices>,
+    plan: DeploymentPlan,
     /// Keeps other commands from starting the project, until this cluster has its services.
     lock: Option<ProjectLock>,
-    /// Sends them, and knows what happens to services that an earlier run left in the data directory.
-    rollout: Rollout,
     /// Services whose output is not shown.
     unattached: BTreeSet<String>,
     /// The files to follow, with `--watch`.
@@ -62,7 +57,7 @@ pub(crate) async fn in_new_cluster(
     global: &Global,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
-    let (project, compose) = (definitions.project()?, definitions.compose_services());
+    let project = definitions.project()?;
     let mut config = resolve(settings)?;
     if definitions.are_compose() {
         // Only the user who starts the cluster can deploy to it.
@@ -71,22 +66,22 @@ pub(crate) async fn in_new_cluster(
     } else {
         allow_project(&mut config, definitions.marathon_files())?;
     }
-    let (rollout, unattached) = (Rollout::of(&definitions), definitions.unattached());
+    let (mut plan, unattached) = (DeploymentPlan::of(&definitions), definitions.unattached());
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
     let files = definitions.hold_files();
     if let (Some(files), DataDir::At(_)) = (&files, &config.data_dir) {
         files.keep()?;
     }
-    let apps = tokio::select! {
+    plan.apps = tokio::select! {
         apps = definitions.into_apps(&printer) => apps?,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
-    let held = held_ports::hold(&apps, &config);
+    let held = held_ports::hold(&plan.apps, &config);
     let mut node =
         Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
     drop(held);
-    let content = Content { apps, compose, lock, rollout, unattached, watch };
+    let content = Content { plan, lock, unattached, watch };
     let outcome =
         Box::pin(serve_until_interrupt(&mut node, project, content, global, printer, &mut interrupt)).await;
     if !printer.is_json() {
@@ -118,7 +113,7 @@ async fn serve_until_interrupt(
     let target = Target::at(ready_info["masters"][0].as_str().unwrap_or_default());
     let target =
         if project.name.is_some() { target.with_project(&project) } else { target.with_current_project() };
-    let name = project.name.clone().filter(|_| content.compose.is_some());
+    let name = project.name.clone().filter(|_| content.plan.rollout.compose.is_some());
     let client = ProjectClient::new(&target, name.as_deref().unwrap_or_default())?;
     // Without the announcement, other commands can still find the cluster with `--addr`.
     let _announcement = clusters::announce(&RunningCluster::own(&ready_info, project, false))
@@ -151,54 +146,51 @@ async fn serve(
 ) -> Result<(), ClientError> {
     let services = MarathonClient::new(target)?;
     let before = ended_before(&services, target).await?;
-    let Content { apps, compose, lock, rollout, unattached, watch } = content;
+    let Content { plan, lock, unattached, watch } = content;
     let is_watched = watch.is_some();
     let streaming = Box::pin(async {
         let logs = stream(&services, target, before, unattached, global, printer);
         let Some(watch) = watch else { return logs.await };
         tokio::select! {
             outcome = logs => outcome,
-            () = Box::pin(watch.run(apps.clone(), &services, target, &printer)) => Ok(()),
+            () = Box::pin(watch.run(plan.apps.clone(), &services, target, &printer)) => Ok(()),
         }
     });
-    if apps.is_empty() {
-        rollout.orphans.apply(&services, DEPLOY_TIMEOUT, &printer).await?;
+    if plan.apps.is_empty() {
+        plan.rollout.orphans.apply(&services, DEPLOY_TIMEOUT, &printer).await?;
         drop(lock);
         if printer.is_json() {
             printer.data(&[ready_info.to_string()])?;
         }
         return streaming.await;
     }
-    let refusals = RefusalWatch::begin(&services, compose).await?;
-    let change = Box::pin(rollout.send(&services, &apps, true, DEPLOY_TIMEOUT, &printer)).await?;
+    let sent = plan.send(&services, true, DEPLOY_TIMEOUT, &printer).await?;
     drop(lock);
     let explain = async |failure: DeploymentFailure| {
-        failure.in_own_cluster(&services, target, &change, DEPLOY_TIMEOUT).await
+        failure.in_own_cluster(&services, &sent.change, DEPLOY_TIMEOUT).await
     };
     // A program that reads JSON gets either the ready line or a failure event.
     if printer.is_json() {
-        let error =
-            match refusals.during(wait::with_progress(&services, &change, DEPLOY_TIMEOUT, &printer)).await {
-                Ok(Ok(())) => {
-                    printer.data(&[ready_info.to_string()])?;
-                    return streaming.await;
-                }
-                Ok(Err(failure)) => explain(failure).await,
-                Err(refusal) => refusal,
-            };
+        let error = match sent.with_progress(DEPLOY_TIMEOUT).await {
+            Ok(Ok(())) => {
+                printer.data(&[ready_info.to_string()])?;
+                return streaming.await;
+            }
+            Ok(Err(failure)) => explain(failure).await,
+            Err(refusal) => refusal,
+        };
         printer.data(&[failed_event(&error)])?;
         return Err(error);
     }
     // A person sees the logs while the deployment is still under way.
-    if refusals.during(wait::with_progress(&services, &change, PROGRESS_ONLY_PERIOD, &printer)).await?.is_ok()
-    {
+    if sent.with_progress(PROGRESS_ONLY_PERIOD).await?.is_ok() {
         printer.data(&addresses(&services).await?)?;
         return streaming.await;
     }
     printer.note("not everything is healthy yet; the logs so far:");
     let waiting = async {
         let rest = DEPLOY_TIMEOUT.saturating_sub(PROGRESS_ONLY_PERIOD);
-        match refusals.during(wait::with_reasons(&services, &change, rest, &printer)).await? {
+        match sent.with_reasons(rest).await? {
             Ok(()) => printer.data(&addresses(&services).await?)?,
             // A change of the definitions took its place.
             Err(DeploymentFailure::Undone(_)) if is_watched => {}

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cluster::target::Target;
 use crate::http::{HttpClient, Reply};
-use crate::services::client::MarathonClient;
+use crate::services::client::{MarathonClient, if_found, typed};
 use crate::{ClientError, Exit};
 
 /// Changes one project of a cluster, and asks for its state.
@@ -71,10 +71,7 @@ impl ProjectClient {
     /// # Errors
     /// The cluster does not answer.
     pub async fn status(&self) -> Result<Option<ProjectStatus>, ClientError> {
-        match self.read(self.client.get(&self.path).await?) {
-            Err(error) if error.exit == Exit::NotFound => Ok(None),
-            status => status.map(Some),
-        }
+        if_found(self.read(self.client.get(&self.path).await?))
     }
 
     /// Whether the cluster has no project, no app and no pod.
@@ -91,10 +88,7 @@ impl ProjectClient {
     /// # Errors
     /// The cluster does not answer.
     pub async fn has_first_release(&self) -> Result<bool, ClientError> {
-        match self.services.get(&format!("{}/releases/1", self.path)).await {
-            Err(error) if error.exit == Exit::NotFound => Ok(false),
-            answer => answer.map(|_| true),
-        }
+        Ok(if_found(self.services.get(&format!("{}/releases/1", self.path)).await)?.is_some())
     }
 
     /// Asks for a change. The cluster then carries it through, whatever becomes of this client.
@@ -155,8 +149,7 @@ impl ProjectClient {
     }
 
     fn read<T: DeserializeOwned>(&self, reply: Reply) -> Result<T, ClientError> {
-        serde_json::from_value(self.services.check(reply)?)
-            .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
+        typed(self.services.check(reply)?)
     }
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use mesita_api::kept_container::KEPT_CONTAINER;
+pub use mesita_api::marathon::EndedInstance;
 use mesita_api::marathon::ServiceFacts;
-use mesita_api::task_exit::{exceeded_memory, was_stopped_in_engine};
+use mesita_api::task_exit::was_stopped_in_engine;
 use mesita_api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
 use mesita_api::tasks::{instance_of, launch_of};
 use mesita_base::time::Timestamp;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::cluster::target::url_host;
@@ -59,25 +59,6 @@ pub struct Service {
     pub(crate) earlier_launches: BTreeMap<String, u64>,
 }
 
-/// A task that ended and is not started again, because of the restart policy of its service.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct EndedInstance {
-    /// The ID of the task.
-    pub task_id: String,
-    /// Whether it completed its work.
-    pub succeeded: bool,
-    /// Its exit code, unless a signal ended it.
-    pub exit_code: Option<i32>,
-    /// The signal that ended it.
-    pub signal: Option<i32>,
-    /// When it ended (RFC 3339).
-    pub ended_at: String,
-    /// What its agent said about its end.
-    #[serde(default)]
-    pub message: String,
-}
-
 /// A task of a service that failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FailedTask {
@@ -86,20 +67,6 @@ struct FailedTask {
     is_current: bool,
     /// Why it failed. Empty if its agent did not say.
     message: String,
-}
-
-impl EndedInstance {
-    /// How the task ended, in a few words.
-    pub fn state_name(&self) -> String {
-        match (self.succeeded, self.exit_code, self.signal) {
-            (true, ..) => "completed".to_owned(),
-            _ if was_stopped_in_engine(&self.message) => "stopped".to_owned(),
-            _ if exceeded_memory(&self.message) => "out of memory".to_owned(),
-            (false, Some(code), _) => format!("exited {code}"),
-            (false, None, Some(signal)) => format!("signal {signal}"),
-            (false, None, None) => "failed".to_owned(),
-        }
-    }
 }
 
 impl Service {

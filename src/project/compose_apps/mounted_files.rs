@@ -44,6 +44,14 @@ struct MountedFile<'a> {
     is_secret: bool,
 }
 
+impl MountedFile<'_> {
+    /// Whether a service that cannot read the file gets a private copy. Docker Compose gives a generated file without `uid` to
+    /// the user of the container.
+    fn may_get_copy(&self, generated: Option<&FileToWrite>) -> bool {
+        generated.map_or(self.is_secret, |file| file.uid.is_none())
+    }
+}
+
 /// Writes the files that the apps mount, and labels the apps with the time at which their files last changed.
 ///
 /// # Errors
@@ -73,8 +81,7 @@ pub(super) async fn write(
                     .await
                     .map_err(failed)?;
             }
-            // Docker Compose gives a generated file without `uid` to the user of the container.
-            if generated.map_or(mounted.is_secret, |file| file.uid.is_none()) {
+            if mounted.may_get_copy(generated) {
                 let copy = copy_path(state, name, &path);
                 if writer.copy_if_unreadable(service, &path, &copy).await.map_err(failed)? {
                     *mounted.host_path = copy.to_string_lossy().into_owned();
@@ -98,7 +105,7 @@ pub fn preview(project: &Project, options: &Options, mapped: &mut Mapped) {
             let generated = mapped.files.iter().find(|file| file.path == path);
             changed_at = changed_at.max(Version::of(state, &path, generated).map(|version| version.since));
             let copy = copy_path(state, name, &path);
-            if generated.map_or(mounted.is_secret, |file| file.uid.is_none()) && copy.exists() {
+            if mounted.may_get_copy(generated) && copy.exists() {
                 *mounted.host_path = copy.to_string_lossy().into_owned();
             }
         }

@@ -30,18 +30,21 @@ const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adopts the containers of a project whenever they start.
 pub async fn adopt_started(client: &ProjectClient, project: &str) -> Infallible {
+    let mut reported = None;
     loop {
-        // A project without containers needs no engine, and the agent reports one that goes away.
-        if let Err(error) = Box::pin(follow_starts(client, project)).await {
-            tracing::debug!("containers that other tools start are not adopted for now: {error}");
+        let failure = Box::pin(follow_starts(client, project)).await.err();
+        if let Some(error) = failure.as_ref().filter(|_| failure != reported) {
+            tracing::warn!("containers that other tools start are not adopted: {error}");
         }
+        reported = failure;
         sleep(IDLE_INTERVAL).await;
     }
 }
 
 /// Returns when the engine sends no more events.
 async fn follow_starts(client: &ProjectClient, project: &str) -> Result<(), ClientError> {
-    let engine = ProjectContainers::connect(project).await?;
+    // A project without containers needs no engine, and the agent reports one that goes away.
+    let Ok(engine) = ProjectContainers::connect(project).await else { return Ok(()) };
     let label = format!("{}={project}", compose_labels::PROJECT);
     let filters =
         HashMap::from([("label".to_owned(), vec![label]), ("event".to_owned(), vec!["start".to_owned()])]);

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use mesita_api::marathon::Explanation;
 use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::escape::plain;
 use mesita_client::logs::reader::{Line, LogReader, Source, Stream};
-use mesita_client::services::client::MarathonClient;
+use mesita_client::services::client::{MarathonClient, typed};
 use mesita_client::services::faults;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::state::Service;
@@ -22,6 +23,7 @@ pub async fn explanation(
     service: &Service,
 ) -> Result<(Value, Vec<String>), ClientError> {
     let mut json = services.explain(&service.id).await?;
+    let found: Explanation = typed(json.clone())?;
     let mut lines = vec![format!(
         "{} {} {}: {} of {} instances run{}",
         service.short_name(services.project()),
@@ -37,10 +39,10 @@ pub async fn explanation(
     )];
     let faults = Box::pin(faults::affecting(target, service.project.as_deref())).await;
     lines.extend(faults.iter().map(|fault| format!("- {}", faults::reminder(fault))));
-    let reasons = json["reasons"].as_array().cloned().unwrap_or_default();
-    let shown = reasons.iter().filter_map(|reason| reason.as_str());
-    lines.extend(shown.map(|reason| format!("- {}", with_short_names(reason, services.project()))));
-    if reasons.is_empty() && !service.is_settled() {
+    lines.extend(
+        found.reasons.iter().map(|reason| format!("- {}", with_short_names(reason, services.project()))),
+    );
+    if found.reasons.is_empty() && !service.is_settled() {
         let others = Box::pin(unfinished_others(services, service)).await?;
         lines.push(match service.staged {
             0 if !others.is_empty() => format!("- its deployment still waits for {}", others.join(", ")),
@@ -48,15 +50,12 @@ pub async fn explanation(
             _ => "- its tasks are starting, and nothing blocks that".to_owned(),
         });
     }
-    let notes = json["autoscaling"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    lines.extend(
-        notes
-            .enumerate()
-            .map(|(at, note)| format!("{} {note}", if at == 0 { "- autoscaling:" } else { "   " })),
-    );
+    let notes = found.autoscaling.iter().enumerate();
+    lines
+        .extend(notes.map(|(at, note)| format!("{} {note}", if at == 0 { "- autoscaling:" } else { "   " })));
     // A service that crashes again and again looks settled between two crashes.
-    let is_quiet = service.is_settled() && json["recentEnds"].as_u64().unwrap_or_default() == 0;
-    let output = match last_ended(&json, &service.id) {
+    let is_quiet = service.is_settled() && found.recent_ends == 0;
+    let output = match last_ended(found) {
         Some(source) if !is_quiet => last_output(services, target, &source).await?,
         _ => Vec::new(),
     };
@@ -83,15 +82,15 @@ async fn unfinished_others(services: &MarathonClient, service: &Service) -> Resu
     Ok(unfinished.map(|other| other.short_name(services.project()).to_owned()).collect())
 }
 
-/// The last output of the task that ended last although the service still needed it, as lines for people. Empty if no
+/// The last output of the task that ended last although the service still needed it, as further lines of a message. Empty if no
 /// task ended, or if it wrote nothing.
-pub(crate) async fn output_of_last_task(
-    services: &MarathonClient,
-    service_id: &str,
-) -> Result<Vec<String>, ClientError> {
-    let json = services.explain(service_id).await?;
-    let Some(source) = last_ended(&json, service_id) else { return Ok(Vec::new()) };
-    Ok(shown_output(&last_output(services, services.target(), &source).await?))
+pub(crate) async fn output_of_last_task(services: &MarathonClient, service_id: &str) -> String {
+    let lines = async {
+        let Some(source) = last_ended(services.explanation(service_id).await?) else { return Ok(Vec::new()) };
+        Ok::<_, ClientError>(shown_output(&last_output(services, services.target(), &source).await?))
+    };
+    let lines = lines.await.unwrap_or_else(|error| vec![format!("- its output cannot be read: {error}")]);
+    lines.iter().flat_map(|line| ["\n", line]).collect()
 }
 
 fn shown_output(output: &[(Stream, Vec<String>)]) -> Vec<String> {
@@ -104,9 +103,9 @@ fn shown_output(output: &[(Stream, Vec<String>)]) -> Vec<String> {
 }
 
 /// The task that ended last although the service still needed it.
-fn last_ended(explanation: &Value, service_id: &str) -> Option<Source> {
-    let text = |key: &str| explanation["lastEnded"][key].as_str().map(str::to_owned);
-    Some(Source { task_id: text("taskId")?, agent_id: text("slaveId")?, service: service_id.to_owned() })
+fn last_ended(explanation: Explanation) -> Option<Source> {
+    let task = explanation.last_ended?;
+    Some(Source { task_id: task.task_id, agent_id: task.slave_id, service: explanation.id })
 }
 
 /// The last lines of a task, by stream. Streams without output are left out.

@@ -5,11 +5,36 @@ use std::time::Duration;
 use mesita_api::projects::{Leftovers, ProjectChange, Removal, Verdict};
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::projects::{ProjectClient, if_allowed};
-use mesita_client::services::state::Service;
+use mesita_client::services::state::{Instance, Service};
 use mesita_client::{ClientError, Exit, Reporter};
 use mesita_compose::apps::app_id;
 
 use super::wait;
+
+/// Removes `whole` services, so that `mesita start` brings them back, and ends `single` instances of others. Waits if it has a
+/// timeout.
+///
+/// # Errors
+/// The cluster refuses, or the tasks do not end in time.
+pub async fn stop(
+    services: &MarathonClient,
+    whole: &[Service],
+    single: &[(Service, Instance)],
+    timeout: Option<Duration>,
+    reporter: &dyn Reporter,
+) -> Result<(), ClientError> {
+    let change = if single.is_empty() { None } else { Some(services.end_instances(single).await?) };
+    match (shelve(services, whole).await?, timeout) {
+        (Some(_), None) => {}
+        (Some((client, release)), Some(timeout)) => {
+            await_removal(&client, release, whole, timeout, reporter).await?
+        }
+        (None, None) => withdraw(services, whole).await?,
+        (None, Some(timeout)) => stop_in_order(services, whole, timeout, reporter).await?,
+    }
+    let Some((change, timeout)) = change.zip(timeout) else { return Ok(()) };
+    wait::settled(services, &change, timeout, reporter).await
+}
 
 /// Stops and removes services. Each one ends before those that it depends on.
 ///
@@ -57,7 +82,7 @@ pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<(),
 ///
 /// # Errors
 /// The cluster refuses.
-pub async fn shelve(
+async fn shelve(
     services: &MarathonClient,
     list: &[Service],
 ) -> Result<Option<(ProjectClient, u64)>, ClientError> {
@@ -107,7 +132,7 @@ pub async fn delete_project(
 ///
 /// # Errors
 /// The services do not end in time, or one was deployed again.
-pub async fn await_removal(
+async fn await_removal(
     client: &ProjectClient,
     release: u64,
     list: &[Service],

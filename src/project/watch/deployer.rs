@@ -129,14 +129,14 @@ impl<'a> Deployer<'a> {
 
     /// Reports in the background how a deployment ends.
     fn report_end(&self, names: String, change: Change) {
-        let (services, target, reporter) = (self.services, self.target, self.reporter);
+        let (services, reporter) = (self.services, self.reporter);
         let waiting = async move {
             match wait::with_reasons(services, &change, DEPLOY_TIMEOUT, reporter).await {
                 Ok(()) => reporter.note(&format!("{names}: the change is deployed")),
                 // The next change took its place.
                 Err(DeploymentFailure::Undone(_)) => {}
                 Err(failure) => {
-                    reporter.error(&failure.in_own_cluster(services, target, &change, DEPLOY_TIMEOUT).await);
+                    reporter.error(&failure.in_own_cluster(services, &change, DEPLOY_TIMEOUT).await);
                 }
             }
         };

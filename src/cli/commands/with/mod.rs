@@ -20,10 +20,10 @@ use mesita_client::{ClientError, Exit};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
 use mesita_os::watched::Parent;
-use mesita_project::deployments::wait::{self, DeploymentFailure};
-use mesita_project::foreign_owner::{self, RefusalWatch, Starter};
-use mesita_project::rollout::Rollout;
-use mesita_project::sources::{ComposeServices, Definitions, Sources};
+use mesita_project::apply::DeploymentPlan;
+use mesita_project::deployments::wait::DeploymentFailure;
+use mesita_project::foreign_owner::{self, Starter};
+use mesita_project::sources::{Definitions, Sources};
 use mesita_project::volumes::TemporaryVolumes;
 use mesita_project::{leftovers, volume_origin};
 use mesita_testkit::{Project, ProjectOptions, TestCluster};
@@ -82,14 +82,6 @@ pub(crate) struct With {
     pub(crate) command: Vec<std::ffi::OsString>,
 }
 
-/// What the cluster runs before the command starts.
-struct Content {
-    apps: Vec<Value>,
-    /// Those of them that come from a compose project.
-    compose: Option<ComposeServices>,
-    rollout: Rollout,
-}
-
 /// Why `with` stops the cluster.
 enum End {
     Command(ExitStatus),
@@ -118,9 +110,8 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     let mut interrupt = Interrupt::install()?;
     // Dropped when the cluster has ended.
     let _files = definitions.as_ref().and_then(Definitions::hold_files);
-    let compose = definitions.as_ref().and_then(Definitions::compose_services);
-    let rollout = definitions.as_ref().map(Rollout::of).unwrap_or_default();
-    let mut apps = match definitions {
+    let mut plan = definitions.as_ref().map(DeploymentPlan::of).unwrap_or_default();
+    plan.apps = match definitions {
         Some(definitions) => tokio::select! {
             apps = Box::pin(prepare(definitions, arguments.fake, printer)) => apps.map_err(as_own_failure)?,
             () = interrupt.wait() => return Ok(Exit::Command(130)),
@@ -130,18 +121,10 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     let started = Box::pin(Node::start(config)).await;
     let mut node = started.map_err(|error| as_own_failure(ClientError::new(error.to_string())))?;
     let volumes = TemporaryVolumes::of(&ready::line(&node));
-    volumes.give_to(&mut apps);
+    volumes.give_to(&mut plan.apps);
     // The command may deploy a compose project, too.
-    let may_have_volumes = !arguments.fake && (compose.is_some() || passes_on);
-    let outcome = run_with_cluster(
-        &mut node,
-        Content { apps, compose, rollout },
-        arguments,
-        printer,
-        &mut parent,
-        &mut interrupt,
-    )
-    .await;
+    let may_have_volumes = !arguments.fake && (plan.rollout.compose.is_some() || passes_on);
+    let outcome = run_with_cluster(&mut node, plan, arguments, printer, &mut parent, &mut interrupt).await;
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
     if let Err(left) = stopped {
         printer.error(&ClientError::not_cleaned_up(&left));
@@ -200,14 +183,14 @@ fn config(arguments: &With, definitions: Option<&Definitions>) -> Result<NodeCon
 
 async fn run_with_cluster(
     node: &mut Node,
-    content: Content,
+    plan: DeploymentPlan,
     arguments: With,
     printer: Printer,
     parent: &mut oneshot::Receiver<()>,
     interrupt: &mut Interrupt,
 ) -> Result<Exit, ClientError> {
     let ready = tokio::select! {
-        ready = Box::pin(begin(node, content, &arguments, printer)) => ready,
+        ready = Box::pin(begin(node, plan, &arguments, printer)) => ready,
         () = interrupt.wait() => return Ok(Exit::Command(130)),
         _ = &mut *parent => return Err(ClientError::new("the process that started this command has ended")),
     };
@@ -266,7 +249,7 @@ fn test_cluster(node: &Node, printer: Printer) -> TestCluster {
 /// Waits until the cluster is ready and the apps are healthy. Returns the ready line, and the project if it is isolated.
 async fn begin(
     node: &Node,
-    content: Content,
+    plan: DeploymentPlan,
     arguments: &With,
     printer: Printer,
 ) -> Result<(Value, Option<Project>), ClientError> {
@@ -276,7 +259,7 @@ async fn begin(
             node.addresses().agents.len()
         ))
     })?;
-    let (mut line, Content { apps, compose, rollout }) = (ready::line(node), content);
+    let mut line = ready::line(node);
     let (cluster, timeout) = (test_cluster(node, printer), arguments.timeout);
     if let Some((first, others)) = arguments.files.split_first().filter(|_| arguments.isolate) {
         let options = others.iter().fold(ProjectOptions::new(first), ProjectOptions::file).timeout(timeout);
@@ -284,15 +267,13 @@ async fn begin(
         (line["project"], line["services"]) = (project.name().into(), addresses(&project));
         return Ok((line, Some(project)));
     }
-    if !apps.is_empty() {
-        let target = cluster.target;
-        let services = MarathonClient::new(&target)?;
-        let refusals = RefusalWatch::begin(&services, compose).await?;
-        let change = Box::pin(rollout.send(&services, &apps, true, timeout, &printer)).await?;
-        let settled = refusals.during(wait::with_progress(&services, &change, timeout, &printer)).await?;
+    if !plan.apps.is_empty() {
+        let services = MarathonClient::new(&cluster.target)?;
+        let sent = plan.send(&services, true, timeout, &printer).await?;
+        let settled = sent.with_progress(timeout).await?;
         if let Err(failure) = settled {
-            let lacks_secret = lacks_secret(&failure, &apps);
-            let error = failure.in_own_cluster(&services, &target, &change, timeout).await;
+            let lacks_secret = lacks_secret(&failure, &plan.apps);
+            let error = failure.in_own_cluster(&services, &sent.change, timeout).await;
             return Err(if lacks_secret { error.hint(SECRETS_HINT) } else { error });
         }
     }

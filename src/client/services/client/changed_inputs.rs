@@ -11,7 +11,7 @@ use mesita_api::task_labels::PROJECT;
 use mesita_base::time::Timestamp;
 use serde_json::Value;
 
-use super::MarathonClient;
+use super::{MarathonClient, if_found};
 use crate::services::names::short_service;
 use crate::services::state::Service;
 use crate::{ClientError, Exit};
@@ -129,13 +129,9 @@ impl MarathonClient {
         if app["secrets"].as_object().is_none_or(serde_json::Map::is_empty) {
             return Ok(Vec::new());
         }
-        let explanation = match self.explain(&service.id).await {
-            // Marathon does not know this request.
-            Err(error) if error.exit == Exit::NotFound => return Ok(Vec::new()),
-            answer => answer?,
-        };
-        let names = explanation["changedSecrets"].as_array().into_iter().flatten();
-        Ok(names.filter_map(Value::as_str).map(str::to_owned).collect())
+        // Marathon does not know this request.
+        let explanation = if_found(self.explanation(&service.id).await)?.unwrap_or_default();
+        Ok(explanation.changed_secrets.into_iter().collect())
     }
 }
 

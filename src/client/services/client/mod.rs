@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::kept_container::KEPT_CONTAINER;
+use mesita_api::marathon::Explanation;
 use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
-use mesita_api::task_labels::PROJECT;
 use mesita_definitions::AppSpec;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::names::{container_of, with_short_names};
@@ -21,7 +21,7 @@ use crate::{ClientError, Exit, Reporter};
 pub mod changed_inputs;
 
 /// A change that the cluster accepted: its deployment, and the state that each service should reach.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Change {
     /// The ID of its deployment.
     pub deployment: String,
@@ -29,31 +29,21 @@ pub struct Change {
     pub wanted: Vec<(String, Wanted)>,
     /// The services among them that had completed their work before. They will probably do so again.
     pub completed_before: Vec<String>,
-    /// Set if the change is a release that the cluster monitors.
-    pub monitored: Option<MonitoredRelease>,
+    /// Time for which changed services without a health check must run.
+    pub min_run: Duration,
+    /// Set if the change is a release whose verdict counts.
+    pub release: Option<AwaitedRelease>,
 }
 
 /// A release whose verdict a command waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MonitoredRelease {
+pub struct AwaitedRelease {
     /// Its project.
     pub project: String,
     /// Its number there.
     pub number: u64,
-    /// The longest time for which one of its services must stay healthy.
-    pub period: Duration,
-}
-
-impl MonitoredRelease {
-    /// `None` if the cluster does not monitor the release.
-    pub(crate) fn of(project: &str, receipt: &Receipt) -> Option<Self> {
-        let longest = receipt.monitoring.as_ref()?.periods_ms.values().copied().max().unwrap_or(0);
-        Some(Self {
-            project: project.to_owned(),
-            number: receipt.release,
-            period: Duration::from_millis(longest),
-        })
-    }
+    /// Set if the cluster monitors it: the longest time for which one of its services must stay healthy.
+    pub monitor: Option<Duration>,
 }
 
 /// The state that a service should have after a deployment.
@@ -75,7 +65,7 @@ impl Change {
         let version = body["version"].as_str().map(str::to_owned);
         let versions = |before| Wanted::Versions(version.clone().into_iter().chain(before).collect());
         let wanted = ids.into_iter().map(|(id, before)| (id, versions(before))).collect();
-        Ok(Self { deployment, wanted, completed_before: Vec::new(), monitored: None })
+        Ok(Self { deployment, wanted, ..Self::default() })
     }
 }
 
@@ -122,31 +112,20 @@ impl MarathonClient {
         if !may_have_ended && !service.has_persistent_volumes {
             return Ok(());
         }
-        match self.explain(&service.id).await {
-            Ok(json) => {
-                service.ended = Vec::deserialize(&json["ended"]).unwrap_or_default();
-                // Masters of earlier versions do not know these.
-                service.earlier_launches =
-                    BTreeMap::deserialize(&json["earlierLaunches"]).unwrap_or_default();
-            }
-            // The service was removed meanwhile.
-            Err(error) if error.exit == Exit::NotFound => {}
-            Err(error) => return Err(error),
-        }
+        // The service may have been removed meanwhile.
+        let explanation = if_found(self.explanation(&service.id).await)?.unwrap_or_default();
+        (service.ended, service.earlier_launches) = (explanation.ended, explanation.earlier_launches);
         Ok(())
     }
 
     /// Finds a service by its ID.
     pub async fn find(&self, id: &str) -> Result<Option<Service>, ClientError> {
-        match self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await {
-            Ok(body) => {
-                let mut service = Service::from_json(&body["app"]);
-                self.add_details(&mut service).await?;
-                Ok(Some(service))
-            }
-            Err(error) if error.exit == Exit::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        let Some(body) = if_found(self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await)? else {
+            return Ok(None);
+        };
+        let mut service = Service::from_json(&body["app"]);
+        self.add_details(&mut service).await?;
+        Ok(Some(service))
     }
 
     /// The definition of a service, in Marathon's JSON.
@@ -158,11 +137,7 @@ impl MarathonClient {
 
     /// The definition of a pod. `None` if there is none with this ID.
     pub async fn pod(&self, id: &str) -> Result<Option<Value>, ClientError> {
-        match self.get(&format!("/v2/pods{id}")).await {
-            Ok(pod) => Ok(Some(pod)),
-            Err(error) if error.exit == Exit::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
+        if_found(self.get(&format!("/v2/pods{id}")).await)
     }
 
     /// Lists all services with their instances.
@@ -186,11 +161,8 @@ impl MarathonClient {
 
     /// Lists the instances of a service. A service that does not exist has none.
     pub async fn instances(&self, id: &str) -> Result<Vec<Instance>, ClientError> {
-        match self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await {
-            Ok(body) => Ok(Instance::of_app(&body["app"]).1),
-            Err(error) if error.exit == Exit::NotFound => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
+        let body = if_found(self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await)?;
+        Ok(body.map(|body| Instance::of_app(&body["app"]).1).unwrap_or_default())
     }
 
     /// Stops single instances as one deployment, and lowers the numbers of instances of their services.
@@ -224,7 +196,7 @@ impl MarathonClient {
         if !restart.is_empty() {
             path.push_str(&format!("&restart={}", restart.join(",")));
         }
-        self.put_apps(&path, &body, apps, &list, reporter).await
+        Ok(self.put_apps(&path, &body, apps, &list, reporter).await?.0)
     }
 
     /// Does the same with a release of the project at `path`. `list` has the services of the cluster.
@@ -234,12 +206,13 @@ impl MarathonClient {
         apply: &Apply,
         list: &[Service],
         reporter: &dyn Reporter,
-    ) -> Result<Change, ClientError> {
+    ) -> Result<(Change, Receipt), ClientError> {
         let apps: Vec<Value> = apply.services.iter().map(|service| service.app.clone()).collect();
-        self.put_apps(path, &json!(apply), &apps, list, reporter).await
+        let (change, receipt) = self.put_apps(path, &json!(apply), &apps, list, reporter).await?;
+        Ok((change, typed(receipt)?))
     }
 
-    /// Sends a request that deploys `apps`.
+    /// Sends a request that deploys `apps`. Also returns the answer.
     async fn put_apps(
         &self,
         path: &str,
@@ -247,7 +220,7 @@ impl MarathonClient {
         apps: &[Value],
         list: &[Service],
         reporter: &dyn Reporter,
-    ) -> Result<Change, ClientError> {
+    ) -> Result<(Change, Value), ClientError> {
         let before =
             |id: &str| list.iter().find(|service| service.id == id).map(|service| service.version.clone());
         let ids = apps.iter().filter_map(|app| app["id"].as_str());
@@ -257,14 +230,10 @@ impl MarathonClient {
         let completed_before = completed.filter(|own| ids.iter().any(|(id, _)| id == own)).collect();
         let warnings = self.unapplied_changes(apps, list).await?;
         let reply = self.client.put(path, body).await?;
-        // Only the answers of the API for projects are receipts.
-        let receipt = serde_json::from_value::<Receipt>(reply.json()).ok();
-        let project = apps.first().and_then(|app| app["labels"][PROJECT].as_str());
-        let monitored =
-            project.zip(receipt).and_then(|(project, receipt)| MonitoredRelease::of(project, &receipt));
+        let answer = reply.json();
         let change = self.changed(reply, ids, "mesita deploy --force FILE").await?;
         warnings.iter().for_each(|warning| reporter.warning(warning));
-        Ok(Change { completed_before, monitored, ..change })
+        Ok((Change { completed_before, ..change }, answer))
     }
 
     /// The services of a change that have kept their version: the deployment does nothing with them.
@@ -305,16 +274,12 @@ impl MarathonClient {
         apps: &[Value],
         list: &[Service],
     ) -> Result<Vec<String>, ClientError> {
-        let is_wanted = |id: &Value| apps.iter().any(|app| app["id"] == *id);
-        // Marathon has no such apps, and does not know this request.
-        if !list.iter().any(|service| service.may_end && is_wanted(&json!(service.id))) {
+        let is_wanted = |id: &String| apps.iter().any(|app| app["id"] == *id);
+        if !list.iter().any(|service| service.may_end && is_wanted(&service.id)) {
             return Ok(Vec::new());
         }
-        let body = self.get("/v2/explain").await?;
-        let explained = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default().iter();
-        let has_ended = |app: &&Value| app["ended"].as_array().is_some_and(|ended| !ended.is_empty());
-        let ended = explained.filter(has_ended).map(|app| &app["id"]).filter(|id| is_wanted(id));
-        Ok(ended.filter_map(|id| id.as_str().map(str::to_owned)).collect())
+        let ended = self.explanations().await?.into_iter().filter(|app| !app.ended.is_empty());
+        Ok(ended.map(|app| app.id).filter(is_wanted).collect())
     }
 
     /// Reads the reply to a change of services. If running deployments prevent the change, the error names them, and
@@ -400,7 +365,7 @@ impl MarathonClient {
         let of_pod = format!("/v2/pods{id}?force=true");
         if reply.status() == 404 && self.client.delete(&of_pod).await?.is_success() {
             let deployment = self.deployment_of(id).await?;
-            return Ok(Change { deployment, wanted, completed_before: Vec::new(), monitored: None });
+            return Ok(Change { deployment, wanted, ..Change::default() });
         }
         let change = Change::new(&self.check(reply)?, Vec::new())?;
         Ok(Change { wanted, ..change })
@@ -414,7 +379,7 @@ impl MarathonClient {
         let version = changed["version"].as_str().map(str::to_owned);
         let deployment = self.deployment_of(&id).await?;
         let wanted = Wanted::Versions(version.into_iter().chain(before).collect());
-        Ok(Change { deployment, wanted: vec![(id, wanted)], completed_before: Vec::new(), monitored: None })
+        Ok(Change { deployment, wanted: vec![(id, wanted)], ..Change::default() })
     }
 
     /// The ID of the deployment that changes a pod: only a header of the reply names it. Empty if it has ended already.
@@ -463,19 +428,23 @@ impl MarathonClient {
         self.get(&format!("/v2/explain{id}")).await
     }
 
+    /// The same as a type.
+    pub async fn explanation(&self, id: &str) -> Result<Explanation, ClientError> {
+        typed(self.explain(id).await?)
+    }
+
+    /// The explanations of all services. Marathon has none.
+    async fn explanations(&self) -> Result<Vec<Explanation>, ClientError> {
+        let body = if_found(self.get("/v2/explain").await)?;
+        body.and_then(|mut body| body.get_mut("apps").map(Value::take)).map_or_else(|| Ok(Vec::new()), typed)
+    }
+
     /// The services that cannot start a new instance until the user acts: their IDs, with the reason and the remedy.
     pub async fn remedies(&self) -> Result<Vec<(String, String)>, ClientError> {
-        let body = match self.get("/v2/explain").await {
-            Ok(body) => body,
-            // Marathon does not know this request.
-            Err(error) if error.exit == Exit::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
+        let remedy = |app: Explanation| {
+            Some((app.id, with_short_names(&format!("{}: {}", app.blocked?, app.remedy?), self.project())))
         };
-        let remedy = |app: &Value| {
-            let text = format!("{}: {}", app["blocked"].as_str()?, app["remedy"].as_str()?);
-            Some((app["id"].as_str()?.to_owned(), with_short_names(&text, self.project())))
-        };
-        Ok(body["apps"].as_array().into_iter().flatten().filter_map(remedy).collect())
+        Ok(self.explanations().await?.into_iter().filter_map(remedy).collect())
     }
 
     /// ID of the framework that runs the services, once it has registered.
@@ -516,6 +485,20 @@ impl MarathonClient {
             502 | 503 => ClientError::no_leader(message),
             _ => ClientError::new(message),
         })
+    }
+}
+
+/// Reads an answer of the cluster.
+pub fn typed<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {
+    serde_json::from_value(answer)
+        .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
+}
+
+/// `None` if the cluster does not have the thing, or does not know the request.
+pub fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match answer {
+        Err(error) if error.exit == Exit::NotFound => Ok(None),
+        answer => answer.map(Some),
     }
 }
 

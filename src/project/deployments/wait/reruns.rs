@@ -1,7 +1,7 @@
-//! Waits for services that had completed their work, and that a deployment starts again.
+//! Services that had completed their work, and that a deployment starts again. They count as deploying until they have ended.
 //!
-//! The cluster itself waits for those that another service needs completed. For the others, nothing in their definition
-//! says that they end: a server, too, may have exited with 0. So a command waits for them only for a short time.
+//! Unless another service needs them completed, nothing in their definition says that they end: a server, too, may have exited
+//! with 0. So that holds only for a short time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use mesita_client::services::state::Service;
 use tokio::time::Instant;
 
 /// Maximum time to wait for their end after the end of the deployment.
-const MAX_WAIT: Duration = Duration::from_secs(10);
+const MAX_WAIT: Duration = Duration::from_millis(mesita_api::projects::MAX_RERUN_WAIT_MS);
 
 /// The services of a change whose end a command still expects.
 pub(super) struct Reruns {
@@ -24,6 +24,11 @@ pub(super) struct Reruns {
 impl Reruns {
     pub(super) fn of(change: &Change) -> Self {
         Self { ids: change.completed_before.iter().cloned().collect(), deadline: None }
+    }
+
+    /// Notes that the cluster has waited long enough.
+    pub(super) fn expire(&mut self) {
+        self.deadline = Some(Instant::now());
     }
 
     /// Lets a service count as deploying while its end is expected. Warns when the time for that is over.

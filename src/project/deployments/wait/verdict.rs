@@ -1,34 +1,88 @@
-//! Waits for the verdict on a monitored release. The cluster decides whether it has failed, and rolls it back.
+//! Waits for the verdict on a release. The cluster decides whether it has failed, and rolls a monitored one back.
 
-use mesita_api::projects::{Release, ReleaseFailure, Verdict};
-use mesita_client::services::client::{Change, MarathonClient, MonitoredRelease};
+use mesita_api::projects::{FailureCause, Release, ReleaseFailure, Verdict};
+use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::outage::through_outage;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Exit, Reporter};
+use mesita_compose::apps::app_id;
 
-use super::{EndCounter, Progress, poll};
+use super::failure::DeploymentFailure;
+use super::progress::{POLL_INTERVAL, Progress, ProgressStyle};
+use super::v2;
 use crate::deployments::explanation;
 
-/// Shows the progress of a release until it has a verdict, and then waits for its rollback, if there is one.
+/// Shows the progress of a release until it has a verdict. If that leaves open what becomes of the services, the wait goes on
+/// without it: a later release may have the same definitions, the user may have removed the cause of a failure, and a wait that
+/// `is_patient` outlasts crash loops.
 pub(super) async fn follow(
+    progress: &mut Progress<'_>,
+    release: &AwaitedRelease,
+    is_patient: bool,
+) -> Result<(), DeploymentFailure> {
+    let client = ProjectClient::new(progress.services.target(), &release.project)?;
+    let mut ending = Box::pin(ended_release(&client, release.number));
+    let verdict = loop {
+        match tokio::time::timeout(POLL_INTERVAL, &mut ending).await {
+            Ok(ended) => break ended?.verdict,
+            Err(_) => progress.update(false).await?.undone.map_or(Ok(()), Err)?,
+        }
+    };
+    match verdict {
+        Some(Verdict::Succeeded) => {}
+        // The services run, and only something on a machine stays.
+        Some(Verdict::Failed(failure)) if failure.cause == FailureCause::NotRemoved => {
+            progress.reporter.warning(&failure.message)
+        }
+        Some(Verdict::Failed(failure)) if failure.cause == FailureCause::CrashLoop && !is_patient => {
+            let service = app_id(&release.project, &failure.service);
+            return Err(DeploymentFailure::Blocked { service, reason: failure.message });
+        }
+        Some(Verdict::Failed(_)) => {
+            explained_failure(progress).await?;
+            return v2::stable(progress, is_patient).await;
+        }
+        _ => return v2::stable(progress, is_patient).await,
+    }
+    progress.reruns.expire();
+    // A request to `/v2` can cancel the deployment of a release. And the next deployment must wait for the end of this one.
+    let state = progress.update(false).await?;
+    if state.is_deploying {
+        v2::settled(progress, is_patient).await
+    } else {
+        state.undone.map_or(Ok(()), Err)
+    }
+}
+
+/// Fails with what blocks a service of a failed release, if something still does.
+async fn explained_failure(progress: &mut Progress<'_>) -> Result<(), DeploymentFailure> {
+    loop {
+        let state = progress.update(true).await?;
+        if state.is_explained {
+            return state.blocked.map_or(Ok(()), Err);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Shows the progress of a monitored release until it has a verdict, and then waits for its rollback, if there is one.
+pub(super) async fn follow_monitored(
     services: &MarathonClient,
     change: &Change,
-    release: &MonitoredRelease,
+    release: &AwaitedRelease,
     reporter: &dyn Reporter,
 ) -> Result<(), ClientError> {
     let client = ProjectClient::new(services.target(), &release.project)?;
     let mut ending = Box::pin(ended_release(&client, release.number));
-    let mut display = reporter.progress();
-    let showing =
-        Box::pin(poll(services, change, Progress::Lines(&mut *display), EndCounter::default(), reporter));
+    let mut progress = Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter);
     // Whatever ends the progress lines, only the cluster says what it means for the release.
     let (ended, is_healthy) = tokio::select! {
         ended = &mut ending => (Some(ended), false),
-        shown = showing => (None, shown.is_ok()),
+        shown = Box::pin(v2::settled(&mut progress, true)) => (None, shown.is_ok()),
     };
-    display.finish();
-    if is_healthy && !release.period.is_zero() {
-        let period = mesita_api::config::duration::text(release.period);
+    progress.finish();
+    if let Some(period) = release.monitor.filter(|period| is_healthy && !period.is_zero()) {
+        let period = mesita_api::config::duration::text(period);
         reporter
             .note(&format!("release {} succeeds if its services stay healthy for {period}", release.number));
     }
@@ -68,10 +122,8 @@ async fn failure_error(
 ) -> ClientError {
     let mut message = format!("release {} has failed: {failure}", release.number);
     if !failure.service.is_empty() {
-        let id = mesita_compose::apps::app_id(project, &failure.service);
-        let output = explanation::output_of_last_task(client.services(), &id).await;
-        let output = output.unwrap_or_else(|error| vec![format!("- its output cannot be read: {error}")]);
-        message.extend(output.iter().map(|line| format!("\n{line}")));
+        message +=
+            &explanation::output_of_last_task(client.services(), &app_id(project, &failure.service)).await;
     }
     let error = ClientError::with(Exit::DeploymentFailed, message);
     let Some(number) = release.rolled_back_by else {

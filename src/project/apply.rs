@@ -1,0 +1,214 @@
+//! Brings definitions to a cluster, for `mesita up`, `dev`, `deploy` and `with`.
+//!
+//! [`DeploymentPlan::new`] gets the images and makes the apps; a command can be interrupted until then without a trace. [`DeploymentPlan::send`]
+//! hands them to the cluster, and [`SentPlan`] waits for the verdict. [`up`] and [`BackgroundCluster`] do all that for `mesita up`.
+
+use std::time::Duration;
+
+use mesita_client::cluster::options::ClusterOptions;
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters::RunningCluster;
+use mesita_client::local::project::Project;
+use mesita_client::services::client::{Change, MarathonClient};
+use mesita_client::{ClientError, Reporter};
+use mesita_node::settings::{self, Settings};
+use serde_json::Value;
+
+use crate::cluster_search::{self, ProjectCluster};
+use crate::deployments::wait::{self, DeploymentFailure};
+use crate::foreign_owner::RefusalWatch;
+use crate::generated_files::GeneratedFiles;
+use crate::local::project_lock::ProjectLock;
+use crate::local::project_state::ProjectState;
+use crate::local::{held_ports, spawn, stop};
+use crate::rollout::Rollout;
+use crate::sources::{ComposeServices, Definitions};
+use crate::start::{self, Destination, Start};
+
+/// Time for which `up` lets services without a health check run before they count as started. Most programs that cannot start
+/// end earlier.
+const MIN_RUN_TIME: Duration = Duration::from_secs(1);
+
+/// Apps that are ready to be sent.
+#[derive(Default)]
+pub struct DeploymentPlan {
+    /// The apps in Marathon's JSON.
+    pub apps: Vec<Value>,
+    /// How they are deployed.
+    pub rollout: Rollout,
+    /// Those of them that come from a compose project.
+    compose: Option<ComposeServices>,
+    /// The secrets and configs that they mount.
+    files: Option<GeneratedFiles>,
+}
+
+impl DeploymentPlan {
+    /// The plan without its apps, for a command that runs the cluster itself, and so holds the mounted files until its end.
+    pub fn of(definitions: &Definitions) -> Self {
+        Self { rollout: Rollout::of(definitions), compose: definitions.compose_services(), ..Self::default() }
+    }
+
+    /// Gets the images and writes the mounted files. `target` is the cluster, if it runs already.
+    ///
+    /// # Errors
+    /// An image cannot be had, or a service cannot run as an app.
+    pub async fn new(
+        definitions: Definitions,
+        target: Option<&Target>,
+        reporter: &dyn Reporter,
+    ) -> Result<Self, ClientError> {
+        let mut plan = Self { files: definitions.hold_files(), ..Self::of(&definitions) };
+        plan.apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
+        if let Some((files, target)) = plan.files.as_ref().zip(target) {
+            files.keep_for(target)?;
+        }
+        Ok(plan)
+    }
+
+    /// Sends the apps, as [`Rollout::send`] does.
+    ///
+    /// # Errors
+    /// The cluster refuses the apps, or does not answer.
+    pub async fn send<'a>(
+        &self,
+        services: &'a MarathonClient,
+        force: bool,
+        timeout: Duration,
+        reporter: &'a dyn Reporter,
+    ) -> Result<SentPlan<'a>, ClientError> {
+        let refusals = RefusalWatch::begin(services, self.compose.clone()).await?;
+        let change = Box::pin(self.rollout.send(services, &self.apps, force, timeout, reporter)).await?;
+        Ok(SentPlan { change, services, refusals, reporter })
+    }
+}
+
+/// A plan that the cluster has accepted. The outer error of each wait says that another owner runs one of the services.
+pub struct SentPlan<'a> {
+    /// What the cluster does.
+    pub change: Change,
+    services: &'a MarathonClient,
+    refusals: RefusalWatch<'a>,
+    reporter: &'a dyn Reporter,
+}
+
+impl SentPlan<'_> {
+    /// See [`wait::settled`].
+    pub async fn settled(&self, timeout: Duration) -> Result<Result<(), ClientError>, ClientError> {
+        self.refusals.during(wait::settled(self.services, &self.change, timeout, self.reporter)).await
+    }
+
+    /// See [`wait::with_progress`].
+    pub async fn with_progress(
+        &self,
+        timeout: Duration,
+    ) -> Result<Result<(), DeploymentFailure>, ClientError> {
+        self.refusals.during(wait::with_progress(self.services, &self.change, timeout, self.reporter)).await
+    }
+
+    /// See [`wait::with_reasons`].
+    pub async fn with_reasons(
+        &self,
+        timeout: Duration,
+    ) -> Result<Result<(), DeploymentFailure>, ClientError> {
+        self.refusals.during(wait::with_reasons(self.services, &self.change, timeout, self.reporter)).await
+    }
+}
+
+/// Sends a plan, releases the lock, and waits until the services are healthy. If nothing changed, this returns at once.
+///
+/// # Errors
+/// The outer error says that another owner runs one of the services; the inner one, that the deployment has failed.
+pub async fn up(
+    plan: &mut DeploymentPlan,
+    services: &MarathonClient,
+    lock: Option<ProjectLock>,
+    timeout: Duration,
+    reporter: &dyn Reporter,
+) -> Result<Result<(), ClientError>, ClientError> {
+    if plan.apps.is_empty() {
+        return Ok(plan.rollout.orphans.apply(services, timeout, reporter).await);
+    }
+    plan.rollout.min_run = MIN_RUN_TIME;
+    let sent = plan.send(services, true, timeout, reporter).await;
+    drop(lock);
+    match sent {
+        Ok(sent) => sent.settled(timeout).await,
+        Err(error) => Ok(Err(error)),
+    }
+}
+
+/// The cluster to which `mesita deploy` goes: the one that runs the project, else the one that other commands find.
+///
+/// # Errors
+/// No cluster runs, or another owner runs one of the services.
+pub async fn running_cluster(
+    definitions: &Definitions,
+    timeout: Duration,
+    options: &ClusterOptions,
+    reporter: &dyn Reporter,
+) -> Result<Target, ClientError> {
+    if !definitions.are_compose() {
+        return cluster_search::of_current_folder(options, reporter).await;
+    }
+    let (project, named) = (definitions.project()?, options.addr.as_deref());
+    // The fallback below prefers the node.
+    let start = Start { definitions, named, data_dir: None, is_one_off: false, uses_node: false, timeout };
+    let cluster = match Box::pin(start.prepare(options, reporter)).await? {
+        Destination::Running(cluster, _) => *cluster,
+        Destination::New(_) => {
+            ProjectCluster { target: cluster_search::fallback(&project, options)?, own: None }
+        }
+    };
+    start::take_over(&cluster, definitions, options, reporter).await?;
+    Ok(cluster.target)
+}
+
+/// A cluster that `mesita up --detach` has started in a process of its own.
+pub struct BackgroundCluster {
+    /// Its client.
+    pub services: MarathonClient,
+    process: RunningCluster,
+    /// The state of the project before the start.
+    state: ProjectState,
+}
+
+impl BackgroundCluster {
+    /// Makes the plan, and starts a cluster for it.
+    ///
+    /// # Errors
+    /// Those of [`DeploymentPlan::new`]; or the cluster does not start in time.
+    pub async fn start(
+        definitions: Definitions,
+        timeout: Duration,
+        settings: &Settings,
+        options: &ClusterOptions,
+        reporter: &dyn Reporter,
+    ) -> Result<(Self, DeploymentPlan), ClientError> {
+        let project = definitions.project()?;
+        let state = ProjectState::of(project.clone())?;
+        if let Some(earlier) = state.started.as_ref().filter(|one| one.project.folder != project.folder) {
+            reporter.warning(&project.takeover_warning(&earlier.project));
+        }
+        let plan = DeploymentPlan::new(definitions, None, reporter).await?;
+        let _held = held_ports::hold(&plan.apps, &settings::node_config(settings)?);
+        let process = spawn::start_cluster(&state, false, timeout).await?;
+        let target = process.target().with_token(options.token()?).with_project(&project);
+        Ok((Self { services: MarathonClient::new(&target)?, process, state }, plan))
+    }
+
+    /// Ends the cluster, because another owner runs its project.
+    ///
+    /// # Errors
+    /// Its process does not end, or its files cannot be removed.
+    pub async fn discard(
+        &self,
+        project: &Project,
+        timeout: Duration,
+        reporter: &dyn Reporter,
+    ) -> Result<(), ClientError> {
+        let _lock = ProjectLock::take(project, timeout, reporter).await?;
+        stop::end_process(&self.process, true).await?;
+        // The data directory of an earlier cluster may have services that the user still needs.
+        if self.state.started.is_none() { self.state.remove(false) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,229 @@
+//! Why a wait for a deployment has failed, and the errors that say so.
+
+use std::time::Duration;
+
+use mesita_client::services::client::{Change, MarathonClient};
+use mesita_client::services::names::short_service;
+use mesita_client::services::state::{Deployment, Service};
+use mesita_client::{ClientError, Exit};
+
+use crate::deployments::explanation;
+
+/// What the user does after a failure.
+const DEPLOY_AGAIN: &str = "once that is solved, deploy again";
+
+/// Why a deployment did not bring its services into the wanted state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DeploymentFailure {
+    /// The cluster returned an error.
+    Cluster(ClientError),
+    /// A service does not run for this reason, until the user acts.
+    Blocked {
+        /// The ID of the service.
+        service: String,
+        /// What it waits for.
+        reason: String,
+    },
+    /// A service cannot start a new instance until the user acts: a secret is missing, or no machine can run it. The
+    /// remedy says how. Meanwhile, the deployment goes on.
+    NotPlaceable {
+        /// The ID of the service.
+        service: String,
+        /// What it waits for.
+        reason: String,
+        /// What the user can do.
+        remedy: String,
+    },
+    /// The deployment ended, but its services are not in the wanted state. The text says which.
+    Undone(String),
+    /// The deployment takes longer than the maximum time.
+    TimedOut,
+}
+
+impl From<ClientError> for DeploymentFailure {
+    fn from(error: ClientError) -> Self {
+        Self::Cluster(error)
+    }
+}
+
+impl DeploymentFailure {
+    /// The error of a command that changes a cluster. The cluster keeps running after the command. `timeout` is the time
+    /// that the deployment had.
+    pub(crate) async fn in_running_cluster(
+        self,
+        services: &MarathonClient,
+        change: &Change,
+        timeout: Duration,
+    ) -> ClientError {
+        match self {
+            Self::Cluster(error) => error,
+            Self::Blocked { service, reason } => {
+                let output = explanation::output_of_last_task(services, &service).await;
+                // If this request fails, the hint is the one for a deployment that has ended.
+                let deployments = services.deployments().await.unwrap_or_default();
+                let mut error =
+                    blocked(services, &service, &reason).hint(next_attempt(&deployments, &change.deployment));
+                error.message.push_str(&output);
+                error
+            }
+            Self::NotPlaceable { service, reason, remedy } => {
+                let remedy = format!("{remedy}; the deployment goes on and waits for that");
+                not_placeable(services, &service, &reason, remedy)
+            }
+            Self::Undone(message) => ClientError::with(Exit::DeploymentFailed, message)
+                .hint("another change took its place or cancelled it; `mesita ps` shows what runs now"),
+            Self::TimedOut => late(services, change, timeout).await,
+        }
+    }
+
+    /// The error of a command that runs the cluster itself. The cluster may end with the command, so the error does not
+    /// refer to other commands, but says what the services wait for. `timeout` is the time that the deployment had.
+    pub async fn in_own_cluster(
+        self,
+        services: &MarathonClient,
+        change: &Change,
+        timeout: Duration,
+    ) -> ClientError {
+        match self {
+            Self::Cluster(error) => error,
+            Self::Blocked { service, reason } => blocked(services, &service, &reason).hint(DEPLOY_AGAIN),
+            Self::NotPlaceable { service, reason, remedy } => {
+                not_placeable(services, &service, &reason, remedy)
+            }
+            Self::Undone(message) => ClientError::with(Exit::DeploymentFailed, message)
+                .hint("another change took its place or cancelled it"),
+            Self::TimedOut => {
+                let mut message = format!("not everything is healthy after {} s", timeout.as_secs());
+                for (id, _) in &change.wanted {
+                    let lines = match services.find(id).await {
+                        Ok(Some(service)) if !service.is_up_to_date() => {
+                            explanation::explanation(services, services.target(), &service)
+                                .await
+                                .map(|(_, lines)| lines)
+                        }
+                        Ok(_) => continue,
+                        Err(error) => Err(error),
+                    };
+                    let lines =
+                        lines.unwrap_or_else(|error| vec![format!("{id} cannot be explained: {error}")]);
+                    message.extend(lines.iter().map(|line| format!("\n{line}")));
+                }
+                ClientError::with(Exit::TimedOut, message)
+            }
+        }
+    }
+}
+
+fn blocked(services: &MarathonClient, service: &str, reason: &str) -> ClientError {
+    let name = short_service(service, services.project());
+    ClientError::with(Exit::DeploymentFailed, format!("{name} does not run: {reason}"))
+}
+
+/// How the user deploys again after a failure. The cluster refuses that while the deployment goes on.
+fn next_attempt(deployments: &[Deployment], failed: &str) -> &'static str {
+    if deployments.iter().any(|deployment| deployment.id == failed) {
+        "once that is solved, deploy again with `mesita deploy --force`"
+    } else {
+        DEPLOY_AGAIN
+    }
+}
+
+pub(super) fn not_placeable(
+    services: &MarathonClient,
+    service: &str,
+    reason: &str,
+    remedy: String,
+) -> ClientError {
+    let name = short_service(service, services.project());
+    let message = format!("{name} cannot start a new instance: {reason}");
+    ClientError::with(Exit::DeploymentFailed, message).hint(remedy)
+}
+
+/// The text of a progress line.
+pub(super) fn text_of(service: &Service) -> String {
+    if service.instances == 0 {
+        return match service.running {
+            0 => "stopped".to_owned(),
+            left => format!("stopping, {left} still running"),
+        };
+    }
+    if service.has_completed() && !service.deploying {
+        return "completed, done".to_owned();
+    }
+    let mut text = format!("{}/{} running", service.running, service.instances);
+    if service.has_checks {
+        text.push_str(&format!(", {} healthy", service.healthy));
+    }
+    if service.is_settled() {
+        text.push_str(", done");
+    }
+    text
+}
+
+async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> ClientError {
+    let mut found = Vec::new();
+    for (id, _) in &change.wanted {
+        // If this request fails, the message simply omits the service.
+        if let Ok(Some(service)) = services.find(id).await {
+            found.push(service);
+        }
+    }
+    let unsettled = found.iter().filter(|service| !service.is_settled());
+    let unsettled: Vec<_> = unsettled.map(|service| (service.id.as_str(), service.is_up_to_date())).collect();
+    // If this request fails, the message may explain a service that waits for another one.
+    let deployments = services.deployments().await.unwrap_or_default();
+    let deployment = deployments.iter().find(|deployment| deployment.id == change.deployment);
+    let stuck = stuck_service(&unsettled, deployment);
+    let mut message = format!("not done after {} s; the deployment goes on", timeout.as_secs());
+    let mut reasons = Vec::new();
+    for service in &found {
+        let name = service.short_name(services.project());
+        if stuck != Some(service.id.as_str()) {
+            message.push_str(&format!("\n{name}: {}", text_of(service)));
+            continue;
+        }
+        reasons = match Box::pin(explanation::explanation(services, services.target(), service)).await {
+            Ok((_, lines)) => lines,
+            Err(error) => vec![format!("{name} cannot be explained: {error}")],
+        };
+    }
+    message.extend(reasons.iter().map(|line| format!("\n{line}")));
+    let name = stuck.map_or("SERVICE", |id| short_service(id, services.project()));
+    ClientError::with(Exit::TimedOut, message)
+        .hint(format!("`mesita explain {name}` says later what it still waits for"))
+}
+
+/// The service that holds a deployment up. `unsettled` has the IDs of its services, and whether each is up to date. A
+/// service that is not in the present step of the deployment only waits for the others.
+fn stuck_service<'a>(unsettled: &[(&'a str, bool)], deployment: Option<&Deployment>) -> Option<&'a str> {
+    let is_current = |id: &str| deployment.is_some_and(|one| one.current.iter().any(|own| own == id));
+    let stuck = unsettled.iter().min_by_key(|(id, is_up_to_date)| (*is_up_to_date, !is_current(id)));
+    stuck.map(|(id, _)| *id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deployment_that_goes_on_must_be_replaced() {
+        let deployment = Deployment { id: "d".to_owned(), services: Vec::new(), current: Vec::new() };
+        assert!(next_attempt(std::slice::from_ref(&deployment), "d").contains("--force"));
+        assert!(!next_attempt(&[deployment], "ended").contains("--force"));
+    }
+
+    #[test]
+    fn the_hint_names_the_service_that_is_stuck() {
+        let deployment = |current: &str| Deployment {
+            id: "d".to_owned(),
+            services: vec!["/front".to_owned(), "/store".to_owned()],
+            current: vec![current.to_owned()],
+        };
+        let both = [("/front", false), ("/store", false)];
+        assert_eq!(stuck_service(&both, Some(&deployment("/store"))), Some("/store"));
+        assert_eq!(stuck_service(&both, None), Some("/front"));
+        let store_is_done = [("/store", true), ("/front", false)];
+        assert_eq!(stuck_service(&store_is_done, Some(&deployment("/store"))), Some("/front"));
+        assert_eq!(stuck_service(&[], None), None);
+    }
+}
