@@ -15,6 +15,7 @@ pub mod cluster_search;
 pub mod compose_apps;
 pub mod containers;
 pub mod deployments;
+pub mod down;
 pub mod foreign_owner;
 pub mod generated_files;
 pub mod leftovers;

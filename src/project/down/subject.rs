@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use crate::local::project_state::{DeploymentRecord, ProjectState};
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::{EngineChoice, ProjectRecord};
 use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::{self, Request};
-use mesita_project::local::project_state::{DeploymentRecord, ProjectState};
 
 /// The project to stop.
 pub(super) struct Subject {

@@ -1,0 +1,93 @@
+//! `mesita down`: stops a project, and removes what belongs to it except for named volumes.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::LocalBoxFuture;
+use mesita_client::local::project::Project;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit};
+use mesita_project::down::{self, DataLossConsent, DownOptions, DownOutcome};
+use serde_json::json;
+
+use crate::interaction::data_loss;
+use crate::options::global::Global;
+use crate::output::{Printer, Report};
+
+/// Arguments of `down`.
+#[derive(Debug, Args)]
+pub(crate) struct Down {
+    /// Name of the project [default: that of this folder].
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Compose file of the project. Can be repeated.
+    #[arg(short, long = "file", value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Also remove the project's named volumes, with their data.
+    #[arg(short, long)]
+    volumes: bool,
+    /// Maximum time for the services to end by themselves. After that, `down` kills them.
+    #[arg(short, long, default_value = "5m", value_parser = mesita_api::config::duration::parse)]
+    timeout: Duration,
+    /// Also stop services of the project that its compose file no longer has. If the project has a cluster of its own, or
+    /// if its file cannot be read, they always end.
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Do not ask on a terminal before persistent volumes, or the volumes of a project from another folder, are destroyed.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Asks on the terminal, unless a flag has the answer.
+struct TerminalConsent {
+    yes: bool,
+    volumes: bool,
+    printer: Printer,
+}
+
+impl DataLossConsent for TerminalConsent {
+    fn for_other_folder(&self, project: &Project) -> Result<(), ClientError> {
+        if self.yes {
+            Ok(())
+        } else {
+            data_loss::ask("--volumes destroys its data", &project.title(), self.printer)
+        }
+    }
+
+    fn for_services<'a>(
+        &'a self,
+        services: &'a MarathonClient,
+        list: &'a [Service],
+    ) -> LocalBoxFuture<'a, Result<(), ClientError>> {
+        let is_confirmed = self.yes || self.volumes || !data_loss::can_ask();
+        Box::pin(data_loss::confirm(services, list, is_confirmed, self.printer))
+    }
+}
+
+/// Stops the project.
+pub(crate) async fn down(arguments: Down, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
+    let Down { project_name, files, volumes, timeout, remove_orphans, yes } = arguments;
+    let options = DownOptions { project_name, files, volumes, timeout, remove_orphans };
+    let consent = TerminalConsent { yes, volumes, printer };
+    let (project, outcome) = down::down(&options, &global.cluster, &consent, &printer).await?;
+    let DownOutcome { stopped, removed, other_owner, .. } = outcome;
+    if stopped.is_empty() && removed.is_empty() && other_owner.is_none() {
+        let advice =
+            if project.name.is_none() { "; `--project-name` names a project of another folder" } else { "" };
+        printer.note(&format!("nothing of {} runs any more{advice}", project.title()));
+    }
+    let lines = stopped.iter().map(|service| format!("stopped {service}"));
+    let lines = lines.chain(removed.iter().map(|volume| format!("removed the volume {volume}"))).collect();
+    let json = json!({ "schema": 1, "project": project.name, "services": stopped, "volumes": removed });
+    printer.report(&Report { json, items: None, lines, ids: stopped })?;
+    match other_owner {
+        Some(other) if volumes => Err(ClientError::new(format!("the volumes stay, because {other}"))),
+        Some(other) => {
+            printer.warning(&other);
+            Ok(Exit::Ok)
+        }
+        None => Ok(Exit::Ok),
+    }
+}
