@@ -22,6 +22,7 @@ use mesita_api::negotiate::Encoding;
 use mesita_api::pieces::Pieces;
 use mesita_api::recordio::Decoder;
 use mesita_api::v1::{agent, master, scheduler};
+use mesita_base::future::BoxFuture;
 use mesita_base::id::AgentId;
 use mesita_base::text::{root_cause, url_without_password, without_passwords};
 use mesita_crypto::tls_client;
@@ -243,13 +244,22 @@ impl HttpClient {
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<Content>) -> Result<Reply, ApiError> {
-        let work = async {
-            let response = self.request_with(method, path, body, None).await?;
-            let status = response.status().as_u16();
-            let body =
-                response.into_body().collect().await.map_err(|error| self.unreachable(&error))?.to_bytes();
-            Ok(Reply { status, body })
-        };
+        self.reply_in_time(Box::pin(self.request_with(method, path, body, None))).await
+    }
+
+    /// Reads the whole body of a response.
+    pub(super) async fn read_reply(&self, response: Response<Incoming>) -> Result<Reply, ApiError> {
+        let status = response.status().as_u16();
+        let body = response.into_body().collect().await.map_err(|error| self.unreachable(&error))?;
+        Ok(Reply { status, body: body.to_bytes() })
+    }
+
+    /// Waits for the whole response to a request, until the timeout.
+    async fn reply_in_time(
+        &self,
+        request: BoxFuture<'_, Result<Response<Incoming>, ApiError>>,
+    ) -> Result<Reply, ApiError> {
+        let work = async { self.read_reply(request.await?).await };
         tokio::time::timeout(self.timeout, work).await.unwrap_or_else(|_| {
             Err(ApiError::Unreachable(format!(
                 "{} did not answer within {} s",
@@ -345,12 +355,10 @@ impl HttpClient {
         &self,
         response: Response<Incoming>,
     ) -> Result<Response<Incoming>, ApiError> {
-        let status = response.status().as_u16();
-        if status == 200 {
+        if response.status() == StatusCode::OK {
             return Ok(response);
         }
-        let body = response.into_body().collect().await.map_err(|error| self.unreachable(&error))?.to_bytes();
-        Err(Reply { status, body }.error())
+        Err(self.read_reply(response).await?.error())
     }
 
     /// Sends a POST request with a message as its body.
@@ -360,22 +368,9 @@ impl HttpClient {
         message: &M,
         stream_id: Option<&str>,
     ) -> Result<Reply, ApiError> {
-        let work = async {
-            let response =
-                self.request(Method::POST, path, Some(json::to_string(message)), stream_id).await?;
-            let status = response.status().as_u16();
-            let body =
-                response.into_body().collect().await.map_err(|error| self.unreachable(&error))?.to_bytes();
-            let reply = Reply { status, body };
-            if reply.is_success() { Ok(reply) } else { Err(reply.error()) }
-        };
-        tokio::time::timeout(self.timeout, work).await.unwrap_or_else(|_| {
-            Err(ApiError::Unreachable(format!(
-                "{} did not answer within {} s",
-                self.shown_base,
-                self.timeout.as_secs()
-            )))
-        })
+        let request = self.request(Method::POST, path, Some(json::to_string(message)), stream_id);
+        let reply = self.reply_in_time(Box::pin(request)).await?;
+        if reply.is_success() { Ok(reply) } else { Err(reply.error()) }
     }
 }
 

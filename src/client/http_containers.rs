@@ -2,7 +2,6 @@
 
 use async_trait::async_trait;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use http_body_util::BodyExt as _;
 use hyper::body::{Bytes, Incoming};
 use hyper::{Method, Response};
 use mesita_api::interfaces::{ContainerApi, ContainerInput, ContainerOutput, LaunchOutcome};
@@ -14,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::HttpAgent;
-use super::http::{EventReader, Reply, parse, read_events};
+use super::http::{EventReader, parse, read_events};
 
 /// The path of an agent's operator API.
 const PATH: &str = "/api/v1";
@@ -33,14 +32,11 @@ impl HttpAgent {
     /// Sends a call whose answer can take any time.
     async fn send(&self, call: &Call) -> Result<Response<Incoming>, ApiError> {
         let response = self.client.request(Method::POST, PATH, Some(json::to_string(call)), None).await?;
-        if response.status().is_success() { Ok(response) } else { Err(self.reply(response).await?.error()) }
-    }
-
-    async fn reply(&self, response: Response<Incoming>) -> Result<Reply, ApiError> {
-        let status = response.status().as_u16();
-        let body = response.into_body().collect().await;
-        let body = body.map_err(|error| self.client.unreachable(&error))?.to_bytes();
-        Ok(Reply { status, body })
+        if response.status().is_success() {
+            Ok(response)
+        } else {
+            Err(self.client.read_reply(response).await?.error())
+        }
     }
 }
 
@@ -68,7 +64,7 @@ impl ContainerApi for HttpAgent {
     async fn wait(&self, id: v1::ContainerId) -> Result<WaitContainer, ApiError> {
         let wait_container = Some(call::WaitContainer { container_id: id });
         let response = self.send(&Call { wait_container, ..call_of(Type::WaitContainer) }).await?;
-        let answer: Answer = parse(&self.reply(response).await?)?;
+        let answer: Answer = parse(&self.client.read_reply(response).await?)?;
         Ok(answer.wait_container.unwrap_or_default())
     }
 
@@ -118,7 +114,7 @@ impl ContainerApi for HttpAgent {
         });
         let records = stream::iter([Ok(record(&first))]).chain(others).map_err(std::io::Error::other);
         let response = self.client.post_records(PATH, records.boxed()).await?;
-        let reply = self.reply(response).await?;
+        let reply = self.client.read_reply(response).await?;
         if reply.is_success() { Ok(()) } else { Err(reply.error()) }
     }
 }

@@ -3,15 +3,13 @@
 //! Over TLS, the certificate of a task does not matter (the rule of Marathon and Mesos): a check finds out whether the
 //! task answers, and tasks often sign their certificates themselves.
 
-use http_body_util::Empty;
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1;
+use hyper::body::Incoming;
 use hyper::{Request, Response, header};
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::task::JoinSet;
 
 use crate::CheckError;
+use crate::http_connection::{Body, HttpConnection};
+use crate::tls_client::ServerStream;
 
 /// The response to a check.
 #[derive(Debug)]
@@ -19,7 +17,7 @@ pub struct CheckResponse {
     /// Its status, headers and body.
     pub response: Response<Incoming>,
     /// Reads the body from the connection, and closes it when the response is dropped.
-    _connection: JoinSet<()>,
+    _connection: HttpConnection,
 }
 
 /// Sends a GET request over an open connection. Redirects are not followed. `address` is the `host:port` of the task.
@@ -32,83 +30,25 @@ pub async fn get(
     address: &str,
     path: &str,
 ) -> Result<CheckResponse, CheckError> {
-    if uses_tls {
-        let stream = tls::connect(stream, address).await?;
-        return request(stream, address, path).await;
-    }
-    request(stream, address, path).await
-}
-
-async fn request(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    address: &str,
-    path: &str,
-) -> Result<CheckResponse, CheckError> {
-    let (mut requests, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let mut driver = JoinSet::new();
-    driver.spawn(async move {
-        // The response reports errors of the connection, too.
-        let _ = connection.await;
-    });
-    let request = Request::get(path).header(header::HOST, address).body(Empty::<Bytes>::new());
+    let stream: Box<dyn ServerStream> =
+        if uses_tls { Box::new(tls::connect(stream, address).await?) } else { Box::new(stream) };
+    let mut connection = HttpConnection::open(stream).await?;
+    let request = Request::get(path).header(header::HOST, address).body(Body::default());
     let request = request.map_err(|error| CheckError::Path(path.to_owned(), error))?;
-    let response = requests.send_request(request).await?;
-    Ok(CheckResponse { response, _connection: driver })
+    Ok(CheckResponse { response: connection.send(request).await?, _connection: connection })
 }
 
 #[cfg(feature = "tls")]
 mod tls {
     use std::sync::Arc;
 
-    use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-    use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-    use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+    use rustls::pki_types::ServerName;
     use tokio::io::{AsyncRead, AsyncWrite};
     use tokio_rustls::TlsConnector;
     use tokio_rustls::client::TlsStream;
 
     use crate::TlsError;
-
-    /// Accepts every certificate.
-    #[derive(Debug)]
-    struct AnyCertificate {
-        schemes: Vec<SignatureScheme>,
-    }
-
-    impl ServerCertVerifier for AnyCertificate {
-        fn verify_server_cert(
-            &self,
-            _: &CertificateDer<'_>,
-            _: &[CertificateDer<'_>],
-            _: &ServerName<'_>,
-            _: &[u8],
-            _: UnixTime,
-        ) -> Result<ServerCertVerified, Error> {
-            Ok(ServerCertVerified::assertion())
-        }
-
-        fn verify_tls12_signature(
-            &self,
-            _: &[u8],
-            _: &CertificateDer<'_>,
-            _: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            Ok(HandshakeSignatureValid::assertion())
-        }
-
-        fn verify_tls13_signature(
-            &self,
-            _: &[u8],
-            _: &CertificateDer<'_>,
-            _: &DigitallySignedStruct,
-        ) -> Result<HandshakeSignatureValid, Error> {
-            Ok(HandshakeSignatureValid::assertion())
-        }
-
-        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            self.schemes.clone()
-        }
-    }
+    use crate::tls_config::ServerTrust;
 
     /// Begins TLS with a task.
     pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
@@ -119,14 +59,7 @@ mod tls {
         let host = host.trim_matches(['[', ']']).to_owned();
         let name =
             ServerName::try_from(host).map_err(|error| TlsError::Handshake(format!("{address}: {error}")))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let schemes = provider.signature_verification_algorithms.supported_schemes();
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .map_err(|error| TlsError::Handshake(error.to_string()))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyCertificate { schemes }))
-            .with_no_client_auth();
+        let config = ServerTrust::AnyCertificate { checks_key: false }.builder()?.with_no_client_auth();
         let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         connected.map_err(|error| TlsError::Handshake(format!("{address}: no TLS connection: {error}")))
     }

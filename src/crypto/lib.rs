@@ -1,14 +1,18 @@
 //! What needs a cryptography library below the transport between nodes: encrypted [`secrets`], a [`signature`], and TLS
-//! to tasks ([`http_check`]) and to servers outside of the cluster ([`tls_client`]).
+//! to tasks ([`http_check`]) and to servers outside of the cluster ([`tls_client`]). [`http_connection`] has what HTTP
+//! clients share, and needs no such library.
 //!
-//! Without the feature `tls`, each of them refuses, and neither `ring` nor `rustls` is compiled. The crates that use this
+//! Without the feature `tls`, the others refuse, and neither `ring` nor `rustls` is compiled. The crates that use this
 //! one therefore need no feature of their own.
 
 mod error;
 pub mod http_check;
+pub mod http_connection;
 pub mod secrets;
 pub mod signature;
 pub mod tls_client;
+#[cfg(feature = "tls-config")]
+pub mod tls_config;
 
 pub use error::{CheckError, TlsError};
 

@@ -30,6 +30,7 @@ mod tls {
 
     use super::ServerStream;
     use crate::TlsError;
+    use crate::tls_config::{ServerTrust, machine_authorities};
 
     /// Connects an HTTP client through `C`, with TLS if the URL begins with `https://`.
     pub type Connector<C> = hyper_rustls::HttpsConnector<C>;
@@ -39,8 +40,9 @@ mod tls {
     /// # Errors
     /// This machine has no trusted authorities. The text says what to do.
     pub fn connector<C>(inner: C, url: &Uri) -> Result<Connector<C>, TlsError> {
-        let trusted = if url.scheme_str() == Some("https") { authorities()? } else { RootCertStore::empty() };
-        Ok(Connector::from((inner, config(trusted)?)))
+        let trusted =
+            if url.scheme_str() == Some("https") { machine_authorities()? } else { RootCertStore::empty() };
+        Ok(Connector::from((inner, config(ServerTrust::Authorities(trusted))?)))
     }
 
     /// Begins TLS for another protocol than HTTP, and checks that the server has a certificate for `host`.
@@ -48,7 +50,7 @@ mod tls {
     /// # Errors
     /// The certificate is not valid, or this machine has no trusted authorities. The text says why.
     pub async fn connect(host: &str, stream: TcpStream) -> Result<Box<dyn ServerStream>, TlsError> {
-        connect_trusting(authorities()?, host, stream).await
+        connect_trusting(machine_authorities()?, host, stream).await
     }
 
     pub(super) async fn connect_trusting(
@@ -58,30 +60,13 @@ mod tls {
     ) -> Result<Box<dyn ServerStream>, TlsError> {
         let name =
             ServerName::try_from(host.to_owned()).map_err(|error| TlsError::Handshake(error.to_string()))?;
-        let connected = TlsConnector::from(Arc::new(config(authorities)?)).connect(name, stream).await;
+        let config = config(ServerTrust::Authorities(authorities))?;
+        let connected = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
         Ok(Box::new(connected.map_err(|error| TlsError::Handshake(error.to_string()))?))
     }
 
-    fn config(authorities: RootCertStore) -> Result<ClientConfig, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        Ok(config
-            .map_err(|error| TlsError::Handshake(error.to_string()))?
-            .with_root_certificates(authorities)
-            .with_no_client_auth())
-    }
-
-    /// The authorities that this machine trusts, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR`.
-    fn authorities() -> Result<RootCertStore, TlsError> {
-        let found = rustls_native_certs::load_native_certs();
-        let mut authorities = RootCertStore::empty();
-        // Systems also have certificates that only other programs can read.
-        authorities.add_parsable_certificates(found.certs);
-        if !authorities.is_empty() {
-            return Ok(authorities);
-        }
-        let cause = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
-        Err(TlsError::NoAuthorities(cause))
+    fn config(trust: ServerTrust) -> Result<ClientConfig, TlsError> {
+        Ok(trust.builder()?.with_no_client_auth())
     }
 }
 

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt as _, Empty};
-use hyper::body::{Bytes, Incoming};
-use hyper::client::conn::http1;
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode, Uri, header};
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
 use mesita_base::text::{root_cause, url_without_password};
-use mesita_crypto::tls_client::{connector, tcp};
+use mesita_crypto::http_connection::{Body, HttpConnection};
+use mesita_crypto::tls_client::{ServerStream, connector, tcp};
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::task::JoinSet;
 use tower_service::Service;
 
 /// Number of redirects that a download follows.
@@ -29,11 +29,6 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_FILE_BYTES: u64 = 100 << 30;
 
 type AnyError = Box<dyn Error + Send + Sync>;
-
-/// A connection to a server or a proxy.
-trait Stream: hyper::rt::Read + hyper::rt::Write + Send + Unpin {}
-
-impl<T: hyper::rt::Read + hyper::rt::Write + Send + Unpin> Stream for T {}
 
 /// The user and password of a URL.
 struct Login {
@@ -86,7 +81,7 @@ async fn get(url: &str, proxies: &Matcher, to: &mut File) -> Result<(), String> 
             let answer = request(&url, own_login, proxy.as_ref()).await;
             answer.map_err(|error| format!("{}: {}", route(&url, proxy.as_ref()), root_cause(&*error)))
         };
-        let (response, _driver) = in_time(asking).await?;
+        let (response, _connection) = in_time(asking).await?;
         let status = response.status();
         let location = response.headers().get(header::LOCATION).filter(|_| status.is_redirection());
         if let Some(location) = location {
@@ -141,18 +136,13 @@ async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, 
     result.unwrap_or_else(|_| Err(format!("the server sent nothing for {} s", STALL_TIMEOUT.as_secs())))
 }
 
-/// Sends a GET request. The connection lasts as long as the returned task.
+/// Sends a GET request. The body of the response needs the returned connection.
 async fn request(
     url: &Uri,
     login: Option<&Login>,
     proxy: Option<&Intercept>,
-) -> Result<(Response<Incoming>, JoinSet<()>), AnyError> {
-    let (mut requests, connection) = http1::handshake(connect(url, proxy).await?).await?;
-    let mut driver = JoinSet::new();
-    driver.spawn(async move {
-        // The response reports errors of the connection, too.
-        let _ = connection.await;
-    });
+) -> Result<(Response<Incoming>, HttpConnection), AnyError> {
+    let mut connection = HttpConnection::open(connect(url, proxy).await?).await?;
     // A proxy reads requests without TLS, and needs their whole URL.
     let reading_proxy = proxy.filter(|_| url.scheme_str() != Some("https"));
     let path = format!("{}{}", url.path(), url.query().map(|query| format!("?{query}")).unwrap_or_default());
@@ -165,12 +155,11 @@ async fn request(
     if let Some(authorization) = reading_proxy.and_then(Intercept::basic_auth) {
         request = request.header(header::PROXY_AUTHORIZATION, authorization);
     }
-    let response = requests.send_request(request.body(Empty::<Bytes>::new())?).await?;
-    Ok((response, driver))
+    Ok((connection.send(request.body(Body::default())?).await?, connection))
 }
 
 /// Opens the connection for a request: to its server, to its proxy, or with TLS through its proxy.
-async fn connect(url: &Uri, proxy: Option<&Intercept>) -> Result<Box<dyn Stream>, AnyError> {
+async fn connect(url: &Uri, proxy: Option<&Intercept>) -> Result<Box<dyn ServerStream>, AnyError> {
     let Some(proxy) = proxy else { return open(connector(tcp(), url)?, url).await };
     if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
         return Err(
@@ -188,12 +177,16 @@ async fn connect(url: &Uri, proxy: Option<&Intercept>) -> Result<Box<dyn Stream>
     open(connector(tunnel, url)?, url).await
 }
 
-async fn open<C>(mut connector: C, url: &Uri) -> Result<Box<dyn Stream>, AnyError>
+async fn open<C>(mut connector: C, url: &Uri) -> Result<Box<dyn ServerStream>, AnyError>
 where
-    C: Service<Uri, Response: Stream + 'static, Error: Into<AnyError>>,
+    C: Service<
+            Uri,
+            Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
+            Error: Into<AnyError>,
+        >,
 {
     std::future::poll_fn(|context| connector.poll_ready(context)).await.map_err(Into::into)?;
-    Ok(Box::new(connector.call(url.clone()).await.map_err(Into::into)?))
+    Ok(Box::new(TokioIo::new(connector.call(url.clone()).await.map_err(Into::into)?)))
 }
 
 /// The URL to which a server redirects, and its login.

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use hyper::Uri;
 use hyper_rustls::HttpsConnectorBuilder;
-use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use mesita_base::future::BoxFuture;
 use mesita_base::request_first::RequestFirst;
 use mesita_base::text::root_cause;
-use tokio::io::{AsyncRead, AsyncWrite};
+use mesita_crypto::http_connection::HttpConnection;
+use mesita_crypto::tls_client::{self, ServerStream};
 use tokio::net::UnixStream;
 use tower_service::Service;
 
@@ -25,30 +25,23 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Silence after which TCP asks whether the other machine still exists. Waiting for a container sends nothing for days.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The bytes of a connection in both directions.
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-impl Connection for Box<dyn Stream> {
-    fn connected(&self) -> Connected {
-        Connected::new()
-    }
-}
-
 /// Opens connections along a route.
 #[derive(Clone, Debug)]
 pub(super) struct Dialer(pub(super) Arc<Route>);
 
 impl Dialer {
+    /// Opens a connection that belongs to no pool.
+    pub(super) async fn open(&self) -> io::Result<HttpConnection> {
+        HttpConnection::open(self.dial().await?).await.map_err(|error| cause(&error))
+    }
+
     /// Opens a connection. The files for TLS are read each time, so a process outlives its certificates.
-    pub(super) async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+    pub(super) async fn dial(&self) -> io::Result<Box<dyn ServerStream>> {
         match &*self.0 {
             Route::Socket(path) => Ok(Box::new(UnixStream::connect(path).await?)),
             Route::Ssh(arguments) => Ok(Box::new(RequestFirst::new(SshStream::open("ssh", arguments)?))),
             Route::Tcp { authority, tls, .. } => {
-                let mut tcp = HttpConnector::new();
-                tcp.enforce_http(false);
+                let mut tcp = tls_client::tcp();
                 tcp.set_nodelay(true);
                 tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
                 tcp.set_keepalive(Some(KEEP_ALIVE_INTERVAL));
@@ -66,7 +59,7 @@ impl Dialer {
 }
 
 impl Service<Uri> for Dialer {
-    type Response = TokioIo<Box<dyn Stream>>;
+    type Response = TokioIo<Box<dyn ServerStream>>;
     type Error = io::Error;
     type Future = BoxFuture<'static, io::Result<Self::Response>>;
 

@@ -5,20 +5,15 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt as _;
-use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Bytes, Frame, Incoming};
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
-use tokio::task::JoinSet;
+use mesita_crypto::http_connection::{Body, HttpConnection};
 
 use super::EngineError;
-use super::dial::{Dialer, cause};
+use super::dial::cause;
 use super::transport::Transport;
 use super::whole_images::chunks;
-
-type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 /// A connection to the engine. When it is dropped, the engine cancels what it does for it. A connection that was
 /// upgraded to another protocol continues.
@@ -37,7 +32,7 @@ impl RawConnection {
     pub async fn open() -> Result<Self, EngineError> {
         let transport = Transport::of_process().map_err(EngineError::Unreachable)?;
         let prefix = transport.prefix(transport.agreement().await.map_err(EngineError::Unreachable)?);
-        let http = Box::pin(HttpConnection::open(&transport.dialer)).await;
+        let http = Box::pin(transport.dialer.open()).await;
         Ok(Self {
             http: http.map_err(|error| EngineError::Unreachable(transport.absent(&error)))?,
             transport,
@@ -50,10 +45,8 @@ impl RawConnection {
     /// # Errors
     /// The path is not valid, or the engine does not answer.
     pub async fn get(&mut self, path: &str) -> Result<Response<Incoming>, EngineError> {
-        self.http
-            .get(self.transport.host(), &format!("{}{path}", self.prefix))
-            .await
-            .map_err(|error| silent(&error))
+        let path = format!("{}{path}", self.prefix);
+        self.transport.get(&mut self.http, &path).await.map_err(|error| silent(&error))
     }
 
     /// Sends a POST request. `path` also has the parameters of the query.
@@ -66,7 +59,7 @@ impl RawConnection {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<Response<Incoming>, EngineError> {
-        self.post_body(path, headers, whole(body)).await
+        self.post_body(path, headers, Full::new(body).map_err(|never| match never {}).boxed_unsync()).await
     }
 
     /// Sends a POST request whose body is the rest of a file.
@@ -94,46 +87,8 @@ impl RawConnection {
             request = request.header(*name, *value);
         }
         let request = request.body(body).map_err(|error| EngineError::Request(error.to_string()))?;
-        self.http.send(request).await.map_err(|error| silent(&error))
+        self.http.send(request).await.map_err(|error| silent(&cause(&error)))
     }
-}
-
-/// A connection that speaks HTTP/1.1.
-pub(super) struct HttpConnection {
-    requests: SendRequest<Body>,
-    /// Moves the bytes.
-    driver: JoinSet<Result<(), hyper::Error>>,
-}
-
-impl HttpConnection {
-    pub(super) async fn open(dialer: &Dialer) -> io::Result<Self> {
-        let stream = TokioIo::new(dialer.dial().await?);
-        let (requests, connection) = http1::handshake(stream).await.map_err(|error| cause(&error))?;
-        let mut driver = JoinSet::new();
-        driver.spawn(connection.with_upgrades());
-        Ok(Self { requests, driver })
-    }
-
-    pub(super) async fn get(&mut self, host: &str, path: &str) -> io::Result<Response<Incoming>> {
-        let request = Request::get(path).header("host", host).body(whole(Bytes::new()));
-        self.send(request.map_err(io::Error::other)?).await
-    }
-
-    async fn send(&mut self, request: Request<Body>) -> io::Result<Response<Incoming>> {
-        match self.requests.send_request(request).await {
-            Ok(response) => Ok(response),
-            // The connection broke before the request was sent, so only the connection knows why.
-            Err(error) if error.is_canceled() => match self.driver.try_join_next() {
-                Some(Ok(Err(reason))) => Err(cause(&reason)),
-                _ => Err(cause(&error)),
-            },
-            Err(error) => Err(cause(&error)),
-        }
-    }
-}
-
-fn whole(bytes: Bytes) -> Body {
-    Full::new(bytes).map_err(|never| match never {}).boxed_unsync()
 }
 
 fn silent(error: &io::Error) -> EngineError {

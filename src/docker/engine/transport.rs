@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use bollard::BollardRequest;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::Response;
 use hyper::body::Incoming;
 use hyper::header::{HeaderMap, HeaderValue};
+use hyper::{Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
+use mesita_crypto::http_connection::{Body, HttpConnection};
 
 use super::config::folder_of_user;
 use super::dial::{Dialer, cause};
 use super::endpoint::{Endpoint, Route};
-use super::raw_connection::HttpConnection;
 use super::version::{Agreement, ApiVersion, OLDEST_TESTED, answer_from_ping};
 
 /// How long the engine may take to begin its answer.
@@ -92,16 +92,16 @@ impl Transport {
         // Docker starts two programs to answer `GET /version`, which takes a fifth of the time of `compose exec`. So a local
         // engine is asked that only if the headers of a ping are not enough. For a remote one, a second connection costs more.
         if self.wanted_version.is_none() && matches!(self.endpoint.route, Route::Socket(_)) {
-            let pong = HttpConnection::open(&self.dialer).await?.get(self.host(), "/_ping").await?;
+            let pong = self.get(&mut self.dialer.open().await?, "/_ping").await?;
             let header = |name: &str| pong.headers().get(name)?.to_str().ok();
             let answer = answer_from_ping(header("server"), header("api-version"));
             if let Some(answer) = answer.filter(|_| pong.status().is_success()) {
                 return Ok(answer);
             }
         }
-        let mut connection = HttpConnection::open(&self.dialer).await?;
+        let mut connection = self.dialer.open().await?;
         // Every engine answers this request without a version.
-        let response = connection.get(self.host(), &format!("{}/version", self.base_path())).await?;
+        let response = self.get(&mut connection, &format!("{}/version", self.base_path())).await?;
         let status = response.status();
         let body = Limited::new(response.into_body(), MAX_VERSION_BYTES).collect().await;
         let body = body.map_err(|error| cause(&*error))?.to_bytes();
@@ -113,6 +113,12 @@ impl Transport {
                 said.lines().next().unwrap_or_default()
             ))
         })
+    }
+
+    /// Sends a GET request for exactly this path.
+    pub(super) async fn get(&self, http: &mut HttpConnection, path: &str) -> io::Result<Response<Incoming>> {
+        let request = Request::get(path).header("host", self.host()).body(Body::default());
+        http.send(request.map_err(io::Error::other)?).await.map_err(|error| cause(&error))
     }
 
     fn known(&self) -> MutexGuard<'_, Option<Agreement>> {

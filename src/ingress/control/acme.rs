@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http_body_util::Limited;
 use hyper::Request;
-use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
@@ -21,6 +19,7 @@ use mesita_api::config::AcmeConfig;
 use mesita_api::marathon::MarathonError;
 use mesita_base::text::root_cause;
 use mesita_crypto::tls_client;
+use mesita_crypto::tls_config::ServerTrust;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
@@ -173,7 +172,7 @@ impl AcmeClient {
                     path: path.clone(),
                     problem: error.to_string(),
                 })?;
-                HttpsConnectorBuilder::new().with_tls_config(tls).https_only().enable_http1().build()
+                tls_client::Connector::from((tls_client::tcp(), tls))
             }
         };
         connector.enforce_https();
@@ -203,9 +202,7 @@ fn trusting(path: &Path) -> Result<ClientConfig, Box<dyn std::error::Error>> {
     if authorities.is_empty() {
         return Err("it contains no certificate in PEM".into());
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    Ok(config.with_root_certificates(authorities).with_no_client_auth())
+    Ok(ServerTrust::Authorities(authorities).builder()?.with_no_client_auth())
 }
 
 /// Sends the requests of the ACME library.
