@@ -32,6 +32,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use super::container_callers::{self, ClientSocket};
+use super::error::Refusal;
 use super::guard::refuse;
 use super::own_cluster::OwnCluster;
 use super::revocation::{end_input_with_access, end_with_access};
@@ -50,12 +51,6 @@ pub enum Access {
 }
 
 impl Access {
-    /// [`Access::OwnUser`] for the listener at an address ([`Access::at`]).
-    #[must_use]
-    pub fn of_own_cluster(listener: std::net::SocketAddr) -> Self {
-        Self::OwnUser.at(listener)
-    }
-
     /// The rule for the listener at an address. If other machines can connect to a cluster of one user, that user
     /// wanted an open listener.
     #[must_use]
@@ -247,7 +242,7 @@ fn needs_no_caller(path: &str) -> bool {
 
 /// Finds out how the sender of a request to the executor API proves who it is: as a caller who may do everything, or
 /// with the token of an executor, which the agent checks.
-pub(super) fn executor_caller(request: &Parts) -> Result<ExecutorCaller, Box<Response<Body>>> {
+pub(super) fn executor_caller(request: &Parts) -> Result<ExecutorCaller, Refusal> {
     if Caller::of(&request.extensions).permissions == Permissions::Admin {
         return Ok(ExecutorCaller::Admin);
     }
@@ -255,7 +250,7 @@ pub(super) fn executor_caller(request: &Parts) -> Result<ExecutorCaller, Box<Res
         Some((None, token)) => Ok(ExecutorCaller::Token(token)),
         _ => {
             let problem = "executors need the token from MESOS_EXECUTOR_AUTHENTICATION_TOKEN";
-            Err(Box::new(ask_for_token(request.uri.path(), problem, None)))
+            Err(Refusal(Box::new(ask_for_token(request.uri.path(), problem, None))))
         }
     }
 }

@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::Response;
 use axum::middleware::from_fn;
 use axum::routing::any;
 use mesita_api::interfaces::{AgentApi, AgentDocument, ContainerApi, ExecutorApi};
 
 use super::access::authorize;
 use super::body::allow_streams;
-use super::error::refusal;
+use super::error::{Answer, Refusal};
 use super::jsonp::allow_scripts;
 use super::legacy::{health, version};
 use super::messages::document;
@@ -52,25 +50,23 @@ pub fn router(
 type Api = State<Arc<dyn AgentApi>>;
 type Parameters = Query<BTreeMap<String, String>>;
 
-async fn state(State(api): Api) -> Response<Body> {
+async fn state(State(api): Api) -> Answer {
     legacy_document(api.as_ref(), AgentDocument::State).await
 }
 
 /// `/containers?show_nested=&show_standalone=`: as in Mesos, anything but `true` counts as false.
-async fn list_containers(State(api): Api, Query(parameters): Parameters) -> Response<Body> {
+async fn list_containers(State(api): Api, Query(parameters): Parameters) -> Answer {
     let is_set = |name: &str| parameters.get(name).is_some_and(|value| value == "true");
     let (show_nested, show_standalone) = (is_set("show_nested"), is_set("show_standalone"));
     let document = AgentDocument::Containers { show_nested, show_standalone };
     legacy_document(api.as_ref(), document).await
 }
 
-async fn statistics(State(api): Api) -> Response<Body> {
+async fn statistics(State(api): Api) -> Answer {
     legacy_document(api.as_ref(), AgentDocument::Statistics).await
 }
 
-async fn legacy_document(api: &dyn AgentApi, which: AgentDocument) -> Response<Body> {
-    match api.legacy_document(which).await {
-        Ok(json) => document(json),
-        Err(error) => refusal(&error, ""),
-    }
+async fn legacy_document(api: &dyn AgentApi, which: AgentDocument) -> Answer {
+    let json = api.legacy_document(which).await.map_err(Refusal::at(""))?;
+    Ok(document(json))
 }

@@ -14,12 +14,12 @@ use mesita_api::recordio::{self, Decoder};
 use mesita_api::v1::agent::call::{LaunchContainer, Type, attach_container_input as attach};
 use mesita_api::v1::agent::process_io::{self, Control, control};
 use mesita_api::v1::agent::response::{self, Type as AnswerType, WaitContainer};
-use mesita_api::v1::agent::{Call, ProcessIo, Response as Answer};
+use mesita_api::v1::agent::{Call, ProcessIo, Response as AgentResponse};
 use mesita_api::{ApiError, binary, json, v1, validate};
 use tokio::time::{Instant, interval_at};
 
 use super::agent_operator::{MESSAGE_CONTENT_TYPE, check_permission, form_of, plain};
-use super::error::{refusal, text};
+use super::error::{Answer, Refusal, text};
 use super::messages::{encoded, text_of};
 use super::serve::MAX_BODY_BYTES;
 
@@ -62,7 +62,7 @@ pub(super) async fn wait(api: &dyn ContainerApi, call: Call, encoding: Encoding)
         let wait_container = Some(api.wait(id).await?);
         let r#type = Some(AnswerType::WaitContainer.into());
         return Ok(encoded(
-            encoding.encode(&Answer { r#type, wait_container, ..Answer::default() }),
+            encoding.encode(&AgentResponse { r#type, wait_container, ..AgentResponse::default() }),
             encoding,
         ));
     }
@@ -70,7 +70,7 @@ pub(super) async fn wait(api: &dyn ContainerApi, call: Call, encoding: Encoding)
     let WaitContainer { exit_status, state, reason, limitation, message: text } = api.wait(id).await?;
     let nested = response::WaitNestedContainer { exit_status, state, reason, limitation, message: text };
     let r#type = Some(AnswerType::WaitNestedContainer.into());
-    let answer = Answer { r#type, wait_nested_container: Some(nested), ..Answer::default() };
+    let answer = AgentResponse { r#type, wait_nested_container: Some(nested), ..AgentResponse::default() };
     Ok(encoded(encoding.encode(&answer), encoding))
 }
 
@@ -148,12 +148,8 @@ fn heartbeat() -> ProcessIo {
 
 /// ATTACH_CONTAINER_INPUT, whose body is a stream of calls: the first names the container, and the others have its
 /// input. The body can be endless.
-pub(super) async fn attach_input(
-    api: &dyn ContainerApi,
-    parts: &Parts,
-    body: Body,
-) -> Result<Response<Body>, Box<Response<Body>>> {
-    let refused = |error: ApiError| Box::new(refusal(&error, parts.uri.path()));
+pub(super) async fn attach_input(api: &dyn ContainerApi, parts: &Parts, body: Body) -> Answer {
+    let refused = Refusal::at(parts.uri.path());
     let invalid = |problem: &str| refused(ApiError::Invalid(problem.to_owned()));
     let encoding = records_encoding(parts)?;
     check_permission(parts, Type::AttachContainerInput)?;
@@ -163,7 +159,7 @@ pub(super) async fn attach_input(
     let kind = validate::agent_call(&first).map_err(refused)?;
     if kind != Type::AttachContainerInput {
         let problem = format!("{} cannot have the 'Content-Type' application/recordio", kind.as_str_name());
-        return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem)));
+        return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem));
     }
     plain(form_of(&parts.headers)?, kind)?;
     let attach = first.attach_container_input.filter(|one| one.r#type() == attach::Type::ContainerId);
@@ -175,18 +171,18 @@ pub(super) async fn attach_input(
     Ok(text(StatusCode::OK, ""))
 }
 
-fn records_encoding(parts: &Parts) -> Result<Encoding, Box<Response<Body>>> {
+fn records_encoding(parts: &Parts) -> Result<Encoding, Refusal> {
     negotiate::content_type(text_of(&parts.headers, MESSAGE_CONTENT_TYPE)).map_err(|error| {
         let expected = "application/json or application/x-protobuf";
-        Box::new(match error {
+        match error {
             ContentTypeError::Missing => {
-                text(StatusCode::BAD_REQUEST, format!("Expecting 'Message-Content-Type': {expected}"))
+                Refusal::new(StatusCode::BAD_REQUEST, format!("Expecting 'Message-Content-Type': {expected}"))
             }
-            ContentTypeError::Unsupported(other) => text(
+            ContentTypeError::Unsupported(other) => Refusal::new(
                 StatusCode::UNSUPPORTED_MEDIA_TYPE,
                 format!("Expecting 'Message-Content-Type' of {expected}, not {other:?}"),
             ),
-        })
+        }
     })
 }
 

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, Response, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::routing::any;
 use mesita_api::interfaces::{AgentApi, ContainerApi, answer};
 use mesita_api::negotiate::{AnswerForm, Encoding, accept_form, has_records};
@@ -15,7 +15,7 @@ use mesita_api::v1::agent::call::Type;
 use mesita_api::{ApiError, validate};
 
 use super::access::Caller;
-use super::error::{post_only, refusal, text};
+use super::error::{Answer, Refusal, post_only, text};
 use super::messages::{encoded, read_call, text_of};
 use super::{agent_containers as containers, prefix, unbuilt};
 
@@ -42,33 +42,28 @@ pub(super) fn router(agent: Arc<dyn AgentApi>, containers: Arc<dyn ContainerApi>
 }
 
 /// The form in which the caller accepts the answer.
-pub(super) fn form_of(headers: &HeaderMap) -> Result<AnswerForm, Box<Response<Body>>> {
+pub(super) fn form_of(headers: &HeaderMap) -> Result<AnswerForm, Refusal> {
     let form = accept_form(text_of(headers, header::ACCEPT.as_str()), text_of(headers, MESSAGE_ACCEPT));
-    form.map_err(|problem| Box::new(text(StatusCode::NOT_ACCEPTABLE, problem)))
+    form.map_err(|problem| Refusal::new(StatusCode::NOT_ACCEPTABLE, problem))
 }
 
-async fn handle(State(apis): State<Apis>, request: Request) -> Response<Body> {
+async fn handle(State(apis): State<Apis>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
-    if let Err(error) = apis.containers.has_recovered() {
-        return refusal(&error, parts.uri.path());
-    }
-    if parts.method != Method::POST {
-        return post_only();
-    }
-    let answered = if has_records(text_of(&parts.headers, header::CONTENT_TYPE.as_str())) {
+    apis.containers.has_recovered().map_err(Refusal::at(parts.uri.path()))?;
+    post_only(&parts.method)?;
+    if has_records(text_of(&parts.headers, header::CONTENT_TYPE.as_str())) {
         containers::attach_input(apis.containers.as_ref(), &parts, body).await
     } else {
         answer_call(&apis, &parts, body).await
-    };
-    answered.unwrap_or_else(|response| *response)
+    }
 }
 
 /// Answers a call that is the whole body of its request.
-async fn answer_call(apis: &Apis, parts: &Parts, body: Body) -> Result<Response<Body>, Box<Response<Body>>> {
-    let refused = |error: ApiError| Box::new(refusal(&error, parts.uri.path()));
+async fn answer_call(apis: &Apis, parts: &Parts, body: Body) -> Answer {
+    let refused = Refusal::at(parts.uri.path());
     if parts.headers.contains_key(MESSAGE_CONTENT_TYPE) {
         let problem = "'Message-Content-Type' has a meaning only with 'Content-Type: application/recordio'";
-        return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem)));
+        return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem));
     }
     let call = read_call::<Call>(&parts.headers, body).await?;
     let kind = validate::agent_call(&call).map_err(refused)?;
@@ -79,7 +74,7 @@ async fn answer_call(apis: &Apis, parts: &Parts, body: Body) -> Result<Response<
     let answered = match kind {
         Type::AttachContainerInput => {
             let problem = "ATTACH_CONTAINER_INPUT needs a body with 'Content-Type: application/recordio'";
-            return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem)));
+            return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem));
         }
         Type::LaunchNestedContainerSession => containers::open_session(api, call, form).await,
         Type::AttachContainerOutput => containers::attach_output(api, call, form).await,
@@ -104,23 +99,23 @@ async fn answer_call(apis: &Apis, parts: &Parts, body: Body) -> Result<Response<
 }
 
 /// Refuses a caller who may not make a call of this type.
-pub(super) fn check_permission(parts: &Parts, kind: Type) -> Result<(), Box<Response<Body>>> {
+pub(super) fn check_permission(parts: &Parts, kind: Type) -> Result<(), Refusal> {
     let permissions = Caller::of(&parts.extensions).permissions;
     let allowed = match permissions.project() {
         Some(scope) => Err(scope.refusal("the API of an agent")),
         None => permissions.check_call(kind.as_str_name()),
     };
-    allowed.map_err(|missing| Box::new(refusal(&ApiError::Forbidden(missing), parts.uri.path())))
+    allowed.map_err(ApiError::Forbidden).map_err(Refusal::at(parts.uri.path()))
 }
 
 /// The encoding of an answer that is a single message.
-pub(super) fn plain(form: AnswerForm, kind: Type) -> Result<Encoding, Box<Response<Body>>> {
+pub(super) fn plain(form: AnswerForm, kind: Type) -> Result<Encoding, Refusal> {
     match form {
         AnswerForm::Plain(encoding) => Ok(encoding),
         AnswerForm::Records(_) => {
             let problem =
                 format!("the answer to {} is no stream: accept application/json", kind.as_str_name());
-            Err(Box::new(text(StatusCode::NOT_ACCEPTABLE, problem)))
+            Err(Refusal::new(StatusCode::NOT_ACCEPTABLE, problem))
         }
     }
 }

@@ -4,9 +4,8 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Path, Query, Request, State};
-use axum::http::Response;
+use axum::http::StatusCode;
 use axum::middleware::from_fn;
 use axum::routing::{get, put};
 use mesita_api::ApiError;
@@ -17,7 +16,7 @@ use serde::Deserialize;
 use super::access::{Caller, authorize};
 use super::body::read_body;
 use super::cluster::{answer, read_json};
-use super::error::refusal;
+use super::error::{Answer, Refusal};
 
 /// The part of an archive that a request brings.
 #[derive(Debug, Deserialize)]
@@ -42,41 +41,37 @@ pub fn archives_router(api: Arc<dyn ArchivesApi>) -> Router {
         .with_state(api)
 }
 
-async fn status(State(api): State<Arc<dyn ArchivesApi>>) -> Response<Body> {
+async fn status(State(api): State<Arc<dyn ArchivesApi>>) -> Answer {
     answer(api.status().await, PATH)
 }
 
-async fn put_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Response<Body> {
+async fn put_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Answer {
     let permissions = Caller::of(request.extensions()).permissions;
-    match (read_json::<KeepImageRequest>(request).await, permissions.project()) {
+    let request: KeepImageRequest = read_json(request).await?;
+    match permissions.project() {
         // Further names would be taken away from the images of others.
-        (Ok(request), Some(scope)) if !request.aliases.is_empty() => {
-            refusal(&ApiError::Forbidden(scope.refusal("naming an image for the whole cluster")), PATH)
+        Some(scope) if !request.aliases.is_empty() => {
+            Err(Refusal::new(StatusCode::FORBIDDEN, scope.refusal("naming an image for the whole cluster")))
         }
-        (Ok(request), _) => answer(api.put_image(request).await, PATH),
-        (Err(response), _) => *response,
+        _ => answer(api.put_image(request).await, PATH),
     }
 }
 
-async fn describe_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Response<Body> {
-    match read_json(request).await {
-        Ok(request) => answer(api.describe_image(request).await, PATH),
-        Err(response) => *response,
-    }
+async fn describe_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Answer {
+    let request = read_json(request).await?;
+    answer(api.describe_image(request).await, PATH)
 }
 
 async fn remove_image(
     State(api): State<Arc<dyn ArchivesApi>>,
     Query(Named { name }): Query<Named>,
-) -> Response<Body> {
+) -> Answer {
     answer(api.remove_image(name).await, PATH)
 }
 
-async fn received(State(api): State<Arc<dyn ArchivesApi>>, Path(id): Path<String>) -> Response<Body> {
-    match read_id(&id) {
-        Ok(id) => answer(api.received(id).await, PATH),
-        Err(error) => refusal(&error, PATH),
-    }
+async fn received(State(api): State<Arc<dyn ArchivesApi>>, Path(id): Path<String>) -> Answer {
+    let id = read_id(&id).map_err(Refusal::at(PATH))?;
+    answer(api.received(id).await, PATH)
 }
 
 async fn append(
@@ -84,15 +79,10 @@ async fn append(
     Path(id): Path<String>,
     Query(Part { offset }): Query<Part>,
     request: Request,
-) -> Response<Body> {
-    let id = match read_id(&id) {
-        Ok(id) => id,
-        Err(error) => return refusal(&error, PATH),
-    };
-    match read_body(request.into_body()).await {
-        Ok(part) => answer(api.append(id, offset, part).await, PATH),
-        Err(response) => *response,
-    }
+) -> Answer {
+    let id = read_id(&id).map_err(Refusal::at(PATH))?;
+    let part = read_body(request.into_body()).await?;
+    answer(api.append(id, offset, part).await, PATH)
 }
 
 fn read_id(text: &str) -> Result<ArchiveId, ApiError> {
@@ -102,6 +92,7 @@ fn read_id(text: &str) -> Result<ArchiveId, ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
     use std::sync::Mutex;
 
     use async_trait::async_trait;

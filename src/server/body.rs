@@ -22,7 +22,7 @@ use tokio::task::coop::poll_proceed;
 use tokio::time::{Sleep, sleep};
 
 use super::client_stream::{Answering, time_for};
-use super::error::text;
+use super::error::Refusal;
 use super::serve::{Limits, MAX_BODY_BYTES};
 
 /// The body of a request arrives too slowly.
@@ -286,8 +286,8 @@ pub(super) async fn whole_body(body: Body) -> Result<Bytes, (StatusCode, String)
 }
 
 /// Reads a whole body. The error is a response in plain text.
-pub(super) async fn read_body(body: Body) -> Result<Bytes, Box<Response<Body>>> {
-    whole_body(body).await.map_err(|(status, problem)| Box::new(text(status, problem)))
+pub(super) async fn read_body(body: Body) -> Result<Bytes, Refusal> {
+    whole_body(body).await.map_err(|(status, problem)| Refusal::new(status, problem))
 }
 
 #[cfg(test)]

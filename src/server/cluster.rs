@@ -11,7 +11,7 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::cluster::{ClusterApi, DrainRequest, JoinTokenRequest, NodeSelection, PATH};
 
 use super::body::read_body;
-use super::error::{refusal, text};
+use super::error::{Answer, Refusal};
 use super::messages::document;
 
 /// The routes.
@@ -29,69 +29,56 @@ pub(super) fn router(api: Arc<dyn ClusterApi>) -> Router {
         .with_state(api)
 }
 
-async fn api_tokens(State(api): State<Arc<dyn ClusterApi>>) -> Response<Body> {
+async fn api_tokens(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
     answer(api.api_tokens().await, PATH)
 }
 
-async fn create_api_token(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Response<Body> {
-    match read_json(request).await {
-        Ok(request) => answer(api.create_api_token(request).await, PATH),
-        Err(response) => *response,
-    }
+async fn create_api_token(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Answer {
+    let request = read_json(request).await?;
+    answer(api.create_api_token(request).await, PATH)
 }
 
-async fn revoke_api_token(
-    State(api): State<Arc<dyn ClusterApi>>,
-    Path(name): Path<String>,
-) -> Response<Body> {
+async fn revoke_api_token(State(api): State<Arc<dyn ClusterApi>>, Path(name): Path<String>) -> Answer {
     answer(api.revoke_api_token(name).await, PATH)
 }
 
-async fn require_api_tokens(State(api): State<Arc<dyn ClusterApi>>) -> Response<Body> {
+async fn require_api_tokens(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
     answer(api.require_api_tokens().await, PATH)
 }
 
-async fn replace_authority(State(api): State<Arc<dyn ClusterApi>>) -> Response<Body> {
+async fn replace_authority(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
     answer(api.replace_authority().await, PATH)
 }
 
 /// Reads the JSON body of a request.
-pub(super) async fn read_json<T: serde::de::DeserializeOwned>(
-    request: Request,
-) -> Result<T, Box<Response<Body>>> {
+pub(super) async fn read_json<T: serde::de::DeserializeOwned>(request: Request) -> Result<T, Refusal> {
     let (parts, body) = request.into_parts();
     if !is_json(&parts.headers) {
         let problem = "Content-Type: application/json is expected";
-        return Err(Box::new(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem)));
+        return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem));
     }
     serde_json::from_slice(&read_body(body).await?).map_err(|error| {
         let problem = format!("the body is not a valid request: {error}");
-        Box::new(refusal(&ApiError::Invalid(problem), parts.uri.path()))
+        Refusal::new(StatusCode::BAD_REQUEST, problem)
     })
 }
 
-async fn status(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Response<Body> {
+async fn status(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Answer {
     let nodes = NodeSelection::of_query(request.uri().query().unwrap_or_default());
     answer(api.status(nodes).await, PATH)
 }
 
-async fn join_token(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Response<Body> {
-    match read_json::<JoinTokenRequest>(request).await {
-        Ok(request) => answer(api.join_token(request).await, PATH),
-        Err(response) => *response,
-    }
+async fn join_token(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Answer {
+    let request = read_json::<JoinTokenRequest>(request).await?;
+    answer(api.join_token(request).await, PATH)
 }
 
-async fn snapshot(State(api): State<Arc<dyn ClusterApi>>) -> Response<Body> {
-    match api.snapshot().await {
-        Ok(bytes) => {
-            let mut response = Response::new(Body::from(bytes));
-            let kind = header::HeaderValue::from_static("application/octet-stream");
-            response.headers_mut().insert(header::CONTENT_TYPE, kind);
-            response
-        }
-        Err(error) => refusal(&error, PATH),
-    }
+async fn snapshot(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
+    let bytes = api.snapshot().await.map_err(Refusal::at(PATH))?;
+    let mut response = Response::new(Body::from(bytes));
+    let kind = header::HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().insert(header::CONTENT_TYPE, kind);
+    Ok(response)
 }
 
 /// Whether the content type is JSON. A web page cannot send JSON to another site without that site's permission
@@ -101,14 +88,12 @@ fn is_json(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.split(';').next().is_some_and(|kind| kind.trim() == "application/json"))
 }
 
-async fn remove(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Response<Body> {
-    match api.remove_node(id).await {
-        Ok(()) => Response::new(Body::empty()),
-        Err(error) => refusal(&error, PATH),
-    }
+async fn remove(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Answer {
+    api.remove_node(id).await.map_err(Refusal::at(PATH))?;
+    Ok(Response::new(Body::empty()))
 }
 
-async fn show_drain(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Response<Body> {
+async fn show_drain(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Answer {
     answer(api.drain_node(id, DrainRequest::Show).await, PATH)
 }
 
@@ -116,24 +101,20 @@ async fn begin_drain(
     State(api): State<Arc<dyn ClusterApi>>,
     Path(id): Path<String>,
     request: Request,
-) -> Response<Body> {
-    match read_json(request).await {
-        Ok(settings) => answer(api.drain_node(id, DrainRequest::Begin(settings)).await, PATH),
-        Err(response) => *response,
-    }
+) -> Answer {
+    let settings = read_json(request).await?;
+    answer(api.drain_node(id, DrainRequest::Begin(settings)).await, PATH)
 }
 
-async fn reactivate(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Response<Body> {
+async fn reactivate(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Answer {
     answer(api.drain_node(id, DrainRequest::Reactivate).await, PATH)
 }
 
 /// Answers with a JSON document, or says why there is none.
-pub(super) fn answer<T: serde::Serialize>(result: Result<T, ApiError>, path: &str) -> Response<Body> {
+pub(super) fn answer<T: serde::Serialize>(result: Result<T, ApiError>, path: &str) -> Answer {
     let written = result.and_then(|value| {
         serde_json::to_string(&value).map_err(|error| ApiError::Internal(error.to_string()))
     });
-    match written {
-        Ok(written) => document(written),
-        Err(error) => refusal(&error, path),
-    }
+    let written = written.map_err(Refusal::at(path))?;
+    Ok(document(written))
 }

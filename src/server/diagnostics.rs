@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::access::{Caller, authorize};
 use super::compress::compress;
-use super::error::{refusal, text};
+use super::error::{Answer, Refusal, text};
 use super::jsonp::{allow_scripts, is_from_other_site};
 use super::messages::document;
 use super::prefix;
@@ -88,26 +88,23 @@ pub fn with_diagnostics(router: Router, own: OwnProcess) -> Router {
 type Own = State<Arc<OwnProcess>>;
 type Parameters = Query<BTreeMap<String, String>>;
 
-async fn flags(State(own): Own) -> Response<Body> {
-    match own.diagnostics() {
-        Ok(diagnostics) => document(json!({ "flags": diagnostics.flags() }).to_string()),
-        Err(error) => refusal(&error, "/flags"),
-    }
+async fn flags(State(own): Own) -> Answer {
+    let diagnostics = own.diagnostics().map_err(Refusal::at("/flags"))?;
+    Ok(document(json!({ "flags": diagnostics.flags() }).to_string()))
 }
 
 /// `/logging/toggle?level=&duration=` changes the level of the log for a while. Without parameters, it returns the
 /// level.
-async fn toggle(State(own): Own, Query(parameters): Parameters, request: Request) -> Response<Body> {
+async fn toggle(State(own): Own, Query(parameters): Parameters, request: Request) -> Answer {
     // The only endpoint that changes something with GET, which every web page can send.
     if !parameters.is_empty() && is_from_other_site(request.headers()) {
         let problem =
             "pages of other sites cannot change the level of the log; if you typed this address, use curl";
-        return text(StatusCode::FORBIDDEN, problem);
+        return Err(Refusal::new(StatusCode::FORBIDDEN, problem));
     }
-    match toggled(&own, &parameters, &Caller::of(request.extensions())) {
-        Ok(answer) => text(StatusCode::OK, answer),
-        Err(error) => refusal(&error, "/logging/toggle"),
-    }
+    let answer = toggled(&own, &parameters, &Caller::of(request.extensions()))
+        .map_err(Refusal::at("/logging/toggle"))?;
+    Ok(text(StatusCode::OK, answer))
 }
 
 fn toggled(
@@ -129,12 +126,16 @@ fn toggled(
     Ok(String::new())
 }
 
+fn file_path(parameters: &BTreeMap<String, String>) -> Result<String, ApiError> {
+    parameters.get("path").cloned().ok_or_else(|| expecting("path"))
+}
+
 fn expecting(name: &str) -> ApiError {
     ApiError::Invalid(format!("Expecting '{name}=value' in query."))
 }
 
 /// `/files/read?path=&offset=&length=`: offset absent or −1 asks for the size.
-async fn read(State(own): Own, Query(parameters): Parameters) -> Response<Body> {
+async fn read(State(own): Own, Query(parameters): Parameters) -> Answer {
     let number = |name: &str| match parameters.get(name) {
         None => Ok(-1),
         Some(value) => match value.parse::<i64>() {
@@ -142,44 +143,32 @@ async fn read(State(own): Own, Query(parameters): Parameters) -> Response<Body> 
             _ => Err(format!("'{name}' must be a number of at least -1, not {value:?}")),
         },
     };
-    let Some(path) = parameters.get("path").cloned() else {
-        return refusal(&expecting("path"), "/files/read");
-    };
+    let path = file_path(&parameters).map_err(Refusal::at("/files/read"))?;
     let (offset, length) = match (number("offset"), number("length")) {
         (Ok(offset), Ok(length)) => (offset, length),
-        (Err(problem), _) | (_, Err(problem)) => return text(StatusCode::BAD_REQUEST, problem),
+        (Err(problem), _) | (_, Err(problem)) => return Err(Refusal::new(StatusCode::BAD_REQUEST, problem)),
     };
     let start = u64::try_from(offset).unwrap_or(0);
     let length = if offset < 0 { Some(0) } else { u64::try_from(length).ok() };
-    match own.read_file(path, start, length).await {
-        Ok(chunk) => {
-            let told = if offset < 0 { chunk.size } else { start };
-            document(json!({ "data": String::from_utf8_lossy(&chunk.data), "offset": told }).to_string())
-        }
-        Err(error) => refusal(&error, "/files/read"),
-    }
+    let chunk = own.read_file(path, start, length).await.map_err(Refusal::at("/files/read"))?;
+    let told = if offset < 0 { chunk.size } else { start };
+    Ok(document(json!({ "data": String::from_utf8_lossy(&chunk.data), "offset": told }).to_string()))
 }
 
-async fn browse(State(own): Own, Query(parameters): Parameters) -> Response<Body> {
-    let Some(path) = parameters.get("path").cloned() else {
-        return refusal(&expecting("path"), "/files/browse");
-    };
-    match own.list_files(path).await {
-        Ok(entries) => {
-            let list: Vec<_> = entries
-                .iter()
-                .map(|entry| {
-                    json!({
-                        "path": entry.path, "nlink": entry.nlink, "size": entry.size,
-                        "mtime": entry.mtime_ns / 1_000_000_000,
-                        "mode": mode_text(entry.mode), "uid": entry.uid, "gid": entry.gid,
-                    })
-                })
-                .collect();
-            document(json!(list).to_string())
-        }
-        Err(error) => refusal(&error, "/files/browse"),
-    }
+async fn browse(State(own): Own, Query(parameters): Parameters) -> Answer {
+    let path = file_path(&parameters).map_err(Refusal::at("/files/browse"))?;
+    let entries = own.list_files(path).await.map_err(Refusal::at("/files/browse"))?;
+    let list: Vec<_> = entries
+        .iter()
+        .map(|entry| {
+            json!({
+                "path": entry.path, "nlink": entry.nlink, "size": entry.size,
+                "mtime": entry.mtime_ns / 1_000_000_000,
+                "mode": mode_text(entry.mode), "uid": entry.uid, "gid": entry.gid,
+            })
+        })
+        .collect();
+    Ok(document(json!(list).to_string()))
 }
 
 /// `-rw-r--r--`.
@@ -197,35 +186,29 @@ fn mode_text(mode: u32) -> String {
 }
 
 /// Lists the virtual paths, each with the place of its file.
-async fn debug(State(own): Own) -> Response<Body> {
-    match own.file_paths().await {
-        Ok(paths) => document(json!(paths).to_string()),
-        Err(error) => refusal(&error, "/files/debug"),
-    }
+async fn debug(State(own): Own) -> Answer {
+    let paths = own.file_paths().await.map_err(Refusal::at("/files/debug"))?;
+    Ok(document(json!(paths).to_string()))
 }
 
 /// `/files/download?path=` returns a whole file. If the file grows meanwhile, the response ends at its earlier end.
-async fn download(State(own): Own, Query(parameters): Parameters) -> Response<Body> {
-    let Some(path) = parameters.get("path").cloned() else {
-        return refusal(&expecting("path"), "/files/download");
-    };
+async fn download(State(own): Own, Query(parameters): Parameters) -> Answer {
+    let path = file_path(&parameters).map_err(Refusal::at("/files/download"))?;
     let log = own.diagnostics().ok().and_then(|diagnostics| diagnostics.log_at(&path));
     let attachment = attachment(&path);
     let body = if let Some(log) = log {
         Body::from(log.text)
     } else {
-        match own.read_file(path.clone(), 0, Some(0)).await {
-            Ok(FileChunk { size, .. }) => Body::from_stream(try_unfold(0, move |offset| {
-                next_piece(Arc::clone(&own), path.clone(), offset, size)
-            })),
-            Err(error) => return refusal(&error, "/files/download"),
-        }
+        let file = own.read_file(path.clone(), 0, Some(0)).await.map_err(Refusal::at("/files/download"))?;
+        Body::from_stream(try_unfold(0, move |offset| {
+            next_piece(Arc::clone(&own), path.clone(), offset, file.size)
+        }))
     };
     let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     headers.insert(header::CONTENT_DISPOSITION, attachment);
-    response
+    Ok(response)
 }
 
 /// Reads a file from `offset`, up to `end`. Returns the bytes and the offset after them.

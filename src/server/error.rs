@@ -1,8 +1,34 @@
 //! Converts errors to HTTP responses.
 
 use axum::body::Body;
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderValue, Method, Response, StatusCode, header};
+use axum::response::IntoResponse;
 use mesita_api::ApiError;
+
+/// What a handler returns. Both sides are responses, so that a check can end the handler with `?`.
+pub(super) type Answer = Result<Response<Body>, Refusal>;
+
+/// The response to a request that has failed.
+#[derive(Debug)]
+pub(super) struct Refusal(pub(super) Box<Response<Body>>);
+
+impl Refusal {
+    /// A refusal in plain text.
+    pub(super) fn new(status: StatusCode, problem: impl Into<String>) -> Self {
+        Self(Box::new(text(status, problem)))
+    }
+
+    /// Converts the errors of a request for `path`, as [`refusal`] does.
+    pub(super) fn at(path: &str) -> impl Fn(ApiError) -> Self + Copy {
+        move |error| Self(Box::new(refusal(&error, path)))
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response<Body> {
+        *self.0
+    }
+}
 
 /// A response in plain text.
 pub(super) fn text(status: StatusCode, text: impl Into<String>) -> Response<Body> {
@@ -45,17 +71,17 @@ fn redirect(leader: &str, path: &str) -> Response<Body> {
 }
 
 /// Refuses all methods but POST.
-pub(super) fn post_only() -> Response<Body> {
-    allow_only(&["POST"])
+pub(super) fn post_only(method: &Method) -> Result<(), Refusal> {
+    if method == Method::POST { Ok(()) } else { Err(allow_only(&["POST"])) }
 }
 
 /// Refuses all methods but these.
-pub(super) fn allow_only(methods: &[&str]) -> Response<Body> {
+pub(super) fn allow_only(methods: &[&str]) -> Refusal {
     let quoted: Vec<String> = methods.iter().map(|method| format!("'{method}'")).collect();
     let problem = format!("Expecting one of {{ {} }}", quoted.join(", "));
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, problem);
     if let Ok(allowed) = HeaderValue::from_str(&methods.join(", ")) {
         response.headers_mut().insert(header::ALLOW, allowed);
     }
-    response
+    Refusal(Box::new(response))
 }

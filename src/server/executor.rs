@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{Method, Response, StatusCode};
+use axum::http::StatusCode;
 use axum::routing::any;
 use mesita_api::interfaces::ExecutorApi;
 use mesita_api::v1::executor;
 use mesita_api::validate;
 
 use super::access::executor_caller;
-use super::error::{post_only, refusal, text};
+use super::error::{Answer, Refusal, post_only, text};
 use super::messages::{accepted, event_stream, read_call};
 use super::prefix;
 
@@ -22,39 +21,19 @@ pub(super) fn router(api: Arc<dyn ExecutorApi>) -> Router {
     paths.into_iter().fold(Router::new(), |router, path| prefix(router, path, &any(handle))).with_state(api)
 }
 
-async fn handle(State(api): State<Arc<dyn ExecutorApi>>, request: Request) -> Response<Body> {
+async fn handle(State(api): State<Arc<dyn ExecutorApi>>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path();
-    let caller = match executor_caller(&parts) {
-        Ok(caller) => caller,
-        Err(response) => return *response,
-    };
-    if let Err(error) = api.is_ready() {
-        return refusal(&error, path);
-    }
-    if parts.method != Method::POST {
-        return post_only();
-    }
-    let call = match read_call::<executor::Call>(&parts.headers, body).await {
-        Ok(call) => call,
-        Err(response) => return *response,
-    };
-    let kind = match validate::executor_call(&call) {
-        Ok(kind) => kind,
-        Err(error) => return refusal(&error, path),
-    };
+    let caller = executor_caller(&parts)?;
+    api.is_ready().map_err(Refusal::at(path))?;
+    post_only(&parts.method)?;
+    let call = read_call::<executor::Call>(&parts.headers, body).await?;
+    let kind = validate::executor_call(&call).map_err(Refusal::at(path))?;
     if kind != executor::call::Type::Subscribe {
-        return match api.call(call, caller).await {
-            Ok(()) => text(StatusCode::ACCEPTED, ""),
-            Err(error) => refusal(&error, path),
-        };
+        api.call(call, caller).await.map_err(Refusal::at(path))?;
+        return Ok(text(StatusCode::ACCEPTED, ""));
     }
-    let encoding = match accepted(&parts.headers) {
-        Ok(encoding) => encoding,
-        Err(response) => return *response,
-    };
-    match api.subscribe(call, caller).await {
-        Ok(subscription) => event_stream(subscription, encoding),
-        Err(error) => refusal(&error, path),
-    }
+    let encoding = accepted(&parts.headers)?;
+    let subscription = api.subscribe(call, caller).await.map_err(Refusal::at(path))?;
+    Ok(event_stream(subscription, encoding))
 }

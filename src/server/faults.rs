@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Path, RawQuery, Request, State};
-use axum::http::Response;
 use axum::middleware::from_fn;
 use axum::routing::{delete, get};
 use mesita_api::ApiError;
@@ -15,6 +13,7 @@ use serde_json::json;
 
 use super::access::authorize;
 use super::cluster::{answer, read_json};
+use super::error::Answer;
 
 type Api = State<Arc<dyn FaultApi>>;
 
@@ -28,31 +27,29 @@ pub fn faults_router(api: Arc<dyn FaultApi>) -> Router {
         .route_layer(from_fn(authorize))
 }
 
-async fn list(State(api): Api) -> Response<Body> {
+async fn list(State(api): Api) -> Answer {
     answer(api.list().await.map(|faults| json!({ "faults": faults })), PATH)
 }
 
-async fn agents(State(api): Api) -> Response<Body> {
+async fn agents(State(api): Api) -> Answer {
     answer(api.agents().await.map(|agents| json!({ "agents": agents })), PATH)
 }
 
-async fn inject(State(api): Api, request: Request) -> Response<Body> {
-    match read_json(request).await {
-        Ok(fault) => answer(api.inject(fault).await, PATH),
-        Err(response) => *response,
-    }
+async fn inject(State(api): Api, request: Request) -> Answer {
+    let fault = read_json(request).await?;
+    answer(api.inject(fault).await, PATH)
 }
 
-async fn heal_one(State(api): Api, Path(id): Path<String>) -> Response<Body> {
+async fn heal_one(State(api): Api, Path(id): Path<String>) -> Answer {
     let malformed = |_| ApiError::Invalid(format!("{id:?} is not the id of a fault, which is a number"));
     heal(&*api, id.parse().map(FaultSelection::One).map_err(malformed)).await
 }
 
-async fn heal_several(State(api): Api, RawQuery(query): RawQuery) -> Response<Body> {
+async fn heal_several(State(api): Api, RawQuery(query): RawQuery) -> Answer {
     heal(&*api, selection(&query.unwrap_or_default())).await
 }
 
-async fn heal(api: &dyn FaultApi, selection: Result<FaultSelection, ApiError>) -> Response<Body> {
+async fn heal(api: &dyn FaultApi, selection: Result<FaultSelection, ApiError>) -> Answer {
     let healed = async { api.heal(selection?).await };
     answer(healed.await.map(|faults| json!({ "faults": faults })), PATH)
 }

@@ -16,7 +16,7 @@ use mesita_api::{ApiError, json};
 use mesita_base::address::host_port;
 
 use super::access::Caller;
-use super::error::{allow_only, refusal, text};
+use super::error::{Answer, Refusal, allow_only, refusal, text};
 use super::jsonp::allow_scripts;
 use super::messages::document;
 use super::prefix;
@@ -63,12 +63,10 @@ pub(super) async fn version() -> Response<Body> {
 }
 
 /// Renders a document of the master.
-async fn read(api: Arc<dyn OperatorApi>, parameters: ReadParameters, request: Request) -> Response<Body> {
+async fn read(api: Arc<dyn OperatorApi>, parameters: ReadParameters, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("", |path| path.as_str());
-    if let Err(error) = api.leads() {
-        return refusal(&error, path);
-    }
+    api.leads().map_err(Refusal::at(path))?;
     let query = parts.uri.query().unwrap_or_default();
     let query: Parameters = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
     let wanted = parameters(&query);
@@ -78,12 +76,11 @@ async fn read(api: Arc<dyn OperatorApi>, parameters: ReadParameters, request: Re
         if changing.contains(&parts.method.as_str()) {
             return super::legacy_forms::change(&*api, &parts, body).await;
         }
-        return allow_only(&[&["GET"][..], changing].concat());
+        return Err(allow_only(&[&["GET"][..], changing].concat()));
     }
-    match api.read(Document::Legacy(wanted), Caller::of(&parts.extensions).principal).await {
-        Ok(json) => document(super::body::document_body(json)),
-        Err(error) => refusal(&error, path),
-    }
+    let principal = Caller::of(&parts.extensions).principal;
+    let json = api.read(Document::Legacy(wanted), principal).await.map_err(Refusal::at(path))?;
+    Ok(document(super::body::document_body(json)))
 }
 
 /// The methods that change what an endpoint shows. `None` for endpoints that show their document for every method.

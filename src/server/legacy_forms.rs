@@ -8,8 +8,8 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::Method;
 use axum::http::request::Parts;
-use axum::http::{Method, Response};
 use axum::routing::any;
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::v1::master;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::access::Caller;
 use super::body::read_body;
-use super::error::{post_only, refusal, text};
+use super::error::{Answer, Refusal, post_only, text};
 use super::operator::{check, status_without_response};
 use super::prefix;
 
@@ -37,37 +37,25 @@ pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
     router.with_state(api)
 }
 
-async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Response<Body> {
+async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("", |path| path.as_str()).to_owned();
-    if let Err(error) = api.leads() {
-        return refusal(&error, &path);
-    }
-    if parts.method != Method::POST {
-        return post_only();
-    }
+    api.leads().map_err(Refusal::at(&path))?;
+    post_only(&parts.method)?;
     change(&*api, &parts, body).await
 }
 
 /// Makes the call that a request stands for.
-pub(super) async fn change(api: &dyn OperatorApi, parts: &Parts, body: Body) -> Response<Body> {
+pub(super) async fn change(api: &dyn OperatorApi, parts: &Parts, body: Body) -> Answer {
     let path = parts.uri.path_and_query().map_or("", |path| path.as_str()).to_owned();
-    let body = match read_body(body).await {
-        Ok(body) => body,
-        Err(response) => return *response,
-    };
+    let body = read_body(body).await?;
     let caller = Caller::of(&parts.extensions);
     let checked = json_call(&parts.method, parts.uri.path(), &body)
         .unwrap_or_else(|| call_of(endpoint_of(parts.uri.path()), &body))
         .and_then(|call| check(&call, &caller).map(|kind| (kind, call)));
-    let (kind, call) = match checked {
-        Ok(checked) => checked,
-        Err(error) => return refusal(&error, &path),
-    };
-    match api.call(call, caller.principal).await {
-        Ok(_) => text(status_without_response(kind), ""),
-        Err(error) => refusal(&error, &path),
-    }
+    let (kind, call) = checked.map_err(Refusal::at(&path))?;
+    api.call(call, caller.principal).await.map_err(Refusal::at(&path))?;
+    Ok(text(status_without_response(kind), ""))
 }
 
 /// The name of the endpoint in a path.

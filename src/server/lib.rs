@@ -31,7 +31,6 @@ mod messages;
 mod metrics;
 mod names;
 mod operator;
-mod operator_events;
 mod own_cluster;
 mod page;
 mod path;

@@ -10,7 +10,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::body::read_body;
-use super::error::text;
+use super::error::Refusal;
 
 /// The text of a header.
 pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -18,23 +18,23 @@ pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str>
 }
 
 /// The encoding that the caller accepts.
-pub(super) fn accepted(headers: &HeaderMap) -> Result<Encoding, Box<Response<Body>>> {
+pub(super) fn accepted(headers: &HeaderMap) -> Result<Encoding, Refusal> {
     negotiate::accept(text_of(headers, header::ACCEPT.as_str())).ok_or_else(|| {
         let problem = "Expecting 'Accept' to allow application/json or application/x-protobuf";
-        Box::new(text(StatusCode::NOT_ACCEPTABLE, problem))
+        Refusal::new(StatusCode::NOT_ACCEPTABLE, problem)
     })
 }
 
 /// The encoding of the body, from the Content-Type header.
-fn content_type(headers: &HeaderMap) -> Result<Encoding, Box<Response<Body>>> {
+fn content_type(headers: &HeaderMap) -> Result<Encoding, Refusal> {
     negotiate::content_type(text_of(headers, header::CONTENT_TYPE.as_str())).map_err(|error| match error {
         ContentTypeError::Missing => {
-            Box::new(text(StatusCode::BAD_REQUEST, "Expecting 'Content-Type' to be present"))
+            Refusal::new(StatusCode::BAD_REQUEST, "Expecting 'Content-Type' to be present")
         }
-        ContentTypeError::Unsupported(other) => Box::new(text(
+        ContentTypeError::Unsupported(other) => Refusal::new(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             format!("Expecting 'Content-Type' of application/json or application/x-protobuf, not {other:?}"),
-        )),
+        ),
     })
 }
 
@@ -49,7 +49,7 @@ pub(super) fn without_byte_order_mark(body: &[u8]) -> std::borrow::Cow<'_, [u8]>
 }
 
 /// Reads a call in the encoding that its header names.
-pub(super) async fn read_call<M>(headers: &HeaderMap, body: Body) -> Result<M, Box<Response<Body>>>
+pub(super) async fn read_call<M>(headers: &HeaderMap, body: Body) -> Result<M, Refusal>
 where
     M: json::Json + prost::Message + prost::Name + Default,
 {
@@ -57,7 +57,7 @@ where
     let encoding = content_type(headers)?;
     let body = read_body(body).await?;
     let bad =
-        |problem: String| Box::new(text(StatusCode::BAD_REQUEST, format!("Failed to parse body: {problem}")));
+        |problem: String| Refusal::new(StatusCode::BAD_REQUEST, format!("Failed to parse body: {problem}"));
     match encoding {
         Encoding::Json => {
             json::from_slice(&without_byte_order_mark(&body)).map_err(|error| bad(error.to_string()))
@@ -71,14 +71,6 @@ pub(super) fn encoded(messages: impl Into<Body>, encoding: Encoding) -> Response
     let mut response = Response::new(messages.into());
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
     response
-}
-
-/// A response with a message in the encoding that the caller accepts.
-pub(super) fn message<M: json::Json + prost::Message>(message: &M, headers: &HeaderMap) -> Response<Body> {
-    match accepted(headers) {
-        Ok(encoding) => encoded(encoding.encode(message), encoding),
-        Err(response) => *response,
-    }
 }
 
 /// The response to a SUBSCRIBE call: its events as records.

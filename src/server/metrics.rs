@@ -17,7 +17,7 @@ use mesita_os::load::measure;
 use serde_json::json;
 
 use super::access::authorize;
-use super::error::text;
+use super::error::{Answer, Refusal, text};
 use super::jsonp::allow_scripts;
 use super::messages::document;
 use super::prefix;
@@ -35,33 +35,25 @@ pub fn metrics_router(api: Arc<dyn MetricsApi>, process: &str) -> Router {
     router.layer(from_fn(allow_scripts)).layer(from_fn(authorize)).with_state(api)
 }
 
-async fn snapshot(State(api): State<Arc<dyn MetricsApi>>, Query(parameters): Parameters) -> Response<Body> {
-    let timeout = match parameters.get("timeout").map(|text| mesos_duration::parse(text)).transpose() {
-        Ok(timeout) => timeout,
-        Err(problem) => return text(StatusCode::BAD_REQUEST, format!("'timeout': {problem}")),
-    };
-    write(api.metrics(timeout).await, to_json).await.map_or_else(|problem| *problem, document)
+async fn snapshot(State(api): State<Arc<dyn MetricsApi>>, Query(parameters): Parameters) -> Answer {
+    let timeout = parameters.get("timeout").map(|text| mesos_duration::parse(text)).transpose();
+    let invalid = |problem| Refusal::new(StatusCode::BAD_REQUEST, format!("'timeout': {problem}"));
+    write(api.metrics(timeout.map_err(invalid)?).await, to_json).await.map(document)
 }
 
-async fn prometheus(State(api): State<Arc<dyn MetricsApi>>) -> Response<Body> {
-    let written = write(api.all_metrics().await, to_prometheus).await;
-    let mut response = written.map_or_else(|problem| *problem, |written| text(StatusCode::OK, written));
-    if response.status().is_success() {
-        let media_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-        response.headers_mut().insert(header::CONTENT_TYPE, media_type);
-    }
-    response
+async fn prometheus(State(api): State<Arc<dyn MetricsApi>>) -> Answer {
+    let mut response = text(StatusCode::OK, write(api.all_metrics().await, to_prometheus).await?);
+    let media_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, media_type);
+    Ok(response)
 }
 
 /// Writes metrics. With many frameworks this takes a while, so it has a thread of its own.
-async fn write(
-    metrics: Box<dyn Metrics>,
-    format: fn(&dyn Metrics) -> String,
-) -> Result<String, Box<Response<Body>>> {
+async fn write(metrics: Box<dyn Metrics>, format: fn(&dyn Metrics) -> String) -> Result<String, Refusal> {
     let written = tokio::task::spawn_blocking(move || format(&*metrics)).await;
     written.map_err(|error| {
         let problem = format!("writing the metrics failed: {error}");
-        Box::new(text(StatusCode::INTERNAL_SERVER_ERROR, problem))
+        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, problem)
     })
 }
 

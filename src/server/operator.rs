@@ -1,12 +1,14 @@
 //! The operator API of a master (Mesos v1).
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{Method, Response, StatusCode};
+use axum::http::StatusCode;
 use axum::routing::any;
+use futures_util::StreamExt as _;
 use mesita_api::documents::{Document, StateCall};
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::v1::master;
@@ -14,9 +16,9 @@ use mesita_api::v1::master::call::Type;
 use mesita_api::{ApiError, validate};
 
 use super::access::Caller;
-use super::error::{post_only, refusal, text};
+use super::error::{Answer, Refusal, post_only, text};
 use super::messages::{accepted, encoded, read_call};
-use super::{operator_events, prefix, project_scope};
+use super::{prefix, project_scope};
 
 /// The routes.
 pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
@@ -24,46 +26,31 @@ pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
     paths.into_iter().fold(Router::new(), |router, path| prefix(router, path, &any(handle))).with_state(api)
 }
 
-async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Response<Body> {
+async fn handle(State(api): State<Arc<dyn OperatorApi>>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
-    let path = parts.uri.path_and_query().map_or("", |path| path.as_str()).to_owned();
-    if let Err(error) = api.leads() {
-        return refusal(&error, &path);
-    }
-    if parts.method != Method::POST {
-        return post_only();
-    }
-    let call = match read_call::<master::Call>(&parts.headers, body).await {
-        Ok(call) => call,
-        Err(response) => return *response,
-    };
+    let refused = Refusal::at(parts.uri.path_and_query().map_or("", |path| path.as_str()));
+    api.leads().map_err(refused)?;
+    post_only(&parts.method)?;
+    let call = read_call::<master::Call>(&parts.headers, body).await?;
     let caller = Caller::of(&parts.extensions);
-    let kind = match check(&call, &caller) {
-        Ok(kind) => kind,
-        Err(error) => return refusal(&error, &path),
-    };
+    let kind = check(&call, &caller).map_err(refused)?;
     // Check this before the call has an effect: a caller that cannot read the response is refused.
-    let encoding = match accepted(&parts.headers) {
-        Ok(encoding) => encoding,
-        Err(response) => return *response,
-    };
+    let encoding = accepted(&parts.headers)?;
     if kind == Type::Subscribe {
-        return operator_events::subscribe(&*api, encoding, caller.principal, &path).await;
+        // The stream has no length and must not be compressed: each event must reach the client at once.
+        let records = api.subscribe(encoding, caller.principal).await.map_err(refused)?;
+        return Ok(encoded(Body::from_stream(records.map(Ok::<_, Infallible>)), encoding));
     }
     if let Some(call) = StateCall::of(kind).filter(|_| caller.permissions.project().is_none()) {
-        return match api.read(Document::Response(call, encoding), caller.principal).await {
-            Ok(response) => encoded(super::body::document_body(response), encoding),
-            Err(error) => refusal(&error, &path),
-        };
+        let response =
+            api.read(Document::Response(call, encoding), caller.principal).await.map_err(refused)?;
+        return Ok(encoded(super::body::document_body(response), encoding));
     }
-    match api.call(call, caller.principal.clone()).await {
-        Ok(None) => text(status_without_response(kind), ""),
-        Ok(Some(mut response)) => {
-            project_scope::hide_other_tasks(&mut response, &caller);
-            encoded(encoding.encode(&response), encoding)
-        }
-        Err(error) => refusal(&error, &path),
-    }
+    let Some(mut response) = api.call(call, caller.principal.clone()).await.map_err(refused)? else {
+        return Ok(text(status_without_response(kind), ""));
+    };
+    project_scope::hide_other_tasks(&mut response, &caller);
+    Ok(encoded(encoding.encode(&response), encoding))
 }
 
 /// Checks the form of a call and the permissions of its caller. Returns the type of the call.

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::routing::any;
 use mesita_api::access::roles_of;
 use mesita_api::interfaces::{SchedulerApi, SubscriptionStream};
@@ -16,7 +15,7 @@ use tokio::sync::mpsc;
 
 use super::access::Caller;
 use super::container_callers::InContainer;
-use super::error::{post_only, refusal, text};
+use super::error::{Answer, Refusal, post_only, text};
 use super::messages::{accepted, event_stream, read_call, record};
 use super::prefix;
 use super::revocation::{ACCESS_ENDED, LastMessage};
@@ -30,27 +29,18 @@ pub(super) fn router(api: Arc<dyn SchedulerApi>) -> Router {
     paths.into_iter().fold(Router::new(), |router, path| prefix(router, path, &any(handle))).with_state(api)
 }
 
-async fn handle(State(api): State<Arc<dyn SchedulerApi>>, request: Request) -> Response<Body> {
+async fn handle(State(api): State<Arc<dyn SchedulerApi>>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let path = parts.uri.path_and_query().map_or("", |path| path.as_str()).to_owned();
-    if let Err(error) = api.leads() {
-        return refusal(&error, &path);
-    }
-    if parts.method != Method::POST {
-        return post_only();
-    }
-    let mut call = match read_call::<scheduler::Call>(&parts.headers, body).await {
-        Ok(call) => call,
-        Err(response) => return *response,
-    };
-    let kind = match validate::scheduler_call(&call) {
-        Ok(kind) => kind,
-        Err(error) => return refusal(&error, &path),
-    };
+    api.leads().map_err(Refusal::at(&path))?;
+    post_only(&parts.method)?;
+    let mut call = read_call::<scheduler::Call>(&parts.headers, body).await?;
+    let kind = validate::scheduler_call(&call).map_err(Refusal::at(&path))?;
     let mut caller = Caller::of(&parts.extensions);
     if let Some(in_container) = parts.extensions.get::<InContainer>() {
         if let Err(power) = host_power::check_call(&call) {
-            return in_container.refuse(&path, &format!("this call needs a token, because it has {power}"));
+            let problem = format!("this call needs a token, because it has {power}");
+            return Err(Refusal(Box::new(in_container.refuse(&path, &problem))));
         }
         name_new_framework(&mut call);
         // Its framework may have any role.
@@ -60,19 +50,13 @@ async fn handle(State(api): State<Arc<dyn SchedulerApi>>, request: Request) -> R
     if kind == scheduler::call::Type::Subscribe {
         return subscribe(api, (call, caller), &parts.headers, stream_id.is_some(), &path).await;
     }
-    if let Err(missing) = caller.check_scheduler(&call) {
-        return refusal(&ApiError::Forbidden(missing), &path);
+    caller.check_scheduler(&call).map_err(ApiError::Forbidden).map_err(Refusal::at(&path))?;
+    if kind == scheduler::call::Type::ReconcileOperations {
+        accepted(&parts.headers)?;
     }
-    if kind == scheduler::call::Type::ReconcileOperations
-        && let Err(response) = accepted(&parts.headers)
-    {
-        return *response;
-    }
-    match api.call(call, stream_id, caller.principal).await {
-        Ok(()) if kind == scheduler::call::Type::UpdateFramework => text(StatusCode::OK, ""),
-        Ok(()) => text(StatusCode::ACCEPTED, ""),
-        Err(error) => refusal(&error, &path),
-    }
+    api.call(call, stream_id, caller.principal).await.map_err(Refusal::at(&path))?;
+    let is_done = kind == scheduler::call::Type::UpdateFramework;
+    Ok(text(if is_done { StatusCode::OK } else { StatusCode::ACCEPTED }, ""))
 }
 
 /// Gives the new framework of a caller in a container an id with which it may subscribe again.
@@ -91,23 +75,15 @@ async fn subscribe(
     headers: &HeaderMap,
     has_stream_id: bool,
     path: &str,
-) -> Response<Body> {
-    let encoding = match accepted(headers) {
-        Ok(encoding) => encoding,
-        Err(response) => return *response,
-    };
+) -> Answer {
+    let encoding = accepted(headers)?;
     if has_stream_id {
-        let error =
-            ApiError::Invalid("Subscribe calls should not include the 'Mesos-Stream-Id' header".to_owned());
-        return refusal(&error, path);
+        let problem = "Subscribe calls should not include the 'Mesos-Stream-Id' header";
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, problem));
     }
     let subscription = match caller.check_scheduler(&call) {
-        Ok(()) => api.subscribe(call, caller.principal).await,
-        Err(missing) => Ok(not_authorized(&call, &missing)),
-    };
-    let subscription = match subscription {
-        Ok(subscription) => subscription,
-        Err(error) => return refusal(&error, path),
+        Ok(()) => api.subscribe(call, caller.principal).await.map_err(Refusal::at(path))?,
+        Err(missing) => not_authorized(&call, &missing),
     };
     let stream_id = HeaderValue::from_str(&subscription.stream_id);
     let mut response = event_stream(subscription, encoding);
@@ -116,7 +92,7 @@ async fn subscribe(
     }
     let last = record(&error_event(ACCESS_ENDED.to_owned()), encoding);
     response.extensions_mut().insert(LastMessage(last));
-    response
+    Ok(response)
 }
 
 fn error_event(message: String) -> scheduler::Event {

@@ -18,7 +18,7 @@ use mesita_api::transfers::{BACKUP_FILES_PATH, FileAccess};
 
 use super::access::{Caller, authorize};
 use super::body::allow_streams;
-use super::error::{refusal, text};
+use super::error::{Answer, Refusal};
 use super::messages::text_of;
 
 /// The route of sessions.
@@ -43,7 +43,7 @@ async fn open(
     State(api): State<Arc<dyn SessionsApi>>,
     Query(task): Query<SessionTask>,
     request: Request,
-) -> Response<Body> {
+) -> Answer {
     let permissions = Caller::of(request.extensions()).permissions;
     exchange(request, PATH, |input| api.open(task, &permissions, input)).await
 }
@@ -52,7 +52,7 @@ async fn open_file(
     State(workers): State<Arc<dyn NodeWorkers>>,
     Query(file): Query<FileAccess>,
     request: Request,
-) -> Response<Body> {
+) -> Answer {
     exchange(request, BACKUP_FILES_PATH, |input| workers.open_file(file, input)).await
 }
 
@@ -61,21 +61,16 @@ async fn exchange<F: Future<Output = Result<SessionStream, ApiError>>>(
     request: Request,
     path: &str,
     open: impl FnOnce(SessionStream) -> F,
-) -> Response<Body> {
+) -> Answer {
     let (parts, body) = request.into_parts();
     // Only such a body ends when its token is revoked.
     if !has_records(text_of(&parts.headers, header::CONTENT_TYPE.as_str())) {
-        return text(
-            StatusCode::UNSUPPORTED_MEDIA_TYPE,
-            format!("a session needs 'Content-Type: {RECORDIO}'"),
-        );
+        let problem = format!("a session needs 'Content-Type: {RECORDIO}'");
+        return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, problem));
     }
-    match open(body.into_data_stream().map_err(std::io::Error::other).boxed()).await {
-        Ok(output) => {
-            let mut response = Response::new(Body::from_stream(output));
-            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORDIO));
-            response
-        }
-        Err(error) => refusal(&error, path),
-    }
+    let input = body.into_data_stream().map_err(std::io::Error::other).boxed();
+    let output = open(input).await.map_err(Refusal::at(path))?;
+    let mut response = Response::new(Body::from_stream(output));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORDIO));
+    Ok(response)
 }

@@ -11,9 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, Response, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::routing::post;
 use mesita_api::ApiError;
 use mesita_transport::{Digest, api_token, secret_digest};
@@ -23,7 +22,7 @@ use tokio::time::Instant;
 
 use crate::access::{Caller, TokenCheck, credentials};
 use crate::cluster::{answer, read_json};
-use crate::error::text;
+use crate::error::{Answer, Refusal};
 
 /// Time for which a code is valid. The browser uses it at once.
 const CODE_LIFETIME: Duration = Duration::from_secs(60);
@@ -153,18 +152,15 @@ impl TokenCheck for PageLogins {
     }
 }
 
-async fn create_code(State(logins): State<Arc<PageLogins>>, request: Request) -> Response<Body> {
+async fn create_code(State(logins): State<Arc<PageLogins>>, request: Request) -> Answer {
     answer(logins.code_for(request.headers()).map(|code| CreatedCode { code }), "/ui/codes")
 }
 
-async fn create_session(State(logins): State<Arc<PageLogins>>, request: Request) -> Response<Body> {
-    let SessionRequest { code } = match read_json(request).await {
-        Ok(request) => request,
-        Err(response) => return *response,
-    };
+async fn create_session(State(logins): State<Arc<PageLogins>>, request: Request) -> Answer {
+    let SessionRequest { code } = read_json(request).await?;
     let Some(credentials) = lock(&logins.codes).take(&code, Instant::now()) else {
         let problem = "the code was used already or has expired: run `mesita ui` again";
-        return text(StatusCode::FORBIDDEN, problem);
+        return Err(Refusal::new(StatusCode::FORBIDDEN, problem));
     };
     let created = lock(&logins.sessions).add(credentials, SESSION_LIFETIME, Instant::now());
     answer(created.map(|token| CreatedSession { token }), "/ui/sessions")
@@ -172,6 +168,7 @@ async fn create_session(State(logins): State<Arc<PageLogins>>, request: Request)
 
 #[cfg(test)]
 mod tests {
+    use axum::body::Body;
     use tower::ServiceExt as _;
 
     use super::*;

@@ -34,7 +34,7 @@ pub use self::login::PageLogins;
 use self::publisher::Publisher;
 use super::access::authorize;
 use super::cluster::answer;
-use super::error::{refusal, text};
+use super::error::{Answer, Refusal, refusal, text};
 use super::messages::document;
 use super::revocation::{ACCESS_ENDED, LastMessage};
 
@@ -97,11 +97,9 @@ impl Page {
 }
 
 /// The state of the cluster and then its changes, as one JSON object per line.
-async fn events(State(page): State<Page>) -> Response<Body> {
-    let lines = match page.publisher.subscribe() {
-        Ok(lines) => lines.take_until(tokio::time::sleep(STREAM_LIFETIME)),
-        Err(error) => return refusal(&error, "/ui/events"),
-    };
+async fn events(State(page): State<Page>) -> Answer {
+    let lines = page.publisher.subscribe().map_err(Refusal::at("/ui/events"))?;
+    let lines = lines.take_until(tokio::time::sleep(STREAM_LIFETIME));
     // The stream has no length, so it is not compressed, and each line reaches the page at once.
     let mut response = Response::new(Body::from_stream(lines.map(Ok::<_, Infallible>)));
     for (name, value) in [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")]
@@ -109,7 +107,7 @@ async fn events(State(page): State<Page>) -> Response<Body> {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     response.extensions_mut().insert(LastMessage(feed::problem_line(ACCESS_ENDED)));
-    response
+    Ok(response)
 }
 
 async fn agents(State(page): State<Page>, request: Request) -> Response<Body> {
@@ -121,6 +119,6 @@ async fn task(State(page): State<Page>, Path(task_id): Path<String>) -> Response
     page.read(PageDocument::Task { task_id }, "/ui/tasks").await
 }
 
-async fn refusals(State(page): State<Page>, Path(id): Path<String>) -> Response<Body> {
+async fn refusals(State(page): State<Page>, Path(id): Path<String>) -> Answer {
     answer(page.operator.explain_offers(FrameworkId::from(id)).await, "/ui/frameworks")
 }
