@@ -111,12 +111,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn boolean(&self) -> Option<bool> {
-        // `yes` and its like are booleans only in YAML 1.1, which people still write.
-        self.parsed("true or false", |text| match text.to_ascii_lowercase().as_str() {
-            "true" | "yes" | "on" | "y" => Some(true),
-            "false" | "no" | "off" | "n" => Some(false),
-            _ => None,
-        })
+        self.parsed("true or false", units::boolean)
     }
 
     pub(super) fn integer<T: TryFrom<i64>>(&self, expected: &str) -> Option<T> {

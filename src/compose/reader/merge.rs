@@ -207,7 +207,7 @@ fn text_of(node: &Node, key: &str) -> Option<String> {
 /// The path at which a device appears.
 fn device_target(item: &Node) -> Option<String> {
     match plain_text(item) {
-        Some(text) => text.split(':').take(2).last().map(str::to_owned),
+        Some(text) => Some(super::short_syntax::target(&text).to_owned()),
         None => text_of(item, "target").or_else(|| text_of(item, "source")),
     }
 }

@@ -31,6 +31,7 @@ pub mod model;
 mod node;
 pub(crate) mod not_honoured;
 mod problem;
+mod short_syntax;
 mod spacing;
 mod substitute;
 mod summary;

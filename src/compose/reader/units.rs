@@ -116,6 +116,20 @@ fn escaped(letter: char) -> Option<char> {
     }
 }
 
+/// A duration in microseconds, for `cpu_rt_period` and its like.
+pub(super) fn duration_us(text: &str) -> Option<i64> {
+    i64::try_from(duration_ms(text)?).ok()?.checked_mul(1_000)
+}
+
+/// A boolean. `yes` and its like are booleans only in YAML 1.1, which people still write.
+pub(super) fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "y" => Some(true),
+        "false" | "no" | "off" | "n" => Some(false),
+        _ => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -128,7 +128,7 @@ fn convert(value: &Value, shape: Shape, notation: Notation) -> Value {
         Shape::Texts | Shape::Command | Shape::HealthTest => json!(texts(value)),
         Shape::Flag | Shape::OptOut => json!(is_true(value)),
         Shape::Integer if written == "all" => json!(-1),
-        Shape::Integer => json!(units::integer(&written).or_else(|| microseconds(&written))),
+        Shape::Integer => json!(units::integer(&written).or_else(|| units::duration_us(&written))),
         Shape::Float => float(&written),
         Shape::Bytes => json!(units::bytes(&written).map_or(written, |bytes| bytes.to_string())),
         Shape::Duration => json!(units::duration_ms(&written).map_or(written, duration)),
@@ -166,11 +166,6 @@ fn convert(value: &Value, shape: Shape, notation: Notation) -> Value {
         )
         .into(),
     }
-}
-
-/// The value of `cpu_rt_period` and its like, if it is written as a duration.
-fn microseconds(written: &str) -> Option<i64> {
-    i64::try_from(units::duration_ms(written)?).ok()?.checked_mul(1000)
 }
 
 /// A number with the precision of Compose, and without a fraction if it is whole.

@@ -1,7 +1,6 @@
 //! Spells out the short syntax of a merged document, and resolves its paths.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -9,7 +8,7 @@ use serde_json::{Value, json};
 use super::{add_missing, items, text, texts};
 use crate::reader::document::to_json;
 use crate::reader::node::{Content, Location, Node, normal};
-use crate::reader::units;
+use crate::reader::{short_syntax, units};
 
 /// Stands for an item of a list in the path of a value.
 const ITEM: &str = "[]";
@@ -219,14 +218,10 @@ fn expand_ports(list: &mut Value) {
 
 /// One entry for each container port of `[[IP:]HOST:]CONTAINER[/PROTOCOL]`.
 fn short_ports(written: &str) -> Option<Vec<Value>> {
-    let range = |text: &str| -> Option<RangeInclusive<u16>> {
-        let (first, last) = text.split_once('-').unwrap_or((text, text));
-        Some(first.parse().ok()?..=last.parse().ok()?)
-    };
+    let range = |text| short_syntax::port_range(text).map(|(first, last)| first..=last);
     let (address, protocol) = written.rsplit_once('/').unwrap_or((written, "tcp"));
-    let mut parts = address.rsplitn(3, ':');
-    let (targets, host, ip) =
-        (range(parts.next()?)?, parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let (ip, host, container) = short_syntax::port(address);
+    let targets = range(container)?;
     let mut hosts = if host.is_empty() { None } else { Some(range(host)?) };
     let is_single = targets.start() == targets.end();
     let port = |target: u16| {
@@ -250,17 +245,13 @@ fn short_mount(written: &str) -> Option<Value> {
         depth = (depth + usize::from(letter == '{')).saturating_sub(usize::from(letter == '}'));
         letter == ':' && depth == 0
     };
-    let parts: Vec<&str> = written.split(is_separator).collect();
-    let (mut mount, options) = match parts[..] {
-        [target] => (json!({ "target": target }), ""),
-        [source, target] => (json!({ "source": source, "target": target }), ""),
-        [source, target, options] => (json!({ "source": source, "target": target }), options),
-        _ => return None,
-    };
-    let is_bind = mount["source"].as_str().is_some_and(|source| source.starts_with(['.', '/', '~']));
+    let (source, target, options) = short_syntax::mount(written.split(is_separator))?;
+    let mut mount: Value =
+        source.map(|source| ("source", source)).into_iter().chain([("target", target)]).collect();
+    let is_bind = source.is_some_and(|source| source.starts_with(['.', '/', '~']));
     let kind = if is_bind { "bind" } else { "volume" };
     (mount["type"], mount[kind]) = (json!(kind), json!({}));
-    for option in options.split(',') {
+    for option in options.unwrap_or_default().split(',') {
         match option {
             "ro" => mount["read_only"] = json!(true),
             "rw" if mount["read_only"] == true => mount["read_only"] = json!(false),

@@ -204,7 +204,7 @@ fn texts(value: &Value) -> Vec<String> {
 
 /// Whether a value is `true`, in one of the spellings of YAML 1.1.
 fn is_true(value: &Value) -> bool {
-    text(value).is_some_and(|text| ["true", "yes", "on", "y"].contains(&text.to_ascii_lowercase().as_str()))
+    text(value).is_some_and(|text| super::units::boolean(&text) == Some(true))
 }
 
 /// Adds a key to a mapping that lacks it. An empty value becomes a mapping.

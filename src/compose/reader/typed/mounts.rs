@@ -8,7 +8,7 @@ use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{BindMount, FileMount, Mount, MountSource, Propagation, Recursion, SelinuxLabel};
 use crate::reader::node::Node;
 use crate::reader::problem::{Definition, ProblemKind, WarningKind};
-use crate::reader::{not_honoured, units};
+use crate::reader::{not_honoured, short_syntax, units};
 
 /// Where containers with `use_api_socket` find the socket of the engine, and where the host has it.
 const ENGINE_SOCKET: &str = "/var/run/docker.sock";
@@ -66,15 +66,10 @@ pub(super) fn tmpfs(list: &Cursor<'_>) -> Vec<Mount> {
 
 /// The path at which an entry of `volumes` is mounted, for merging.
 pub(in crate::reader) fn target(entry: &Node) -> Option<String> {
-    let target = match entry.scalar() {
-        Some(scalar) => {
-            let mut parts = scalar.text.split(':');
-            let first = parts.next()?;
-            parts.next().unwrap_or(first).to_owned()
-        }
-        None => entry.get("target")?.scalar()?.text.clone(),
-    };
-    Some(clean(&target))
+    Some(clean(match entry.scalar() {
+        Some(scalar) => short_syntax::target(&scalar.text),
+        None => &entry.get("target")?.scalar()?.text,
+    }))
 }
 
 /// `/a/b/` and `/a//b` are the same path as `/a/b`.
@@ -97,23 +92,17 @@ fn container_path(entry: &Cursor<'_>, path: &str) -> Option<String> {
 
 fn short(entry: &Cursor<'_>) -> Option<Mount> {
     let text = entry.text()?;
-    let parts: Vec<&str> = text.split(':').collect();
-    let (source, target, options) = match parts[..] {
-        [target] => (None, target, ""),
-        [source, target] => (Some(source), target, ""),
-        [source, target, options] => (Some(source), target, options),
-        _ => (Some(""), "", ""),
-    };
-    if source == Some("") {
+    let parts = short_syntax::mount(text.split(':')).filter(|(source, ..)| *source != Some(""));
+    let Some((source, target, options)) = parts else {
         entry.invalid("VOLUME:/path, ./folder:/path, or either with :ro");
         return None;
-    }
+    };
     let target = container_path(entry, target)?;
     let mut bind = source
         .filter(|source| source.starts_with(['/', '.', '~']))
         .map(|source| plain_bind(entry.node.at.path(source)));
     let (mut is_read_only, mut no_copy) = (false, false);
-    for option in options.split(',').filter(|option| !option.is_empty()) {
+    for option in options.unwrap_or_default().split(',').filter(|option| !option.is_empty()) {
         match option {
             "ro" => is_read_only = true,
             "rw" => is_read_only = false,

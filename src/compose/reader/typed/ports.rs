@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{ExposedPort, HostPort, Port, Protocol};
+use crate::reader::short_syntax;
 
 const EXPECTED: &str = "a port such as 80, 8000:80, 127.0.0.1:8000:80, 8000-8010:8000-8010 or 53:53/udp";
 
@@ -57,14 +58,7 @@ pub(super) fn exposed_ports(list: &Cursor<'_>) -> Vec<ExposedPort> {
 
 fn short(text: &str) -> Option<Publication> {
     let (address, protocol) = split_protocol(text)?;
-    let (host, container) = match address.rsplit_once(':') {
-        Some((host, container)) => (host, container),
-        None => ("", address),
-    };
-    let (host_ip, host) = match host.rsplit_once(':') {
-        Some((ip, host)) => (ip, host),
-        None => ("", host),
-    };
+    let (host_ip, host, container) = short_syntax::port(address);
     Some(Publication {
         container: parse_range(container)?,
         host: if is_any_port(host) { None } else { Some(parse_range(host)?) },
@@ -147,10 +141,7 @@ fn is_any_port(text: &str) -> bool {
 }
 
 fn parse_range(text: &str) -> Option<Range> {
-    let port = |text: &str| text.parse().ok().filter(|port: &u16| *port != 0);
-    let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (port(first)?, port(last)?);
-    Some((first, last)).filter(|_| first <= last)
+    short_syntax::port_range(text).filter(|(first, last)| (1..=*last).contains(first))
 }
 
 fn parse_ip(text: &str) -> Option<IpAddr> {

@@ -11,7 +11,7 @@ use crate::reader::model::{
 };
 use crate::reader::problem::{Definition, ProblemKind};
 use crate::reader::texts::Texts;
-use crate::reader::units;
+use crate::reader::{short_syntax, units};
 
 /// What the `deploy` section says. Most of it has a second key outside of that section.
 #[derive(Default)]
@@ -122,8 +122,7 @@ fn kernel_settings(fields: &mut Fields<'_>) -> Resources {
     let mut microseconds = |key: &'static str| {
         let length =
             fields.non_empty(key)?.parsed("a number of microseconds, or a duration such as 400ms", |text| {
-                let of_duration = || i64::try_from(units::duration_ms(text)?).ok()?.checked_mul(1_000);
-                text.strip_suffix("us").unwrap_or(text).parse().ok().or_else(of_duration)
+                text.strip_suffix("us").unwrap_or(text).parse().ok().or_else(|| units::duration_us(text))
             });
         length.filter(|length: &i64| *length != 0)
     };
@@ -223,18 +222,12 @@ fn devices(list: &Cursor<'_>) -> Vec<Device> {
             return entry.fields(read).flatten();
         }
         entry.parsed("a device such as /dev/ttyUSB0 or /dev/sda:/dev/xvda:r", |text| {
-            let parts: Vec<&str> = text.split(':').collect();
-            let (source, target, permissions) = match parts[..] {
-                [source] => (source, source, "rwm"),
-                [source, target] => (source, target, "rwm"),
-                [source, target, permissions] => (source, target, permissions),
-                _ => return None,
-            };
+            let (source, target, permissions) = short_syntax::mount(text.split(':'))?;
             let device = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
             Some(Device {
-                source: device(source)?,
+                source: device(source.unwrap_or(target))?,
                 target: device(target)?,
-                permissions: permissions.to_owned(),
+                permissions: permissions.unwrap_or("rwm").to_owned(),
             })
         })
     };
