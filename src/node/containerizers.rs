@@ -73,12 +73,9 @@ pub(super) async fn start_containerizers(
         }
         let process = containerizer::ProcessContainerizer::start(launcher, events.clone())
             .await?
-            .with_rotation(rotation);
-        let process: Arc<dyn Containerizer> = match &environment.services {
-            Some(node) => Arc::new(containerizer::PortReservingContainerizer::new(process, Arc::clone(node))),
-            None => Arc::new(process),
-        };
-        all.insert(Kind::Process, process);
+            .with_rotation(rotation)
+            .with_service_network(environment.services.clone());
+        all.insert(Kind::Process, Arc::new(process));
     }
     #[cfg(feature = "docker")]
     {

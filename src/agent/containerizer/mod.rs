@@ -21,7 +21,6 @@ mod output_times;
 pub mod probe;
 pub mod process;
 pub mod remote;
-mod reserved_ports;
 pub mod running_task;
 pub mod sandbox;
 mod secret_files;
@@ -39,7 +38,6 @@ pub use output_spool::{read_spool, spool_directory};
 pub use process::{
     Launcher, ProcessContainerizer, Stray, TaskProcesses, end_launcher, end_strays, is_removed, strays,
 };
-pub use reserved_ports::PortReservingContainerizer;
 pub use running_task::{FileKind, RunningTask, TaskLocation, TaskProcess};
 pub use session::{
     AttachError, Attachment, ExecCommand, ExecError, InputWriter, Output, OutputStream, Session,

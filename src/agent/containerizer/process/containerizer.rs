@@ -1,9 +1,11 @@
 //! The containerizer of process tasks: launches, signals and probes them, and finds them again after a restart.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mesita_api::interfaces::ServiceNetwork;
 use mesita_base::clock::SystemClock;
 use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, ContainerId};
@@ -16,6 +18,7 @@ use tokio::sync::oneshot;
 
 use super::commands::{TERMINAL_TYPE, TaskCommands};
 use super::link::{self, LauncherLocation};
+use super::reserved_ports::ReservedPorts;
 use super::shared::{Shared, State, TaskQuery};
 use super::terminal;
 use crate::containerizer::launcher::protocol::{
@@ -68,9 +71,17 @@ pub struct ProcessContainerizer {
     launching: Arc<tokio::sync::Mutex<()>>,
     shared: Arc<Shared>,
     rotation: Rotation,
+    ports: ReservedPorts,
 }
 
 impl ProcessContainerizer {
+    /// Lets `node` free the host ports of each process before it starts.
+    #[must_use]
+    pub fn with_service_network(mut self, node: Option<Arc<dyn ServiceNetwork>>) -> Self {
+        self.ports.node = node;
+        self
+    }
+
     /// Sets how much output of a task is kept.
     #[must_use]
     pub fn with_rotation(mut self, rotation: Rotation) -> Self {
@@ -85,7 +96,8 @@ impl ProcessContainerizer {
     pub async fn start(launcher: Launcher, events: Events) -> Result<Self, ContainerizerError> {
         let state = State { outlives: launcher.outlives(), ..State::default() };
         let shared = Arc::new(Shared { events, clock: SystemClock::new(), state: Mutex::new(state) });
-        let process = Self { launcher, launching: Arc::default(), shared, rotation: Rotation::default() };
+        let (launching, rotation, ports) = Default::default();
+        let process = Self { launcher, launching, shared, rotation, ports };
         process.start_launcher().await?;
         Ok(process)
     }
@@ -273,7 +285,15 @@ impl Drop for ProcessContainerizer {
 
 impl Containerizer for ProcessContainerizer {
     fn launch(&self, spec: LaunchSpec) -> BoxFuture<'_, Result<Started, LaunchFailure>> {
-        Box::pin(self.launch_task(spec))
+        Box::pin(async move {
+            let container_id = spec.container_id.clone();
+            self.ports.reserve(&container_id, spec.host_ports()).await;
+            let launched = self.launch_task(spec).await;
+            if launched.is_err() {
+                self.ports.guards().remove(&container_id);
+            }
+            launched
+        })
     }
 
     fn cancel_launch(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
@@ -283,16 +303,19 @@ impl Containerizer for ProcessContainerizer {
             state.starting.remove(&container_id);
             let was_sent = state.running.remove(&container_id).is_some();
             if !was_sent && !state.cancelled_launches.contains_key(&container_id) {
+                drop(state);
+                self.ports.guards().remove(&container_id);
                 return Box::pin(async { Ok(()) });
             }
             state.cancelled_launches.entry(container_id.clone()).or_default().push(end);
         }
         // The launcher handles requests in order, so it kills the task after it has started it.
-        let killed = self.signal(container_id, Signal::Kill);
+        let killed = self.signal(container_id.clone(), Signal::Kill);
         Box::pin(async move {
             killed.await?;
             // The state drops the sender when the launcher reports the end of the task, or ends itself.
             let _ = ended.await;
+            self.ports.guards().remove(&container_id);
             Ok(())
         })
     }
@@ -367,7 +390,17 @@ impl Containerizer for ProcessContainerizer {
         known: Vec<LaunchSpec>,
     ) -> BoxFuture<'_, Result<Vec<Survivor>, ContainerError>> {
         if self.launcher.outlives() {
-            return Box::pin(async { self.query_tasks(known).await.map_err(ContainerError::System) });
+            return Box::pin(async {
+                let mut ports: BTreeMap<_, _> =
+                    known.iter().map(|spec| (spec.container_id.clone(), spec.host_ports())).collect();
+                let survivors = self.query_tasks(known).await.map_err(ContainerError::System)?;
+                for Survivor { container_id, state } in &survivors {
+                    if let (SurvivorState::Running(_), Some(ports)) = (state, ports.remove(container_id)) {
+                        self.ports.reserve(container_id, ports).await;
+                    }
+                }
+                Ok(survivors)
+            });
         }
         let at = self.shared.clock.now().wall;
         let lost = known.into_iter().map(|spec| Survivor {
@@ -379,6 +412,7 @@ impl Containerizer for ProcessContainerizer {
     }
 
     fn remove_ended(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
+        self.ports.guards().remove(&container_id);
         if self.launcher.outlives() {
             self.shared.state().forget(&container_id);
         }
@@ -399,9 +433,6 @@ impl Containerizer for ProcessContainerizer {
         };
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            if !is_sent {
-                return Ok(());
-            }
             let gone = async {
                 // The channel also closes when the launcher ends, and then its tasks end, too.
                 let _ = destroyed.await;
@@ -409,12 +440,12 @@ impl Containerizer for ProcessContainerizer {
                 shared.state().requests = None;
                 let _ = ended.await;
             };
-            match tokio::time::timeout(timeout, gone).await {
-                Ok(()) => Ok(()),
-                Err(_) => {
-                    Err(ContainerError::TimedOut(format!("tasks still run after {} s", timeout.as_secs())))
-                }
+            if is_sent && tokio::time::timeout(timeout, gone).await.is_err() {
+                let problem = format!("tasks still run after {} s", timeout.as_secs());
+                return Err(ContainerError::TimedOut(problem));
             }
+            self.ports.guards().clear();
+            Ok(())
         })
     }
 

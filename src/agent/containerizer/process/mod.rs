@@ -11,6 +11,7 @@ mod attach;
 mod commands;
 mod containerizer;
 mod link;
+mod reserved_ports;
 mod shared;
 mod strays;
 mod task_processes;
