@@ -12,6 +12,12 @@ fn expect(present: bool, member: &str) -> Result<(), ApiError> {
     if present { Ok(()) } else { invalid(format!("Expecting '{member}' to be present")) }
 }
 
+/// Reads the type of a call.
+fn known_type<T: TryFrom<i32>>(number: Option<i32>) -> Result<T, ApiError> {
+    let kind = number.and_then(|number| T::try_from(number).ok());
+    kind.map_or_else(|| invalid("Expecting 'type' to be present and known"), Ok)
+}
+
 /// Checks a scheduler call, and returns its type.
 ///
 /// # Errors
@@ -19,10 +25,7 @@ fn expect(present: bool, member: &str) -> Result<(), ApiError> {
 pub fn scheduler_call(call: &scheduler::Call) -> Result<scheduler::call::Type, ApiError> {
     use scheduler::call::Type;
 
-    let kind = match call.r#type.map(Type::try_from) {
-        Some(Ok(kind)) => kind,
-        Some(Err(_)) | None => return invalid("Expecting 'type' to be present and known"),
-    };
+    let kind = known_type::<Type>(call.r#type)?;
     if kind == Type::Unknown {
         return Err(ApiError::NotImplemented("The call type UNKNOWN has no meaning".to_owned()));
     }
@@ -92,10 +95,7 @@ fn uuid(bytes: &[u8]) -> Result<(), ApiError> {
 pub fn executor_call(call: &executor::Call) -> Result<executor::call::Type, ApiError> {
     use executor::call::Type;
 
-    let kind = match call.r#type.map(Type::try_from) {
-        Some(Ok(kind)) => kind,
-        Some(Err(_)) | None => return invalid("Expecting 'type' to be present and known"),
-    };
+    let kind = known_type::<Type>(call.r#type)?;
     match kind {
         Type::Unknown => Err(ApiError::NotImplemented("The call type UNKNOWN has no meaning".to_owned())),
         Type::Subscribe => expect(call.subscribe.is_some(), "subscribe"),
@@ -148,10 +148,7 @@ fn check_status(status: &v1::CheckStatusInfo) -> Result<(), ApiError> {
 pub fn master_call(call: &master::Call) -> Result<master::call::Type, ApiError> {
     use master::call::Type;
 
-    let kind = match call.r#type.map(Type::try_from) {
-        Some(Ok(kind)) => kind,
-        Some(Err(_)) | None => return invalid("Expecting 'type' to be present and known"),
-    };
+    let kind = known_type::<Type>(call.r#type)?;
     match kind {
         Type::Unknown => Err(ApiError::NotImplemented("The call type UNKNOWN has no meaning".to_owned())),
         Type::GetMetrics => expect(call.get_metrics.is_some(), "get_metrics"),
@@ -196,10 +193,7 @@ pub fn master_call(call: &master::Call) -> Result<master::call::Type, ApiError> 
 pub fn agent_call(call: &agent::Call) -> Result<agent::call::Type, ApiError> {
     use agent::call::Type;
 
-    let kind = match call.r#type.map(Type::try_from) {
-        Some(Ok(kind)) => kind,
-        Some(Err(_)) | None => return invalid("Expecting 'type' to be present and known"),
-    };
+    let kind = known_type::<Type>(call.r#type)?;
     let nested = |id: Option<&v1::ContainerId>, member: &str| {
         let Some(id) = id else { return expect(false, member) };
         expect(id.parent.is_some(), &format!("{member}.container_id.parent"))

@@ -1,6 +1,5 @@
 //! Tells whether the files of builds have changed, without a builder.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
@@ -20,9 +19,7 @@ pub fn digest_of_files<'a>(builds: impl Iterator<Item = &'a Build>) -> Option<St
             add_build(&mut digest, build)?;
         }
     }
-    let mut text = String::new();
-    digest.finish().as_ref().iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
-    Some(text)
+    Some(mesita_base::text::hex(digest.finish().as_ref()))
 }
 
 fn add_build(digest: &mut Context, build: &Build) -> Option<()> {

@@ -150,15 +150,23 @@ pub fn write_owned(directory: &Path, name: &str, content: &[u8]) -> io::Result<(
     sync_directory(directory)
 }
 
+/// The result of an operation that has nothing to do if its file is not there.
+///
+/// # Errors
+/// All errors but `NotFound`.
+pub fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    match result {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Removes a file; one that is not there is no error. Blocks.
 ///
 /// # Errors
 /// The system refused.
 pub fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_file(path))
 }
 
 /// Makes the new and renamed entries of a directory durable. Blocks.

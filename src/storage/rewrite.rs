@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use mesita_os::files::{create_private, private_directory};
+use mesita_os::files::{ignore_missing, sync_directory};
 
 use super::StoreError;
 use super::open::{open_sled, remove_snapshots, snapshot_files};
@@ -52,15 +53,8 @@ pub(super) fn finish(store: &Path) -> io::Result<()> {
     remove(&new)
 }
 
-fn sync_directory(path: &Path) -> io::Result<()> {
-    File::open(path)?.sync_all()
-}
-
 fn remove(directory: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(directory) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_dir_all(directory))
 }
 
 /// A new file that must be checked before it replaces the old one.

@@ -4,6 +4,7 @@
 
 use std::fmt;
 
+pub use mesita_base::text::hex;
 use ring::digest::{SHA256, digest};
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -137,17 +138,6 @@ pub(super) fn sha256(bytes: &[u8]) -> Digest {
     let mut found = [0; 32];
     found.copy_from_slice(digest(&SHA256, bytes).as_ref());
     found
-}
-
-/// Lower-case hexadecimal digits.
-#[must_use]
-pub fn hex(bytes: &[u8]) -> String {
-    use fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Reads what [`hex`] writes. `None` for any other text.

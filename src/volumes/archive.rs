@@ -77,8 +77,7 @@ impl<'a, T> DigestedStream<'a, T> {
     }
 
     fn trailer(&self) -> Vec<u8> {
-        let digest: String =
-            self.digest.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest: String = mesita_base::text::hex(self.digest.clone().finish().as_ref());
         let mut block = format!("sha256 {digest}\n").into_bytes();
         block.resize(TAR_BLOCK_BYTES, 0);
         block

@@ -52,10 +52,7 @@ pub fn pack_reproducibly(path: &Path, name: &Path, to: impl Write) -> io::Result
 pub fn pack_all(files: Vec<(PathBuf, PathBuf)>) -> Archive {
     send(move |archive| {
         for (path, name) in &files {
-            match add(archive, path, name, HeaderMode::Complete) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            mesita_os::files::ignore_missing(add(archive, path, name, HeaderMode::Complete))?;
         }
         Ok(())
     })

@@ -106,10 +106,10 @@ impl SpoolWriter {
     }
 
     fn seek_end(&mut self) -> io::Result<()> {
-        match fs::rename(self.directory.join(UNOPENED_FILE), segment_path(&self.directory, 0)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        mesita_os::files::ignore_missing(fs::rename(
+            self.directory.join(UNOPENED_FILE),
+            segment_path(&self.directory, 0),
+        ))?;
         let numbers = segments(&self.directory)?;
         let newest = numbers.iter().copied().max().ok_or(io::ErrorKind::NotFound)?;
         self.oldest_segment = numbers.into_iter().min().unwrap_or(newest);

@@ -97,10 +97,7 @@ fn remove_sandbox(work_dir: &Path, sandbox: &Path) -> io::Result<()> {
     // The user of the container around it can replace the directories on the way.
     let removed = beneath::open_directory(work_dir, above)
         .and_then(|above| fs::remove_dir_all(beneath::path_of(&above).join(name)));
-    match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    mesita_os::files::ignore_missing(removed)
 }
 
 #[cfg(test)]

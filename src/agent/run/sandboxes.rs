@@ -98,12 +98,19 @@ impl Collector {
     /// Begins the next round if it is due.
     pub(super) fn collect_if_due(&mut self, now: Now, is_short: bool) {
         // A new shortage starts a round at once.
-        let is_due =
-            now.mono >= self.next || (is_short && !self.was_short) || self.ends >= MAX_ENDS_BETWEEN_ROUNDS;
+        let is_due = now.mono >= self.next || (is_short && !self.was_short);
         self.was_short = is_short;
-        if !is_due || self.round.as_ref().is_some_and(|round| !round.is_finished()) {
+        if is_due {
+            self.begin_round(now);
+        }
+    }
+
+    /// Begins a round, unless the last one still runs.
+    fn begin_round(&mut self, now: Now) {
+        if self.round.as_ref().is_some_and(|round| !round.is_finished()) {
             return;
         }
+        let is_short = self.was_short;
         let interval = if is_short { SHORTAGE_INTERVAL } else { INTERVAL.min(self.retention.delay) };
         (self.next, self.ends) = (now.mono.after(interval), 0);
         let (work_dir, retention, removals) =
@@ -123,7 +130,7 @@ impl Collector {
         self.ends += ended.len();
         ended.into_iter().for_each(|(sandbox, failed)| record_end(sandbox, failed, now.wall));
         if self.ends >= MAX_ENDS_BETWEEN_ROUNDS {
-            self.collect_if_due(now, self.was_short);
+            self.begin_round(now);
         }
     }
 }
@@ -255,10 +262,7 @@ fn collect(
 /// Removes a sandbox, and the directories above it that become empty.
 fn remove(work_dir: &Path, sandbox: &Path) -> io::Result<()> {
     for directory in spool_directory(sandbox).as_deref().into_iter().chain([sandbox]) {
-        match fs::remove_dir_all(directory) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        mesita_os::files::ignore_missing(fs::remove_dir_all(directory))?;
     }
     if let Some(file) = end_file(sandbox) {
         mesita_os::files::remove(&file)?;

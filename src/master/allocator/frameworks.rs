@@ -26,12 +26,8 @@ pub struct Capabilities {
     pub multi_role: bool,
     /// It knows refined reservations.
     pub reservation_refinement: bool,
-    /// It accepts offers from agents in other regions.
-    pub region_aware: bool,
     /// It knows the task states for partitioned agents, such as TASK_UNREACHABLE.
     pub partition_aware: bool,
-    /// It knows the state TASK_KILLING.
-    pub task_killing: bool,
 }
 
 impl From<&[Capability]> for Capabilities {
@@ -43,9 +39,7 @@ impl From<&[Capability]> for Capabilities {
             shared: has(Type::SharedResources),
             multi_role: has(Type::MultiRole),
             reservation_refinement: has(Type::ReservationRefinement),
-            region_aware: has(Type::RegionAware),
             partition_aware: has(Type::PartitionAware),
-            task_killing: has(Type::TaskKillingState),
         }
     }
 }

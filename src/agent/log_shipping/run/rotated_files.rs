@@ -83,10 +83,7 @@ fn rotate(path: &Path, older_files: u32) -> io::Result<()> {
         return fs::remove_file(path);
     }
     for number in (0..older_files).rev() {
-        match fs::rename(numbered(number), numbered(number + 1)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        mesita_os::files::ignore_missing(fs::rename(numbered(number), numbered(number + 1)))?;
     }
     Ok(())
 }
