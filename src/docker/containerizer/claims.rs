@@ -9,12 +9,12 @@
 //! The claims go when the last container of the service has ended. They stay while a node is stopped, as its
 //! containers do. A container that outlives its task has such a name itself, and needs no claim.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bollard::Docker;
 use bollard::models::{ContainerCreateBody, ContainerSummary, HostConfig};
-use bollard::query_parameters::{CreateContainerOptionsBuilder, ListContainersOptionsBuilder};
+use bollard::query_parameters::CreateContainerOptionsBuilder;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::discovery::ProjectService;
 use mesita_api::docker::{OTHER_OWNER, is_name};
@@ -29,7 +29,7 @@ use super::containers::Shared;
 use super::ownership::{self, NewContainer, ProjectContainer, Role, UsedData};
 use super::reap::Reaper;
 use super::{holder_image, labels};
-use crate::engine::{EngineError, explain, is_absent, is_conflict};
+use crate::engine::{EngineError, all_containers, explain, is_absent, is_conflict};
 
 /// The services with data for which this agent has containers.
 #[derive(Default)]
@@ -358,13 +358,7 @@ impl Reaper {
         project: &str,
         is_wanted: fn(&ProjectContainer) -> bool,
     ) -> Result<Vec<ProjectContainer>, String> {
-        let client = match self.engine.client().await {
-            Ok(client) => client,
-            Err(problem) => {
-                tracing::debug!("containers were not checked: {problem}");
-                return Ok(Vec::new());
-            }
-        };
+        let Some(client) = self.client_for("containers").await else { return Ok(Vec::new()) };
         let mut found = of_project(client, project, seconds(&SystemClock::new())).await?;
         found.retain(is_wanted);
         Ok(found)
@@ -405,8 +399,6 @@ pub(super) async fn of_project(
 
 /// The containers with all of these labels, running or not.
 pub(super) async fn list(client: &Docker, labels: &[&str]) -> Result<Vec<ContainerSummary>, String> {
-    let filters = HashMap::from([("label", labels.to_vec())]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let listed = client.list_containers(Some(options)).await;
-    listed.map_err(|error| format!("the engine does not list its containers: {}", explain(&error)))
+    let listed = all_containers(client, &[("label", labels)]).await;
+    listed.map_err(|error| format!("the engine does not list its containers: {error}"))
 }

@@ -22,7 +22,7 @@ use nix::unistd::Pid;
 
 use super::logs::read_ahead::{EngineProcess, read_ahead};
 use super::terminal_stream;
-use crate::engine::explain;
+use crate::engine::{EngineError, explain};
 
 /// Keys with which a person leaves a command that goes on. The engine holds the first key back until the next one is
 /// typed. By default that is Ctrl-P, which shells and editors need, so this is a key that hardly any program uses.
@@ -206,12 +206,7 @@ impl TerminalControl for RunningCommand {
 #[async_trait]
 impl SessionControl for RunningCommand {
     async fn signal(&self, signal: Signal) -> Result<(), ContainerError> {
-        let found = self
-            .commands
-            .client
-            .inspect_exec(&self.id)
-            .await
-            .map_err(|error| ContainerError::Engine(explain(&error)))?;
+        let found = self.commands.client.inspect_exec(&self.id).await.map_err(EngineError::from)?;
         let pid = found.pid.and_then(|pid| i32::try_from(pid).ok()).filter(|pid| *pid > 0);
         let (Some(pid), Some(true)) = (pid, found.running) else { return Ok(()) };
         // The engine has no call for it. On another machine, the same id would mean another process.
@@ -233,12 +228,7 @@ impl SessionControl for RunningCommand {
     async fn exit_code(&self) -> Result<u8, ContainerError> {
         let mut backoff = Backoff::new(POLL_DELAYS.0, 2.0, POLL_DELAYS.1);
         loop {
-            let found = self
-                .commands
-                .client
-                .inspect_exec(&self.id)
-                .await
-                .map_err(|error| ContainerError::Engine(explain(&error)))?;
+            let found = self.commands.client.inspect_exec(&self.id).await.map_err(EngineError::from)?;
             match found.exit_code {
                 Some(code) if found.running != Some(true) => return Ok(u8::try_from(code).unwrap_or(u8::MAX)),
                 _ => tokio::time::sleep(backoff.next_delay()).await,

@@ -24,7 +24,7 @@ use mesita_base::time::{Clock as _, Mono};
 use super::containers::{RETRY_DELAYS, Shared};
 use super::ends::end_of;
 use super::probe::ProbeTarget;
-use crate::engine::{PastEvent, is_podman, past_events};
+use crate::engine::{PastEvent, is_podman, past_events, time_parameter};
 
 /// How long a launch waits for an engine that has run before. Most engines restart within this time.
 const LAUNCH_PATIENCE: Duration = Duration::from_secs(10);
@@ -121,10 +121,9 @@ impl Shared {
                 .finish();
             return Ok(past_events(&query).await?.iter().any(|event| event.action == "refresh"));
         }
-        let now = self.clock.now().wall.nanos();
+        let now = time_parameter(self.clock.now().wall);
         // Without an end, the engine would keep sending new events.
-        let events =
-            past_events(&format!("since=0&until={}.{:09}", now / 1_000_000_000, now % 1_000_000_000)).await?;
+        let events = past_events(&format!("since=0&until={now}")).await?;
         Ok(has_stopped_since(&events, found.id.as_deref().unwrap_or_default()))
     }
 

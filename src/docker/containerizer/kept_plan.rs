@@ -110,7 +110,7 @@ fn digest(plan: &ContainerPlan, kept: &KeptContainer, chosen: &[Ipv4Addr]) -> St
 }
 
 fn hex_digest(text: &str) -> String {
-    ring::digest::digest(&SHA256, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    mesita_base::text::hex(ring::digest::digest(&SHA256, text.as_bytes()).as_ref())
 }
 
 fn compose_labels_of(service: &TaskService, kept: &KeptContainer) -> HashMap<String, String> {

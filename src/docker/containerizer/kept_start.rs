@@ -22,7 +22,7 @@ use super::kept_runs::{KeptRun, MountLink, finished_at};
 use super::logs::earlier_runs;
 use super::ownership::ProjectContainer;
 use super::replacement::is_set_aside;
-use super::shared_engine::{self, Restart, is_restarting, policy_of};
+use super::shared_engine::{self, RestartOutcome, is_restarting, policy_of};
 use super::start::{self, StartedContainer, refused};
 use super::start_permit::StartPermit;
 use super::volumes::user_access;
@@ -98,13 +98,13 @@ impl KeptStart<'_> {
         }
         let restart = match is_restarting(&found) {
             true => permit.wait_for(shared.await_restart(client, spec, &found)).await?.map_err(refused)?,
-            false => Restart::Done,
+            false => RestartOutcome::Done,
         };
-        if let Restart::Stopped(code) = restart {
+        if let RestartOutcome::Stopped(code) = restart {
             return Ok(Err(Exit::Stopped(code)));
         }
         // The engine or its user may have started the container. Then the task adopts it.
-        let is_stopped = !is_running(&found) || restart == Restart::Failed;
+        let is_stopped = !is_running(&found) || restart == RestartOutcome::Failed;
         if is_stopped {
             Box::pin(shared.run_pre_start(client, spec, &plan, &id, permit)).await?;
         }

@@ -40,7 +40,7 @@ use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
 use super::services::describe as engine_network;
 use super::subnets;
-use crate::engine::{explain, is_absent};
+use crate::engine::{explain, if_present};
 
 /// How long a network stays without a task that uses it.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -557,10 +557,8 @@ pub(super) async fn list(
 
 /// Removes a network. A network that is already gone is no error, but one that containers use is.
 pub(super) async fn remove(client: &bollard::Docker, name: &str) -> Result<(), String> {
-    match client.remove_network(name).await {
-        Err(error) if !is_absent(&error) => Err(explain(&error)),
-        _ => Ok(()),
-    }
+    if_present(client.remove_network(name).await)?;
+    Ok(())
 }
 
 #[cfg(test)]

@@ -3,11 +3,9 @@
 //! The network of another service has more rules; they are in `service_network`.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::models::ContainerSummary;
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::docker::OtherContainer;
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
@@ -15,7 +13,7 @@ use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use super::container_plan::ContainerPlan;
 use super::containers::Shared;
 use super::labels;
-use crate::engine::explain;
+use crate::engine::all_containers;
 
 /// Another container.
 struct Found {
@@ -90,9 +88,7 @@ async fn find(
     let framework = spec.framework_id.to_string();
     let wanted = [(labels::FRAMEWORK, &framework), (labels::PROJECT, project), (labels::SERVICE, &service)];
     // Podman lists what matches any one of several filters, so the other labels are compared here.
-    let filters = HashMap::from([("label", vec![format!("{}={project}", labels::PROJECT)])]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let listed = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
+    let listed = all_containers(client, &[("label", &[&format!("{}={project}", labels::PROJECT)])]).await?;
     let is_instance = |container: &ContainerSummary| {
         container.labels.as_ref().is_some_and(|own| {
             wanted.iter().all(|(name, value)| own.get(*name) == Some(*value))

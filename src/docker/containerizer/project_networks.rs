@@ -1,11 +1,8 @@
 //! The networks of a project whose containers outlive their tasks. They have Docker Compose's labels, and a network that
 //! Compose or an earlier cluster has left for the project is joined.
 
-use std::collections::HashMap;
-
 use bollard::Docker;
 use bollard::models::{Network, NetworkCreateRequest};
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::kept_container::{COMPOSE_VERSION, compose_labels};
 use mesita_os::owner::Owner;
@@ -14,6 +11,7 @@ use super::labels::{self, DataOwner};
 use super::networks::BRIDGE_NAME;
 use super::ownership::state_of;
 use super::subnets::subnets_of;
+use crate::engine::all_containers;
 
 /// A network that a container of a project needs.
 pub(super) struct ProjectNetwork<'a> {
@@ -87,7 +85,6 @@ pub(super) fn fits(existing: &Network, wanted: &NetworkCreateRequest) -> bool {
 
 /// Whether a container with this label is connected to a network, running or not. False if the engine does not say.
 pub(super) async fn has_containers(client: &Docker, network: &str, label: &str) -> bool {
-    let filters = HashMap::from([("network", vec![network]), ("label", vec![label])]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    client.list_containers(Some(options)).await.is_ok_and(|found| !found.is_empty())
+    let found = all_containers(client, &[("network", &[network]), ("label", &[label])]).await;
+    found.is_ok_and(|found| !found.is_empty())
 }

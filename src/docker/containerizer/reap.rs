@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bollard::query_parameters::{ListContainersOptionsBuilder, RemoveContainerOptionsBuilder};
+use bollard::query_parameters::RemoveContainerOptionsBuilder;
 use mesita_agent::containerizer::Leftovers;
 use mesita_agent::containerizer::process::is_removed;
 use mesita_os::owner::{self, Owner};
 
 use super::{DataOwner, labels, networks};
-use crate::engine::{Engine, EngineError, explain, is_absent, is_conflict};
+use crate::engine::{Engine, EngineError, all_containers, explain, is_absent, is_conflict};
 
 /// Pause before another attempt to remove a container that the engine is still creating or removing.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -58,9 +58,7 @@ impl Reaper {
             Ok(client) => client,
             Err(problem) => return Ok(Reaped { without_engine: Some(problem.to_string()), ..reaped }),
         };
-        let filters = HashMap::from([("label", vec![labels::OWNER])]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let found = client.list_containers(Some(options)).await?;
+        let found = all_containers(client, &[("label", &[labels::OWNER])]).await?;
         let here = owner::place();
         for container in found {
             let labels = container.labels.unwrap_or_default();
@@ -91,22 +89,20 @@ impl Reaper {
         Ok(reaped)
     }
 
+    /// The client, for a search that finds nothing without an engine. `objects` names in the log what the caller looks for.
+    pub(super) async fn client_for(&self, objects: &str) -> Option<&bollard::Docker> {
+        let client = self.engine.client().await;
+        client.inspect_err(|problem| tracing::debug!("{objects} were not checked: {problem}")).ok()
+    }
+
     /// The killed nodes on this machine that left containers behind whose task ids begin with `task_prefix`. Without an
     /// engine, there are none.
     ///
     /// # Errors
     /// The engine does not list its containers.
     pub async fn killed_nodes_of(&self, task_prefix: &str) -> Result<Vec<DataOwner>, EngineError> {
-        let client = match self.engine.client().await {
-            Ok(client) => client,
-            Err(problem) => {
-                tracing::debug!("containers were not checked: {problem}");
-                return Ok(Vec::new());
-            }
-        };
-        let filters = HashMap::from([("label", vec![labels::OWNER])]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let found = client.list_containers(Some(options)).await?;
+        let Some(client) = self.client_for("containers").await else { return Ok(Vec::new()) };
+        let found = all_containers(client, &[("label", &[labels::OWNER])]).await?;
         let here = owner::place();
         let mut nodes = BTreeMap::new();
         for labels in found.into_iter().filter_map(|container| container.labels) {
@@ -137,9 +133,7 @@ pub async fn remove(client: &bollard::Docker, id: &str) -> Result<(), String> {
             Err(error) if is_absent(&error) || is_conflict(&error) => {}
             Err(error) => return Err(explain(&error)),
         }
-        let filters = HashMap::from([("label", vec![labels::OWNER])]);
-        let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-        let listed = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
+        let listed = all_containers(client, &[("label", &[labels::OWNER])]).await?;
         if listed.iter().all(|container| container.id.as_deref() != Some(id)) {
             return Ok(());
         }

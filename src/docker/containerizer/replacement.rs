@@ -20,7 +20,7 @@ use super::ownership::{ContainerOwner, ProjectContainer, Role};
 use super::start::{self, refused};
 use super::start_permit::StartPermit;
 use super::{binds, kept_plan, labels, networks};
-use crate::engine::{explain, find_image, is_absent, is_conflict};
+use crate::engine::{explain, find_image, if_present, is_absent, is_conflict};
 
 /// Attempts to create a container whose name is taken. The engine reserves a name before it knows the container, and frees
 /// it after it has forgotten the container.
@@ -191,10 +191,8 @@ impl KeptStart<'_> {
     }
 
     async fn resolve_conflict(&self, name: &str) -> Result<NameConflict, String> {
-        let holder = match self.client.inspect_container(name, None).await {
-            Ok(holder) => holder,
-            Err(error) if is_absent(&error) => return Ok(NameConflict::Retry),
-            Err(error) => return Err(explain(&error)),
+        let Some(holder) = if_present(self.client.inspect_container(name, None).await)? else {
+            return Ok(NameConflict::Retry);
         };
         let id = holder.id.as_deref().unwrap_or_default();
         let label = |name: &str| holder.config.as_ref()?.labels.as_ref()?.get(name).map(String::as_str);
@@ -236,18 +234,14 @@ impl KeptStart<'_> {
 
 /// Renames a container. One that is gone is no error.
 async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), String> {
-    match client.rename_container(id, RenameContainerOptionsBuilder::new().name(name).build()).await {
-        Err(error) if !is_absent(&error) => Err(explain(&error)),
-        _ => Ok(()),
-    }
+    if_present(client.rename_container(id, RenameContainerOptionsBuilder::new().name(name).build()).await)?;
+    Ok(())
 }
 
 /// Stops a container with its own signal and timeout. One that is gone is no error.
 pub(super) async fn stop(client: &Docker, id: &str) -> Result<(), String> {
-    match client.clone().with_timeout(STOP_TIMEOUT).stop_container(id, None).await {
-        Err(error) if !is_absent(&error) => Err(explain(&error)),
-        _ => Ok(()),
-    }
+    if_present(client.clone().with_timeout(STOP_TIMEOUT).stop_container(id, None).await)?;
+    Ok(())
 }
 
 /// Does the same, and then removes the container without its volumes.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use mesita_agent::core::container::LaunchSpec;
+use mesita_api::docker::Parameter;
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use mesita_base::id::ContainerId;
 
@@ -91,15 +92,14 @@ impl Shared {
         if self.containers_of_sibling(changed, &service.service).is_empty() {
             return;
         }
-        let wanted = format!("service:{}", service.service);
+        let wanted = Ok(Parameter::NetworkOfService(service.service.clone()));
         let uses_network = |spec: &LaunchSpec| {
             let is_sibling = spec
                 .service
                 .as_ref()
                 .is_some_and(|own| !own.is_one_off && own.own.project == service.project);
             let mut parameters = docker_info(spec).into_iter().flat_map(|docker| &docker.parameters);
-            is_sibling
-                && parameters.any(|one| matches!(one.key.as_str(), "network" | "net") && one.value == wanted)
+            is_sibling && parameters.any(|one| Parameter::parse(&one.key, &one.value) == wanted)
         };
         let users: Vec<(ContainerId, String)> = {
             let state = self.state();

@@ -24,7 +24,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 use nix::sys::signal::Signal;
 
 use super::containers::{RETRY_DELAYS, Shared, is_running, started_at};
-use crate::engine::{explain, is_absent, is_podman};
+use crate::engine::{explain, is_absent, is_podman, time_parameter};
 
 /// Time that the events about the end of a container get to arrive, after the engine has reported that end.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ pub(super) const KILLED: i32 = 137;
 
 /// How the wait for a restart by the engine ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Restart {
+pub(super) enum RestartOutcome {
     Done,
     /// The engine could not start the container, and has given up.
     Failed,
@@ -64,7 +64,7 @@ pub(super) fn place_of(spec: &LaunchSpec) -> Option<ContainerPlace> {
 
 /// What the events of the engine say about one run of a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Run {
+struct RunEvents {
     is_asked_to_stop: bool,
     is_signalled: bool,
     is_out_of_memory: bool,
@@ -73,7 +73,7 @@ struct Run {
     ended_at: Option<Timestamp>,
 }
 
-impl Run {
+impl RunEvents {
     /// Notes an event. `stop_signal` is that of the container, by name or number.
     fn note(&mut self, action: &str, attributes: &HashMap<String, String>, stop_signal: &str) {
         let number = |key: &str| attributes.get(key).and_then(|text| text.parse::<i32>().ok());
@@ -159,7 +159,7 @@ impl Shared {
         client: &Docker,
         spec: &LaunchSpec,
         before: &ContainerInspectResponse,
-    ) -> Result<Restart, String> {
+    ) -> Result<RestartOutcome, String> {
         let (container_id, code) = (spec.container_id.clone(), exit_code(before));
         let message =
             format!("its container exited with status {code}, and the engine restarts it after a delay");
@@ -169,12 +169,12 @@ impl Shared {
             tokio::time::sleep(RESTART_POLL_INTERVAL).await;
             match client.inspect_container(before.id.as_deref().unwrap_or_default(), None).await {
                 Ok(found) if !is_running(&found) && !has_start_error(&found) => {
-                    return Ok(Restart::Stopped(code));
+                    return Ok(RestartOutcome::Stopped(code));
                 }
-                Ok(found) if !is_running(&found) => return Ok(Restart::Failed),
-                Ok(found) if started_at(&found) != started_at(before) => return Ok(Restart::Done),
+                Ok(found) if !is_running(&found) => return Ok(RestartOutcome::Failed),
+                Ok(found) if started_at(&found) != started_at(before) => return Ok(RestartOutcome::Done),
                 Ok(_) => {}
-                Err(error) if is_absent(&error) => return Ok(Restart::Stopped(code)),
+                Err(error) if is_absent(&error) => return Ok(RestartOutcome::Stopped(code)),
                 Err(error) => return Err(explain(&error)),
             }
         }
@@ -227,14 +227,14 @@ impl Shared {
 
     /// Reads the events of a container until the end of the run that began at `since`. Returns `None` if the container runs again
     /// after a time in which the engine did not answer.
-    async fn follow_run(&self, name: &str, since: Option<Timestamp>, stop_signal: &str) -> Option<Run> {
-        let nanos = since.map_or(0, Timestamp::nanos).max(0);
+    async fn follow_run(&self, name: &str, since: Option<Timestamp>, stop_signal: &str) -> Option<RunEvents> {
         let actions = ["kill", "stop", "oom", "die"].map(str::to_owned).to_vec();
         let filters =
             HashMap::from([("container".to_owned(), vec![name.to_owned()]), ("event".to_owned(), actions)]);
-        let since_text = format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000);
+        let since_text = time_parameter(since.unwrap_or(Timestamp::from_nanos(0)));
         let options = EventsOptions { since: Some(since_text), until: None, filters: Some(filters) };
-        let (mut run, mut backoff) = (Run::default(), Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1));
+        let (mut run, mut backoff) =
+            (RunEvents::default(), Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1));
         loop {
             if let Ok(client) = self.engine.client().await {
                 let mut events = Box::pin(client.events(Some(options.clone())));
@@ -294,8 +294,8 @@ impl Shared {
 mod tests {
     use super::*;
 
-    fn run_of(events: &[(&str, &str, &str)], stop_signal: &str) -> Run {
-        let mut run = Run::default();
+    fn run_of(events: &[(&str, &str, &str)], stop_signal: &str) -> RunEvents {
+        let mut run = RunEvents::default();
         for (action, key, value) in events {
             run.note(action, &HashMap::from([((*key).to_owned(), (*value).to_owned())]), stop_signal);
         }
@@ -319,7 +319,7 @@ mod tests {
     #[test]
     fn a_crash_is_no_stop_and_the_first_end_counts() {
         let run = run_of(&[("oom", "", ""), ("die", "exitCode", "3"), ("die", "exitCode", "4")], "SIGTERM");
-        assert_eq!(run, Run { is_out_of_memory: true, exit_code: Some(3), ..Run::default() });
+        assert_eq!(run, RunEvents { is_out_of_memory: true, exit_code: Some(3), ..RunEvents::default() });
         assert_eq!(run_of(&[("die", "exitCode", "")], "SIGTERM").exit_code, Some(KILLED));
     }
 }

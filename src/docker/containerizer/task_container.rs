@@ -21,7 +21,7 @@ use super::commands::{ContainerCommands, DETACH_KEYS};
 use super::container_plan::name_of;
 use super::main_process::{self, AttachRequest};
 use super::{claims, labels};
-use crate::engine::{Engine, explain, is_absent};
+use crate::engine::{Engine, EngineError, explain, if_present, is_absent};
 
 /// How long the engine may take to copy the files of one `mesita cp`.
 const COPY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -88,10 +88,8 @@ impl TaskContainer {
         let engine = Engine::default();
         let client = engine.client().await?.clone();
         let name = name_of(&location.container_id);
-        let found = match client.inspect_container(&name, None).await {
-            Ok(found) => found,
-            Err(error) if is_absent(&error) => return Self::find_kept(client, location).await,
-            Err(error) => return Err(explain(&error)),
+        let Some(found) = if_present(client.inspect_container(&name, None).await)? else {
+            return Self::find_kept(client, location).await;
         };
         let labels = found.config.and_then(|config| config.labels).unwrap_or_default();
         let is_ours = labels.get(labels::TASK) == Some(&location.task_id);
@@ -127,8 +125,7 @@ impl RunningTask for TaskContainer {
     async fn processes(&self) -> Result<Vec<TaskProcess>, ContainerError> {
         let options = TopOptionsBuilder::new().ps_args(PROCESS_COLUMNS).build();
         let found = self.commands.client.top_processes(&self.commands.name, Some(options)).await;
-        let rows =
-            found.map_err(|error| ContainerError::Engine(explain(&error)))?.processes.unwrap_or_default();
+        let rows = found.map_err(EngineError::from)?.processes.unwrap_or_default();
         Ok(rows.iter().filter_map(|row| process(row)).collect())
     }
 

@@ -44,13 +44,7 @@ impl Reaper {
         project: &str,
         with_named: bool,
     ) -> Result<Vec<String>, EngineError> {
-        let client = match self.engine.client().await {
-            Ok(client) => client,
-            Err(problem) => {
-                tracing::debug!("volumes were not checked: {problem}");
-                return Ok(Vec::new());
-            }
-        };
+        let Some(client) = self.client_for("volumes").await else { return Ok(Vec::new()) };
         // Podman lists the volumes that match any of several filters, and Docker those that match all.
         let filters = HashMap::from([("dangling", vec!["true"])]);
         let options = ListVolumesOptionsBuilder::new().filters(&filters).build();

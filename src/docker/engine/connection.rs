@@ -115,11 +115,7 @@ pub async fn has_named_contexts() -> Result<bool, EngineError> {
 /// # Errors
 /// The engine does not answer, or refuses the name.
 pub async fn find_image(client: &bollard::Docker, name: &str) -> Result<Option<ImageInspect>, EngineError> {
-    match client.inspect_image(name).await {
-        Ok(image) => Ok(Some(image)),
-        Err(error) if is_absent(&error) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+    super::if_present(client.inspect_image(name).await)
 }
 
 /// Whether the engine can give a container a hardware address in each of its networks.

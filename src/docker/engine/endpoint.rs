@@ -1,11 +1,11 @@
 //! Finds the engine as the `docker` command does: `DOCKER_HOST` comes first, then the context that `DOCKER_CONTEXT`
 //! names, then the current context, and then the usual socket.
 
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use hyper::Uri;
+use mesita_base::text::hex;
 use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 use serde_json::Value;
@@ -154,11 +154,7 @@ impl Endpoint {
 
 /// The name of a context's folders.
 fn context_id(name: &str) -> String {
-    digest(&SHA256, name.as_bytes()).as_ref().iter().fold(String::new(), |mut id, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(id, "{byte:02x}");
-        id
-    })
+    hex(digest(&SHA256, name.as_bytes()).as_ref())
 }
 
 /// Reads `HOST:PORT/PATH`, each part of which is optional.

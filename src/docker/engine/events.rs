@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Limited};
+use mesita_base::time::Timestamp;
 use serde_json::Value;
 
 use super::EngineError;
@@ -45,6 +46,13 @@ pub async fn past_events(query: &str) -> Result<Vec<PastEvent>, EngineError> {
     tokio::time::timeout(EVENTS_TIMEOUT, reading).await.map_err(late)?
 }
 
+/// A time as the engine takes it in `since` and `until`: seconds since 1970, with nine decimals. Earlier times become 0.
+#[must_use]
+pub fn time_parameter(time: Timestamp) -> String {
+    let nanos = time.nanos().max(0);
+    format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
+}
+
 /// Reads one event from each line. A line in an unknown form still counts as an event.
 fn read(lines: &[u8]) -> Vec<PastEvent> {
     let event = |line: &[u8]| {
@@ -58,6 +66,12 @@ fn read(lines: &[u8]) -> Vec<PastEvent> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn times_have_nine_decimals_and_no_sign() {
+        assert_eq!(time_parameter(Timestamp::from_nanos(12_000_000_034)), "12.000000034");
+        assert_eq!(time_parameter(Timestamp::from_nanos(-1)), "0.000000000");
+    }
 
     #[test]
     fn every_kind_of_event_can_be_read() {

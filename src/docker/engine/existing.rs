@@ -1,6 +1,9 @@
-//! Asks the engine whether volumes and networks exist.
+//! Asks the engine which containers, volumes and networks exist.
 
-use bollard::query_parameters::InspectNetworkOptions;
+use std::collections::HashMap;
+
+use bollard::models::ContainerSummary;
+use bollard::query_parameters::{InspectNetworkOptions, ListContainersOptionsBuilder};
 
 use super::EngineError;
 use super::connection::{Engine, is_absent};
@@ -10,7 +13,7 @@ use super::connection::{Engine, is_absent};
 /// # Errors
 /// The engine does not answer.
 pub async fn has_volume(engine: &Engine, name: &str) -> Result<bool, EngineError> {
-    found(engine.client().await?.inspect_volume(name).await)
+    Ok(if_present(engine.client().await?.inspect_volume(name).await)?.is_some())
 }
 
 /// Whether the engine has a network with this name.
@@ -18,13 +21,24 @@ pub async fn has_volume(engine: &Engine, name: &str) -> Result<bool, EngineError
 /// # Errors
 /// The engine does not answer.
 pub async fn has_network(engine: &Engine, name: &str) -> Result<bool, EngineError> {
-    found(engine.client().await?.inspect_network(name, None::<InspectNetworkOptions>).await)
+    Ok(if_present(engine.client().await?.inspect_network(name, None::<InspectNetworkOptions>).await)?
+        .is_some())
 }
 
-fn found<T>(answer: Result<T, bollard::errors::Error>) -> Result<bool, EngineError> {
+/// The containers that match the filters, running or not.
+pub(crate) async fn all_containers(
+    client: &bollard::Docker,
+    filters: &[(&str, &[&str])],
+) -> Result<Vec<ContainerSummary>, EngineError> {
+    let filters: HashMap<_, _> = filters.iter().map(|(name, values)| (*name, values.to_vec())).collect();
+    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+    Ok(client.list_containers(Some(options)).await?)
+}
+
+/// The answer to a request about a container, an image or the like. `None` if the engine does not have that object.
+pub(crate) fn if_present<T>(answer: Result<T, bollard::errors::Error>) -> Result<Option<T>, EngineError> {
     match answer {
-        Ok(_) => Ok(true),
-        Err(error) if is_absent(&error) => Ok(false),
-        Err(error) => Err(error.into()),
+        Err(error) if is_absent(&error) => Ok(None),
+        answer => Ok(Some(answer?)),
     }
 }

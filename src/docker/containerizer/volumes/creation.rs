@@ -4,13 +4,12 @@ use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::models::{HostConfig, Mount, VolumeCreateRequest};
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::task_labels::PROJECT;
 
 use super::remove_one;
 use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
-use crate::engine::{explain, is_absent, is_conflict};
+use crate::engine::{all_containers, explain, is_absent, is_conflict};
 
 /// Creates the volumes of a container that have options. Replaces a volume of its project that has other options, holds no
 /// data itself, and is not in use. Returns the paths in the container whose volumes keep their earlier options.
@@ -71,10 +70,9 @@ async fn has_options_afterwards(client: &Docker, mount: &Mount) -> Result<bool, 
 
 /// Removes a volume, and before it the containers that only remain from ended tasks.
 pub(super) async fn remove_with_stopped_users(client: &Docker, name: &str) -> Result<bool, String> {
-    let filters =
-        HashMap::from([("volume", vec![name]), ("label", vec![KEPT]), ("status", vec!["exited", "created"])]);
-    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let users = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
+    let stopped = ["exited", "created"];
+    let users =
+        all_containers(client, &[("volume", &[name]), ("label", &[KEPT]), ("status", &stopped)]).await?;
     for id in users.into_iter().filter_map(|user| user.id) {
         match client.remove_container(&id, None).await {
             Err(error) if !is_absent(&error) && !is_conflict(&error) => return Err(explain(&error)),
