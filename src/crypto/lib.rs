@@ -8,6 +8,7 @@
 mod error;
 pub mod http_check;
 pub mod http_connection;
+pub mod proxy;
 pub mod secrets;
 pub mod signature;
 pub mod tls_client;

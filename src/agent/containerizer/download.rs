@@ -1,6 +1,5 @@
 //! Downloads the files of `uris` that have a URL (Mesos fetcher), directly or through a proxy.
 
-use std::error::Error;
 use std::fs::File;
 use std::io::Write as _;
 use std::time::Duration;
@@ -10,16 +9,12 @@ use base64::engine::general_purpose::STANDARD;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode, Uri, header};
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::proxy::matcher::{Intercept, Matcher};
-use hyper_util::rt::TokioIo;
 use mesita_base::text::{root_cause, url_without_password};
 use mesita_crypto::http_connection::{Body, HttpConnection};
-use mesita_crypto::tls_client::{ServerStream, connector, tcp};
+use mesita_crypto::proxy::{AnyError, Intercept, Matcher, address_of, route, send};
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tower_service::Service;
 
 /// Number of redirects that a download follows.
 const MAX_REDIRECTS: usize = 10;
@@ -27,8 +22,6 @@ const MAX_REDIRECTS: usize = 10;
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum size of a file in bytes, so that an endless answer ends.
 const MAX_FILE_BYTES: u64 = 100 << 30;
-
-type AnyError = Box<dyn Error + Send + Sync>;
 
 /// The user and password of a URL.
 struct Login {
@@ -116,20 +109,6 @@ fn parse(url: &str) -> Result<(Uri, Option<Login>), hyper::http::uri::InvalidUri
     Ok((url.clone(), Some(Login { url, authorization })))
 }
 
-/// The host of a URL, with the port if it has one.
-fn address_of(url: &Uri) -> String {
-    let host = url.host().unwrap_or_default();
-    url.port_u16().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
-}
-
-/// Names a server and its proxy in a message.
-fn route(url: &Uri, proxy: Option<&Intercept>) -> String {
-    match proxy {
-        Some(proxy) => format!("{} through the proxy {}", address_of(url), address_of(proxy.uri())),
-        None => address_of(url),
-    }
-}
-
 /// Waits for the server.
 async fn in_time<T>(work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let result = tokio::time::timeout(STALL_TIMEOUT, work).await;
@@ -142,51 +121,11 @@ async fn request(
     login: Option<&Login>,
     proxy: Option<&Intercept>,
 ) -> Result<(Response<Incoming>, HttpConnection), AnyError> {
-    let mut connection = HttpConnection::open(connect(url, proxy).await?).await?;
-    // A proxy reads requests without TLS, and needs their whole URL.
-    let reading_proxy = proxy.filter(|_| url.scheme_str() != Some("https"));
-    let path = format!("{}{}", url.path(), url.query().map(|query| format!("?{query}")).unwrap_or_default());
-    let target = if reading_proxy.is_some() { url.to_string() } else { path };
-    let mut request =
-        Request::get(target).header(header::HOST, address_of(url)).header(header::USER_AGENT, "mesita");
+    let mut request = Request::get(url);
     if let Some(login) = login {
         request = request.header(header::AUTHORIZATION, &login.authorization);
     }
-    if let Some(authorization) = reading_proxy.and_then(Intercept::basic_auth) {
-        request = request.header(header::PROXY_AUTHORIZATION, authorization);
-    }
-    Ok((connection.send(request.body(Body::default())?).await?, connection))
-}
-
-/// Opens the connection for a request: to its server, to its proxy, or with TLS through its proxy.
-async fn connect(url: &Uri, proxy: Option<&Intercept>) -> Result<Box<dyn ServerStream>, AnyError> {
-    let Some(proxy) = proxy else { return open(connector(tcp(), url)?, url).await };
-    if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
-        return Err(
-            "SOCKS proxies are not supported; name an HTTP proxy, or add the server to no_proxy".into()
-        );
-    }
-    let to_proxy = connector(tcp(), proxy.uri())?;
-    if url.scheme_str() != Some("https") {
-        return open(to_proxy, proxy.uri()).await;
-    }
-    let mut tunnel = Tunnel::new(proxy.uri().clone(), to_proxy);
-    if let Some(authorization) = proxy.basic_auth() {
-        tunnel = tunnel.with_auth(authorization.clone());
-    }
-    open(connector(tunnel, url)?, url).await
-}
-
-async fn open<C>(mut connector: C, url: &Uri) -> Result<Box<dyn ServerStream>, AnyError>
-where
-    C: Service<
-            Uri,
-            Response: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
-            Error: Into<AnyError>,
-        >,
-{
-    std::future::poll_fn(|context| connector.poll_ready(context)).await.map_err(Into::into)?;
-    Ok(Box::new(TokioIo::new(connector.call(url.clone()).await.map_err(Into::into)?)))
+    send(request.body(Body::default())?, proxy).await
 }
 
 /// The URL to which a server redirects, and its login.

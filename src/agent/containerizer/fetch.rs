@@ -8,11 +8,11 @@ use std::path::Path;
 
 use bzip2::bufread::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
-use hyper_util::client::proxy::matcher::Matcher;
 use lzma_rust2::XzReader;
 use mesita_api::fetch::{ArchiveFormat, Origin, Source, source};
 use mesita_api::v1::command_info::Uri;
 use mesita_base::text::url_without_password;
+use mesita_crypto::proxy::Matcher;
 use mesita_os::as_user;
 use mesita_os::users::Account;
 use tokio::sync::oneshot;

@@ -62,16 +62,16 @@ impl Worker {
                 size = self.snapshot_between(order, hooks, task, meter).await?;
             }
             Step::Store(file) => {
-                size = self.store(order, self.archive_place(order, file, login).await?, meter).await?
+                size = self.store(order, self.archive_place(order, file, login, meter).await?, meter).await?
             }
             Step::Fetch { file, replaces, refuses_other_volume } => {
                 self.check_all_unused(order).await?;
-                let from = self.archive_place(order, file, login).await?;
+                let from = self.archive_place(order, file, login, meter).await?;
                 size = self.fetch(order, from, replaces, *refuses_other_volume, meter).await?;
                 // The services stop next, and the archive may have taken long.
                 self.check_all_unused(order).await?;
             }
-            Step::Delete(file) => match self.archive_place(order, file, login).await? {
+            Step::Delete(file) => match self.archive_place(order, file, login, meter).await? {
                 ArchivePlace::Here(path) => blocking(move || files::remove(&path)).await?,
                 ArchivePlace::Bucket(object) => blocking(move || object.remove()).await?,
                 ArchivePlace::OtherNode(_) => {
@@ -255,12 +255,14 @@ impl Worker {
         order: &VolumeOrder,
         file: &BackupFile,
         login: Option<String>,
+        meter: &ProgressMeter,
     ) -> Result<ArchivePlace> {
         Ok(match (&file.store, order.peer()) {
             (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::BucketObject::new(
                 bucket,
                 &file.name,
                 &login.unwrap_or_default(),
+                meter,
             )?)),
             (_, Some(peer)) => {
                 ArchivePlace::OtherNode(self.connect(peer, &Request::Archive(order.clone())).await?)
@@ -273,6 +275,11 @@ impl Worker {
         let snapshot = |volume: &Volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?));
         let (snapshots, epoch, meter) =
             (order.volumes.iter().map(snapshot).collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
+        let (roots, counter) =
+            (Vec::from_iter(snapshots.iter().map(|(_, place)| place.data.clone())), meter.clone());
+        let size = move || -> Result<DataSize> {
+            roots.iter().try_fold(DataSize::default(), |size, root| Ok(sum(size, measure(root, &counter)?)))
+        };
         let write = move |to: &mut dyn std::io::Write| {
             // No other order may change or remove the snapshots meanwhile.
             let locks = snapshots.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
@@ -290,7 +297,7 @@ impl Worker {
             ArchivePlace::OtherNode(connection) => {
                 link::run(connection, move |link| files::send(link, write)).await
             }
-            ArchivePlace::Bucket(object) => blocking(move || object.upload(write)).await,
+            ArchivePlace::Bucket(object) => blocking(move || object.upload(size()?, write)).await,
         }
     }
 
