@@ -1,4 +1,7 @@
 //! The connections to a port of a task.
+//!
+//! Each carries one request at a time, also with HTTP/2. Requests on one connection would share its windows and the instance's
+//! limit of streams, so a few slow clients could stall all others.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -26,6 +29,8 @@ pub(super) const MAX_IDLE_TIME: Duration = Duration::from_secs(15);
 /// The same for a request that cannot be sent twice. It would fail if the instance closed the connection at that moment,
 /// which some servers do after two seconds.
 const MAX_IDLE_TIME_WITHOUT_RETRY: Duration = Duration::from_secs(1);
+/// Bytes of a response with HTTP/2 that may wait here for a slow client.
+const HTTP2_WINDOW_BYTES: u32 = 512 * 1024;
 /// Maximum number of unused connections to an instance.
 const MAX_IDLE_CONNECTIONS: usize = 256;
 /// Time for which an instance that has accepted no connection gets requests only if no other is left.
@@ -47,10 +52,8 @@ pub(super) struct Instance {
 
 #[derive(Default)]
 struct State {
-    /// Unused connections with HTTP/1.1, each with the time of its last use, the latest last.
-    idle: Vec<(http1::SendRequest<RequestBody>, Instant)>,
-    /// The connection with HTTP/2 that all requests share.
-    shared: Option<http2::SendRequest<RequestBody>>,
+    /// Unused connections, each with the time of its last use, the latest last.
+    idle: Vec<(Connection, Instant)>,
     /// When and how the last attempt to connect has failed.
     failure: Option<(Instant, io::ErrorKind)>,
     last_probe: Option<Instant>,
@@ -63,6 +66,13 @@ pub(super) enum Connection {
 }
 
 impl Connection {
+    fn is_closed(&self) -> bool {
+        match self {
+            Self::Http1(sender) => sender.is_closed(),
+            Self::Http2(sender) => sender.is_closed(),
+        }
+    }
+
     /// The error returns the request if nothing of it has been sent.
     pub(super) fn send(
         &mut self,
@@ -91,16 +101,14 @@ impl Instance {
 
     /// An open connection. `can_retry` says that the request may be sent twice.
     pub(super) async fn reuse(&self, can_retry: bool) -> Option<Connection> {
-        if self.is_http2 {
-            return lock(&self.state)
-                .shared
-                .clone()
-                .filter(|sender| !sender.is_closed())
-                .map(Connection::Http2);
-        }
-        let limit = if can_retry { MAX_IDLE_TIME } else { MAX_IDLE_TIME_WITHOUT_RETRY };
+        // With HTTP/2, an instance announces that it closes a connection.
+        let limit = if can_retry || self.is_http2 { MAX_IDLE_TIME } else { MAX_IDLE_TIME_WITHOUT_RETRY };
         loop {
-            let (mut sender, _) = lock(&self.state).idle.pop_if(|(_, since)| since.elapsed() < limit)?;
+            let mut sender = match lock(&self.state).idle.pop_if(|(_, since)| since.elapsed() < limit)?.0 {
+                Connection::Http1(sender) => sender,
+                other if other.is_closed() => continue,
+                other => return Some(other),
+            };
             // The task of the connection may not have seen the end of the last response yet.
             if sender.is_ready()
                 || matches!(timeout(MAX_IDLE_TIME_WITHOUT_RETRY, sender.ready()).await, Ok(Ok(())))
@@ -113,10 +121,8 @@ impl Instance {
     /// Keeps a connection whose request and response are complete.
     pub(super) fn keep(&self, connection: Connection) {
         let mut state = lock(&self.state);
-        if let Connection::Http1(sender) = connection
-            && state.idle.len() < MAX_IDLE_CONNECTIONS
-        {
-            state.idle.push((sender, Instant::now()));
+        if state.idle.len() < MAX_IDLE_CONNECTIONS {
+            state.idle.push((connection, Instant::now()));
         }
     }
 
@@ -138,10 +144,10 @@ impl Instance {
         let stream = TokioIo::new(InstanceStream { stream, end, silence: None });
         // The requests of a connection report its errors.
         if self.is_http2 {
-            let (sender, connection) =
-                http2::handshake(TokioExecutor::new(), stream).await.map_err(io::Error::other)?;
+            let mut builder = http2::Builder::new(TokioExecutor::new());
+            builder.initial_stream_window_size(HTTP2_WINDOW_BYTES);
+            let (sender, connection) = builder.handshake(stream).await.map_err(io::Error::other)?;
             tokio::spawn(connection);
-            lock(&self.state).shared = Some(sender.clone());
             return Ok(Connection::Http2(sender));
         }
         let (sender, connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
@@ -161,7 +167,7 @@ impl Instance {
         };
         let mut state = lock(&self.state);
         state.failure = opened.as_ref().err().map(|error| (Instant::now(), error.kind()));
-        let connection = opened.inspect_err(|_| (state.idle, state.shared) = (Vec::new(), None))?;
+        let connection = opened.inspect_err(|_| state.idle.clear())?;
         self.is_remote.store(!connection.is_own_machine, Ordering::Relaxed);
         Ok(connection.stream)
     }

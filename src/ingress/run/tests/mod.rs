@@ -348,7 +348,7 @@ async fn grpc_keeps_its_trailers() {
         let trailers = HeaderMap::from_iter([("grpc-status".try_into().unwrap(), 5.into())]);
         Ok::<_, Infallible>(Response::new(request.into_body().with_trailers(async { Some(Ok(trailers)) })))
     };
-    // It accepts one connection, which all requests share.
+    // It accepts one connection, which the second request uses again.
     tokio::spawn(async move {
         let stream = TokioIo::new(listener.accept().await.unwrap().0);
         hyper::server::conn::http2::Builder::new(TokioExecutor::new())
@@ -369,6 +369,34 @@ async fn grpc_keeps_its_trailers() {
         let body = in_time(response.unwrap().collect()).await.unwrap();
         assert_eq!(body.trailers().unwrap()["grpc-status"], "5");
         assert_eq!(body.to_bytes(), message);
+    }
+}
+
+#[tokio::test]
+async fn open_streams_of_an_http2_instance_delay_no_other_client() {
+    let (listener, port) = scripted().await;
+    let answer = |request: Request<Incoming>| async move {
+        let pieces = if request.uri().path() == "/endless" { usize::MAX } else { 1 };
+        let piece = || Ok::<_, Infallible>(hyper::body::Frame::data(Bytes::from_static(&[b'x'; 16_000])));
+        let body = futures_util::stream::iter(std::iter::repeat_with(piece).take(pieces));
+        Ok::<_, Infallible>(Response::new(http_body_util::StreamBody::new(body)))
+    };
+    tokio::spawn(async move {
+        let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        builder.max_concurrent_streams(4);
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(builder.serve_connection(TokioIo::new(stream), service_fn(answer)));
+        }
+    });
+    let (proxy, mut instance) = (TestIngress::start(|_, _| {}), task(&route(""), port));
+    instance.ingress.routes[0].is_http2 = true;
+    proxy.apply(vec![put(instance), state(vec![route("")], |_| {})]).await;
+    let mut paused = Vec::new();
+    for _ in 0..5 {
+        let mut client = proxy.begin("GET /endless HTTP/1.1\r\nHost: shop.example\r\n\r\n").await;
+        assert_status(&read_until(&mut client, "xxx").await, 200);
+        paused.push(client);
+        assert!(proxy.send("GET /short", "", "").await.ends_with("x\r\n0\r\n\r\n"));
     }
 }
 
