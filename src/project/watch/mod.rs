@@ -8,7 +8,7 @@
 //!    `develop::Develop` copies files into containers (`sync`), runs commands and restarts services. To build an image
 //!    again, `Watch::deploy` deploys the same definitions once more.
 //!
-//! `mesita compose watch` takes steps 1, 3 and 4 through [`ProjectWatch`].
+//! `mesita compose watch` takes steps 1, 3 and 4 through [`Watcher`].
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -33,8 +33,9 @@ mod events;
 mod project_watch;
 mod source_tree;
 mod sync;
+mod watcher;
 
-pub use project_watch::{ChangedFiles, ProjectWatch, WatchBatch, images_of, prune, start_command};
+pub use watcher::{WatchDisplay, Watcher};
 
 /// Interval between checks for new instances, which need the files that earlier ones got.
 const INSTANCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -23,7 +23,7 @@ use super::sync::{ServiceUser, topmost, write};
 use crate::containers::{ProjectContainers, ServiceContainer};
 
 /// The watched files of a project.
-pub struct ProjectWatch {
+pub(super) struct ProjectWatch {
     rules: BTreeMap<String, Vec<Rule>>,
     users: BTreeMap<String, ServiceUser>,
     sources: SourceTree,
@@ -32,28 +32,28 @@ pub struct ProjectWatch {
 
 /// What a group of changed files means for the services.
 #[derive(Debug, Default)]
-pub struct WatchBatch {
+pub(super) struct WatchBatch {
     /// Services whose images must be built again. Nothing else happens to them.
-    pub rebuilt: Vec<String>,
+    pub(super) rebuilt: Vec<String>,
     /// Files to copy or to delete.
-    pub synced: Vec<ChangedFiles>,
+    pub(super) synced: Vec<ChangedFiles>,
     /// Services to restart after that.
-    pub restarted: Vec<String>,
+    pub(super) restarted: Vec<String>,
     /// Commands to run after that, each with its service.
-    pub commands: Vec<(String, Hook)>,
+    pub(super) commands: Vec<(String, Hook)>,
 }
 
 /// Changed files for the containers of a service.
 #[derive(Debug)]
-pub struct ChangedFiles {
+pub(super) struct ChangedFiles {
     /// The service.
-    pub service: String,
+    pub(super) service: String,
     files: FileTargets,
 }
 
 impl ChangedFiles {
     /// The number of changes.
-    pub fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         topmost(&self.files).count()
     }
 }
@@ -63,7 +63,7 @@ impl ProjectWatch {
     ///
     /// # Errors
     /// No service has rules, a rule has a mistake, or the system does not report changes.
-    pub fn start(project: &Project, reporter: &dyn Reporter) -> Result<Self, ClientError> {
+    pub(super) fn start(project: &Project, reporter: &dyn Reporter) -> Result<Self, ClientError> {
         let (rules, users) = (BTreeMap::new(), BTreeMap::new());
         let mut watch = Self { rules, users, sources: SourceTree::default(), events: FileEvents::start()? };
         for (name, service) in &project.services {
@@ -101,7 +101,7 @@ impl ProjectWatch {
     }
 
     /// The files of the rules with `initial_sync`.
-    pub fn initial_files(&self) -> Vec<ChangedFiles> {
+    pub(super) fn initial_files(&self) -> Vec<ChangedFiles> {
         let decided = self.rules.iter().map(|(service, rules)| {
             let files = rules.iter().filter(|rule| rule.definition().initial_sync).flat_map(everything);
             (service.clone(), decide_at_start(rules, &files.collect()))
@@ -113,7 +113,7 @@ impl ProjectWatch {
     ///
     /// # Errors
     /// The system does not report the changes in a new folder.
-    pub async fn next(&mut self) -> Result<WatchBatch, ClientError> {
+    pub(super) async fn next(&mut self) -> Result<WatchBatch, ClientError> {
         loop {
             let changed = self.events.next().await;
             // Follow new folders before their files are listed, so that no change is missed.
@@ -130,7 +130,7 @@ impl ProjectWatch {
     ///
     /// # Errors
     /// A container refuses them. One that does not run cannot delete files.
-    pub async fn sync(
+    pub(super) async fn sync(
         &self,
         changed: &ChangedFiles,
         containers: &ProjectContainers,
@@ -147,7 +147,7 @@ impl ProjectWatch {
 ///
 /// # Errors
 /// The engine refuses.
-pub async fn start_command(
+pub(super) async fn start_command(
     service: &str,
     command: &Hook,
     containers: &ProjectContainers,
@@ -167,7 +167,7 @@ pub async fn start_command(
 ///
 /// # Errors
 /// The engine does not answer.
-pub async fn images_of(
+pub(super) async fn images_of(
     services: &[String],
     containers: &ProjectContainers,
 ) -> Result<BTreeSet<String>, ClientError> {
@@ -176,7 +176,7 @@ pub async fn images_of(
 }
 
 /// Removes those of the images that have lost their names to a new build, unless a container still uses them.
-pub async fn prune(images: BTreeSet<String>, containers: &ProjectContainers) {
+pub(super) async fn prune(images: BTreeSet<String>, containers: &ProjectContainers) {
     for id in images {
         let found = containers.client.inspect_image(&id).await;
         if found.is_ok_and(|image| image.repo_tags.is_none_or(|tags| tags.is_empty()))

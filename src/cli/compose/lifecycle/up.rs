@@ -6,11 +6,12 @@ use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
 use mesita_client::{ClientError, Exit};
 use mesita_project::operations::ApplyOptions;
+use mesita_project::watch::Watcher;
 use tokio::sync::Notify;
 
 use super::create::Create;
 use super::stop::StopTimeout;
-use super::watch::Watcher;
+use super::watch::WatchOutput;
 use crate::compose::context::Context;
 use crate::compose::foreground::{AttachFlags, Foreground, Plan};
 use crate::compose::images::ImageFlags;
@@ -83,8 +84,9 @@ pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, Client
         .check(arguments.wait.then_some("--wait").or_else(|| arguments.detach.then_some("--detach")))?;
     let (loaded, options) = (arguments.create.load(context)?, arguments.options()?);
     let named = options.release.named.clone();
+    let (session, output) = (context.session(), WatchOutput { context, hides_builds: false });
     let watcher = match arguments.watch {
-        true => Some(Box::pin(Watcher::start(context, &loaded, &named, !arguments.no_deps)).await?),
+        true => Some(Box::pin(Watcher::start(session, &output, &loaded, &named, !arguments.no_deps)).await?),
         false => None,
     };
     let images = ImageFlags { quiet_build: arguments.quiet_build, ..arguments.create.images() };

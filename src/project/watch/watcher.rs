@@ -1,0 +1,161 @@
+//! Carries out what [`ProjectWatch`] finds: builds images, copies files, restarts services and runs commands.
+
+use std::convert::Infallible;
+
+use futures_util::future::{LocalBoxFuture, try_join_all};
+use mesita_agent::containerizer::OutputStream;
+use mesita_api::projects::Recreate;
+use mesita_client::ClientError;
+use mesita_compose::reader::Loaded;
+use mesita_compose::reader::model::PullPolicy;
+
+use super::project_watch::{ProjectWatch, WatchBatch, images_of, prune, start_command};
+use crate::containers::{ContainerChange, ProjectContainers};
+use crate::operations::{ApplyOptions, ExistingProject, PreparedApply, Session};
+use crate::release;
+
+/// Shows the user what a [`Watcher`] does.
+pub trait WatchDisplay {
+    /// Prints a line about a step.
+    fn say(&self, line: String) -> Result<(), ClientError>;
+
+    /// Prints the output of a command until its end.
+    fn print(&self, output: OutputStream) -> LocalBoxFuture<'_, Result<(), ClientError>>;
+
+    /// Calls [`PreparedApply::new`], and shows its builds and pulls.
+    fn prepare(
+        &self,
+        loaded: Loaded,
+        options: ApplyOptions,
+    ) -> LocalBoxFuture<'_, Result<PreparedApply<'_>, ClientError>>;
+}
+
+/// Carries out the rules in `develop.watch`.
+pub struct Watcher<'a> {
+    session: Session<'a>,
+    display: &'a dyn WatchDisplay,
+    loaded: Loaded,
+    files: ProjectWatch,
+    engine: ProjectContainers,
+    /// Whether an image is removed when a new build has replaced it.
+    pub prunes: bool,
+}
+
+impl<'a> Watcher<'a> {
+    /// Begins to note the changes for the `named` services, so that none is lost while they start.
+    pub async fn start(
+        session: Session<'a>,
+        display: &'a dyn WatchDisplay,
+        loaded: &Loaded,
+        named: &[String],
+        has_dependencies: bool,
+    ) -> Result<Self, ClientError> {
+        let mut loaded = Loaded { warnings: Vec::new(), ..loaded.clone() };
+        release::select(&mut loaded.project, named, has_dependencies);
+        let files = ProjectWatch::start(&loaded.project, session.reporter)?;
+        let engine = ProjectContainers::connect(&loaded.project.name).await?;
+        Ok(Self { session, display, loaded, files, engine, prunes: false })
+    }
+
+    /// Builds and starts the `named` services.
+    pub async fn start_services(&self, mut loaded: Loaded, named: Vec<String>) -> Result<(), ClientError> {
+        // The images must have the changes from before this command.
+        let developed =
+            loaded.project.services.values_mut().filter(|one| one.build.is_some() && !one.watch.is_empty());
+        developed.for_each(|service| service.pull_policy = PullPolicy::Build);
+        Box::pin(self.display.prepare(loaded, options(named, Recreate::IfChanged)).await?.run()).await
+    }
+
+    /// Brings changes into the containers, which must exist by now. A change that fails is reported, and the next one may
+    /// mend it.
+    pub async fn follow(&mut self) -> Result<Infallible, ClientError> {
+        for changed in self.files.initial_files() {
+            self.files.sync(&changed, &self.engine).await?;
+        }
+        self.display.say("Watch enabled".to_owned())?;
+        loop {
+            let batch = self.files.next().await?;
+            // A build that fails must not keep the changes from the other services.
+            let rebuilt = Box::pin(self.rebuild(&batch.rebuilt)).await;
+            let updated = Box::pin(self.update(&batch)).await;
+            for error in [rebuilt, updated].into_iter().filter_map(Result::err) {
+                if error.is_quiet() {
+                    return Err(error);
+                }
+                self.session.reporter.error(&error);
+            }
+            tracing::debug!("batch complete");
+        }
+    }
+
+    /// Copies files, restarts services and runs commands.
+    async fn update(&self, batch: &WatchBatch) -> Result<(), ClientError> {
+        for changed in &batch.synced {
+            let (service, count) = (&changed.service, changed.count());
+            self.display.say(format!("Syncing service {service:?} after {count} changes were detected"))?;
+            self.files.sync(changed, &self.engine).await?;
+        }
+        if !batch.restarted.is_empty() {
+            let files = &self.loaded.project;
+            let finding = ExistingProject::find(self.session, files.name.clone(), Some(files.clone()));
+            let existing = Box::pin(finding).await?;
+            let services = existing
+                .graph
+                .with_dependents(batch.restarted.iter().cloned().collect(), |need| need.is_followed);
+            Box::pin(existing.start(&services, ContainerChange::Restart(None), false)).await?;
+            self.display.say(format!("service(s) {} restarted", listed(&batch.restarted)))?;
+        }
+        let commands = batch.commands.iter().map(async |(service, command)| {
+            let sessions = start_command(service, command, &self.engine).await?;
+            let runs = sessions.into_iter().map(async |(output, control)| {
+                self.display.print(output).await?;
+                match control.exit_code().await.map_err(ClientError::new)? {
+                    0 => Ok(()),
+                    code => Err(ClientError::new(format!(
+                        "{service}: {} failed with exit code {code}",
+                        command.command.join(" ")
+                    ))),
+                }
+            });
+            try_join_all(runs).await
+        });
+        try_join_all(commands).await.map(drop)
+    }
+
+    /// Builds the images of services, and replaces their containers.
+    async fn rebuild(&self, services: &[String]) -> Result<(), ClientError> {
+        if services.is_empty() {
+            return Ok(());
+        }
+        self.display
+            .say(format!("Rebuilding service(s) {} after changes were detected...", listed(services)))?;
+        let mut loaded = self.loaded.clone();
+        for (name, service) in &mut loaded.project.services {
+            service.pull_policy =
+                if services.contains(name) { PullPolicy::Build } else { PullPolicy::Missing };
+        }
+        let earlier = images_of(services, &self.engine).await?;
+        let options = ApplyOptions { ignores_orphans: true, ..options(services.to_vec(), Recreate::Always) };
+        let mut prepared = self.display.prepare(loaded, options).await?;
+        self.display.say(format!("service(s) {} successfully built", listed(services)))?;
+        prepared.apply.services.iter_mut().for_each(|service| service.stays_completed = true);
+        Box::pin(prepared.run()).await?;
+        if self.prunes {
+            prune(earlier, &self.engine).await;
+        }
+        Ok(())
+    }
+}
+
+/// The options that start the `named` services, and replace no container of their dependencies.
+fn options(named: Vec<String>, recreate: Recreate) -> ApplyOptions {
+    let mut options = ApplyOptions::default();
+    (options.release.named, options.release.recreate) = (named, recreate);
+    options.release.recreate_dependencies = Recreate::Never;
+    options
+}
+
+/// Names as Compose lists them: `["a" "b"]`.
+fn listed(services: &[String]) -> String {
+    format!("[{}]", services.iter().map(|name| format!("{name:?}")).collect::<Vec<_>>().join(" "))
+}
