@@ -15,9 +15,10 @@ use futures_util::StreamExt as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, LEASE_SECONDS, OneOff, ProjectChange, Removal, Selection, Verdict};
 use mesita_client::ClientError;
+use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::services::projects::ProjectClient;
-use mesita_compose::reader::Project;
 use mesita_compose::reader::model::Condition;
+use mesita_compose::reader::{self, Loaded, OneOffChanges, Project, Request};
 use mesita_docker::engine::{is_absent, is_conflict};
 
 use super::release::service_name;
@@ -127,6 +128,23 @@ impl OneOffTask {
             _ => Ok(()),
         }
     }
+}
+
+/// Changes the service `name` for one task. `request` gives the folder and the variables to which the changes refer.
+///
+/// # Errors
+/// The project has no such service, or a change is not valid.
+pub fn change_service(
+    loaded: &mut Loaded,
+    name: &str,
+    changes: &OneOffChanges,
+    request: &Request,
+) -> Result<(), ClientError> {
+    let service = loaded.project.services.get_mut(name);
+    let service = service.ok_or_else(|| ClientError::new(format!("no such service: {name}")))?;
+    let warnings = reader::make_one_off(service, changes, request, &DiskFiles);
+    loaded.warnings.extend(warnings.map_err(|problems| folder::problems(&problems))?);
+    Ok(())
 }
 
 /// Renews the lease of the one-off task with this name, for as long as the caller polls the future.

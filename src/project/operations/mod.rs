@@ -11,6 +11,7 @@ mod kill;
 mod prerequisites;
 mod remove;
 mod resources;
+mod run;
 mod steps;
 mod unowned;
 
@@ -22,6 +23,7 @@ pub use self::apply::{ApplyOptions, Connection, PreparedApply};
 pub use self::existing::ExistingProject;
 pub use self::follow::{described, within};
 pub use self::remove::{RemoveOptions, RemovedImages, remove};
+pub use self::run::{PreparedRun, RunOutcome};
 use crate::containers::ResourceKind;
 
 /// What all operations of one command share.

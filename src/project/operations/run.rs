@@ -1,0 +1,170 @@
+//! Runs a single task of a service as a part of a release, after the services that it depends on.
+//!
+//! [`PreparedRun::run`] attaches to the container that the cluster has created, and only then lets the cluster start it.
+
+use std::pin::pin;
+
+use futures_util::{StreamExt as _, stream};
+use mesita_agent::containerizer::Session;
+use mesita_api::projects::{FailureCause, Verdict};
+use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Exit};
+use mesita_docker::containerizer::AttachRequest;
+
+use super::apply::{Connection, PreparedApply};
+use super::follow::described;
+use crate::local::project_lock::ProjectLock;
+use crate::one_off::{OneOffTask, await_removal};
+
+/// The exit code that shells expect after Ctrl-C.
+const INTERRUPTED: Exit = Exit::Command(130);
+
+/// A request for a task and its dependencies, with the cluster that gets it.
+pub struct PreparedRun<'a> {
+    prepared: PreparedApply<'a>,
+    task: OneOffTask,
+    connection: Connection,
+    lock: Option<ProjectLock>,
+}
+
+/// What has become of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunOutcome {
+    /// It goes on in the container with this id, or with this name on another machine.
+    Detached(String),
+    /// It has ended, or has not run at all.
+    Ended(Exit),
+}
+
+impl<'a> PreparedRun<'a> {
+    /// Puts the task into the request in the place of its service, and finds or starts the cluster.
+    ///
+    /// # Errors
+    /// No cluster can be had, the name of the container is in use, or this program could not attach to it.
+    pub async fn connect(mut prepared: PreparedApply<'a>, task: OneOffTask) -> Result<Self, ClientError> {
+        task.mark(&mut prepared.apply);
+        let (connection, lock) = Box::pin(prepared.connect()).await?;
+        if task.container_id(&prepared.engine).await?.is_some() {
+            let problem = format!("the container name {:?} is already in use", task.name());
+            return Err(ClientError::new(problem).hint("remove that container, or choose another --name"));
+        }
+        if task.definition.ends_with_client && !connection.is_here() {
+            return Err(ClientError::new("run cannot attach to a container of a cluster on other machines")
+                .hint("add --detach, or use `mesita run`"));
+        }
+        Ok(Self { prepared, task, connection, lock })
+    }
+
+    /// Sends the request. If the task ends with its client, `attend` gets its streams and returns its exit code. Until then,
+    /// each completion of `interrupt` means that the user gives up.
+    ///
+    /// # Errors
+    /// The cluster refuses, the task or a dependency does not start, or `attend` fails.
+    pub async fn run(
+        mut self,
+        is_dry_run: bool,
+        request: AttachRequest<'_>,
+        mut interrupt: impl AsyncFnMut(),
+        attend: impl AsyncFnOnce(Session) -> Result<Exit, ClientError>,
+    ) -> Result<RunOutcome, ClientError> {
+        let release = Box::pin(self.prepared.send(&self.connection, self.lock.take())).await?;
+        let Some(client) = self.connection.client().filter(|_| !is_dry_run) else {
+            return release.await.map(|()| RunOutcome::Ended(Exit::Ok));
+        };
+        let session = async {
+            let created = tokio::select! {
+                created = release => created.map(|()| None),
+                () = interrupt() => Ok(Some(INTERRUPTED)),
+            };
+            let exit = match created.transpose() {
+                None if !self.task.definition.ends_with_client => {
+                    let id = self.task.container_id(&self.prepared.engine).await?;
+                    return Ok(RunOutcome::Detached(id.unwrap_or_else(|| self.task.name().to_owned())));
+                }
+                None => Box::pin(self.follow(client, request, interrupt, attend)).await,
+                Some(outcome) => self.give_up(outcome, client, interrupt()).await,
+            };
+            exit.map(RunOutcome::Ended)
+        };
+        tokio::select! {
+            outcome = Box::pin(session) => outcome,
+            never = self.task.hold(client) => match never {},
+        }
+    }
+
+    /// Attaches to the created container, lets it start, and waits until it has ended.
+    async fn follow(
+        &self,
+        client: &ProjectClient,
+        request: AttachRequest<'_>,
+        mut interrupt: impl AsyncFnMut(),
+        attend: impl AsyncFnOnce(Session) -> Result<Exit, ClientError>,
+    ) -> Result<Exit, ClientError> {
+        let (task, engine) = (&self.task, &self.prepared.engine);
+        let id = task.container_id(engine).await?;
+        let id = id.ok_or_else(|| {
+            ClientError::new(format!("the container {} was removed before its start", task.name()))
+        })?;
+        let mut session = engine.enter(&id).attach(request).await.map_err(ClientError::new)?;
+        let mut start = pin!(task.start(client));
+        // Until the start, Ctrl-C must reach this program, so the terminal stays as it is.
+        let mut is_started = false;
+        tokio::select! {
+            verdict = &mut start => match failure(verdict, task) {
+                Some((error, true)) => return Err(error),
+                Some((error, false)) => return self.give_up(Err(error), client, interrupt()).await,
+                None => is_started = true,
+            },
+            Some(first) = session.output.next() => {
+                session = Session { output: stream::iter([first]).chain(session.output).boxed(), ..session };
+            }
+            () = interrupt() => return self.give_up(Ok(INTERRUPTED), client, interrupt()).await,
+        }
+        // A hook can fail after the first output.
+        let late_failure = async { failure(start.await, task).filter(|(_, is_own)| *is_own) };
+        let exit = tokio::select! {
+            exit = attend(session) => exit?,
+            Some((error, _)) = late_failure, if !is_started => return Err(error),
+        };
+        if task.definition.removes_container {
+            await_removal(engine, &id).await;
+        }
+        Ok(exit)
+    }
+
+    /// Removes a task that will not run, and returns `outcome`. A further interrupt leaves that to the cluster.
+    async fn give_up(
+        &self,
+        outcome: Result<Exit, ClientError>,
+        client: &ProjectClient,
+        interrupt: impl Future<Output = ()>,
+    ) -> Result<Exit, ClientError> {
+        tokio::select! {
+            removed = Box::pin(self.task.discard(client, &self.prepared.engine)) => if let Err(error) = removed {
+                tracing::warn!("{} was not removed: {error}", self.task.name());
+            },
+            () = interrupt => {}
+        }
+        outcome
+    }
+}
+
+/// Why the task has not started, and whether its own container is to blame. `None` if it has.
+fn failure(verdict: Result<Verdict, ClientError>, task: &OneOffTask) -> Option<(ClientError, bool)> {
+    match verdict {
+        Ok(Verdict::Succeeded) => None,
+        Ok(Verdict::Superseded) => {
+            Some((ClientError::new(format!("another command has ended {}", task.name())), false))
+        }
+        Ok(Verdict::Failed(failure))
+            if failure.cause == FailureCause::NotStarted && !failure.is_dependency =>
+        {
+            Some((ClientError::new(failure.message), true))
+        }
+        Ok(Verdict::Failed(failure)) => {
+            let must_complete = task.awaits_completion_of(&failure.service);
+            Some((described(&failure, failure.container.as_deref(), must_complete), false))
+        }
+        Err(error) => Some((error, false)),
+    }
+}
