@@ -1,9 +1,12 @@
 //! Connects the streams of this program with a command that runs in a task, until that command ends.
 
+use std::convert::Infallible;
+
 use futures_util::StreamExt as _;
 use mesita_agent::containerizer::{InputWriter, Output, OutputStream, Session, SessionControl};
 use mesita_client::services::instances::start_error;
 use mesita_client::{ClientError, Exit};
+use mesita_os::terminal::WindowSize;
 use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};
@@ -42,7 +45,7 @@ pub(crate) async fn attach(
     let typing = tokio::spawn(pass_input(input, kind));
     let ended = tokio::select! {
         printed = print(output, printer) => printed,
-        never = follow_window(control.as_ref(), has_terminal) => never,
+        never = follow_window(|size| control.resize(size)), if has_terminal => match never {},
         never = pass_user_signals(control.as_ref()), if on_signal == OnSignal::PassAll => never,
         signal = pass_signals(control.as_ref(), &mut signals, on_signal) => {
             typing.abort();
@@ -66,7 +69,7 @@ pub(crate) async fn attach(
 }
 
 /// Passes the standard input of this program on, and closes that of the command at its end.
-async fn pass_input(mut input: InputWriter, kind: InputKind) {
+pub(crate) async fn pass_input(mut input: InputWriter, kind: InputKind) {
     // An error means that the command has closed its input, or has ended.
     if kind != InputKind::Nothing {
         let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut input).await;
@@ -86,11 +89,11 @@ pub(crate) async fn print(mut output: OutputStream, printer: Printer) -> Result<
 }
 
 /// Gives the terminal of the command the size of this one. Never completes.
-async fn follow_window(control: &dyn SessionControl, has_terminal: bool) -> Result<(), ClientError> {
-    if has_terminal && let Ok(mut changes) = signal(SignalKind::window_change()) {
+pub(crate) async fn follow_window<Resized: Future>(resize: impl Fn(WindowSize) -> Resized) -> Infallible {
+    if let Ok(mut changes) = signal(SignalKind::window_change()) {
         loop {
             // An error means that the command is just ending.
-            let _ = control.resize(terminal::window_size()).await;
+            let _ = resize(terminal::window_size()).await;
             changes.recv().await;
         }
     }

@@ -82,3 +82,11 @@ impl ServiceChanges {
         })
     }
 }
+
+/// Reads a value of `--env`.
+pub(crate) fn variable(text: &str) -> Result<(String, String), ClientError> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
+        _ => Err(ClientError::with(Exit::Usage, format!("--env {text:?} is not NAME=VALUE"))),
+    }
+}

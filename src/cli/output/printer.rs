@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::os::fd::AsFd;
 
 use mesita_base::text::without_passwords;
+use mesita_client::logs::reader::Stream;
 use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
@@ -86,12 +87,6 @@ impl Printer {
     /// Creates a printer for the requested output format.
     pub(crate) const fn new(format: Format) -> Self {
         Self { format }
-    }
-
-    /// Creates a printer for tables.
-    #[cfg(test)]
-    pub(crate) fn for_tests() -> Self {
-        Self { format: Format::Table }
     }
 
     /// Whether the output is for programs, not for people.
@@ -199,6 +194,17 @@ impl Printer {
     pub(crate) async fn write_error(self, bytes: Vec<u8>) -> Result<(), ClientError> {
         let written = on_thread(bytes, |bytes| write_all(io::stderr().lock(), bytes)).await;
         written.map_err(|error| undelivered("stderr", &error))
+    }
+
+    /// Writes output of a task to the same stream of this program.
+    ///
+    /// # Errors
+    /// The stream cannot be written, or its pipe was closed.
+    pub(crate) async fn write_to(self, stream: Stream, bytes: Vec<u8>) -> Result<(), ClientError> {
+        match stream {
+            Stream::Stdout => self.write(bytes).await,
+            Stream::Stderr => self.write_error(bytes).await,
+        }
     }
 
     /// Prints a message for the user to stderr.

@@ -1,31 +1,29 @@
 //! The input of a task that `mesita run` starts.
 //!
-//! [`TaskInput::new`] decides how the task gets it, and the definition of the task must say so before it starts:
+//! [`TaskInput::new`] decides how the task gets it, and its definition must say so before it starts ([`TaskInput::setup`]):
 //!
-//! - A container is created with an open input ([`TaskInput::docker_parameters`]). When it runs, its Docker engine takes
+//! - A container is created with an open input. When it runs, its Docker engine takes
 //!   the input, on whatever node. The output is read from the sandbox, like that of every task.
-//! - A plain process starts through a helper ([`TaskInput::wrap`]), which opens a pipe or a pseudo terminal of this
+//! - A plain process starts through a helper, which opens a pipe or a pseudo terminal of this
 //!   program by its path. So the agent must run on this machine.
 
 use std::fs::File;
+use std::future::ready;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesita_agent::containerizer::{InputWriter, RunningTask, TaskLocation};
-use mesita_api::v1;
+use crate::commands::run::launch::InputSetup;
+use mesita_agent::containerizer::{InputWriter, RunningTask};
 use mesita_client::ClientError;
-use mesita_client::cluster::target::Target;
-use mesita_client::services::instances::enter_task;
 use mesita_os::terminal::PseudoTerminal;
 use mesita_project::local::spawn::own_program;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
-use super::output::OutputSource;
+use crate::interaction::attach::{follow_window, pass_input};
 use crate::interaction::terminal::{InputKind, RawTerminal, window_size};
 use crate::output::Printer;
 
@@ -67,38 +65,27 @@ impl TaskInput {
         })
     }
 
-    /// Whether only an agent on this machine can pass the input on.
-    pub(crate) const fn needs_this_machine(&self) -> bool {
-        matches!(self, Self::Pipe { .. } | Self::Terminal(_))
-    }
-
-    /// The flags of `docker run` that open the input of a container.
-    pub(crate) fn docker_parameters(&self) -> Vec<(&'static str, &'static str)> {
-        match self {
-            Self::Container(InputKind::Terminal) => {
-                vec![("interactive", "true"), ("attach", "stdin"), ("tty", "true")]
-            }
-            Self::Container(_) => vec![("interactive", "true"), ("attach", "stdin")],
-            _ => Vec::new(),
-        }
-    }
-
-    /// Puts the helper that opens the input before the command of a plain process.
+    /// What the definition of the task needs for this input.
     ///
     /// # Errors
     /// This program does not know its own path.
-    pub(crate) fn wrap(&self, command: Vec<String>) -> Result<Vec<String>, ClientError> {
+    pub(crate) fn setup(&self) -> Result<InputSetup, ClientError> {
         let (option, path) = match self {
-            Self::Nothing | Self::Container(_) => return Ok(command),
+            Self::Nothing => return Ok(InputSetup::default()),
+            Self::Container(kind) => {
+                let mut docker_parameters = vec![("interactive", "true"), ("attach", "stdin")];
+                docker_parameters.extend((*kind == InputKind::Terminal).then_some(("tty", "true")));
+                return Ok(InputSetup { docker_parameters, helper: Vec::new() });
+            }
             Self::Pipe { reader, .. } => {
                 let path = mesita_os::processes::path_of_pipe(reader);
                 ("--input", path.map_err(|error| ClientError::new(error.to_string()))?.display().to_string())
             }
             Self::Terminal(terminal) => ("--terminal", terminal.path.display().to_string()),
         };
-        let program = own_program()?;
-        let helper = [program.display().to_string(), "launcher".to_owned(), option.to_owned(), path];
-        Ok(helper.into_iter().chain(command).collect())
+        let helper =
+            vec![own_program()?.display().to_string(), "launcher".to_owned(), option.to_owned(), path];
+        Ok(InputSetup { docker_parameters: Vec::new(), helper })
     }
 
     /// Begins to pass the input on, because the task runs. `container` is only awaited if the task has one.
@@ -107,7 +94,7 @@ impl TaskInput {
     /// The terminal of this program cannot be used.
     pub(crate) async fn start(
         self,
-        container: impl Future<Output = Result<Box<dyn RunningTask>, String>>,
+        container: impl Future<Output = Result<Box<dyn RunningTask>, ClientError>>,
         typed: Arc<Notify>,
         printer: Printer,
     ) -> Result<PassedInput, ClientError> {
@@ -122,19 +109,18 @@ impl TaskInput {
                     }
                 };
                 if kind != InputKind::Terminal {
-                    return Ok(PassedInput {
-                        passing: Some(tokio::spawn(copy_to_end(input))),
-                        ..PassedInput::default()
-                    });
+                    let passing = Some(tokio::spawn(pass_input(input, kind)));
+                    return Ok(PassedInput { passing, ..PassedInput::default() });
                 }
                 let terminal = Some(RawTerminal::start()?);
                 let passing = tokio::spawn(async move {
-                    tokio::join!(pass_keys(input, &typed), resize_container(task.as_ref()));
+                    tokio::join!(pass_keys(input, &typed), follow_window(|size| task.resize_terminal(size)));
                 });
                 Ok(PassedInput { terminal, passing: Some(passing), ..PassedInput::default() })
             }
             Self::Pipe { reader, writer } => {
-                let passing = tokio::spawn(copy_to_end(Box::pin(tokio::fs::File::from_std(writer))));
+                let input = Box::pin(tokio::fs::File::from_std(writer));
+                let passing = tokio::spawn(pass_input(input, InputKind::Bytes));
                 Ok(PassedInput { passing: Some(passing), task_end: Some(reader), ..PassedInput::default() })
             }
             Self::Terminal(PseudoTerminal { person, programs, .. }) => {
@@ -144,7 +130,7 @@ impl TaskInput {
                 let terminal = Some(RawTerminal::start()?);
                 let passing = tokio::spawn(async move {
                     let keys = Box::pin(tokio::fs::File::from_std(keys));
-                    tokio::join!(pass_keys(keys, &typed), resize(&sized));
+                    tokio::join!(pass_keys(keys, &typed), follow_window(|size| ready(size.set(&sized))));
                 });
                 let printing = Some(tokio::spawn(print(tokio::fs::File::from_std(person), printer)));
                 Ok(PassedInput {
@@ -189,23 +175,11 @@ impl PassedInput {
     }
 }
 
-/// The way into the container of a task that has reported `status`.
-pub(super) async fn container_of(
-    target: &Target,
-    source: &OutputSource,
-    container: Option<&v1::ContainerInfo>,
-    status: &v1::TaskStatus,
-) -> Result<Box<dyn RunningTask>, String> {
-    let location =
-        TaskLocation::of_status(container, status).ok_or("its agent does not name its container")?;
-    enter_task(target, &source.agent_id, &source.framework_id, &location).await.map_err(|error| error.message)
-}
-
 /// Connects the input of a container.
 async fn attach_container(
-    container: Result<Box<dyn RunningTask>, String>,
+    container: Result<Box<dyn RunningTask>, ClientError>,
 ) -> Result<(Box<dyn RunningTask>, InputWriter), String> {
-    let task = container?;
+    let task = container.map_err(|error| error.message)?;
     let input = task.attach_input().await?;
     Ok((task, input))
 }
@@ -214,13 +188,6 @@ async fn attach_container(
 async fn warn_unless_over(problem: String) {
     tokio::time::sleep(INPUT_WARNING_DELAY).await;
     tracing::warn!("the task gets no input: {problem}");
-}
-
-/// Copies standard input, and closes the input of the task at its end.
-async fn copy_to_end(mut input: InputWriter) {
-    // An error means that the task has closed its input, or has ended.
-    let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut input).await;
-    let _ = input.shutdown().await;
 }
 
 /// Passes on what the person types.
@@ -234,24 +201,6 @@ async fn pass_keys(mut input: InputWriter, typed: &Notify) {
         }
         keys.clear();
         typed.notify_one();
-    }
-}
-
-async fn resize_container(task: &dyn RunningTask) {
-    let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
-    loop {
-        // An error means that the task has ended.
-        let _ = task.resize_terminal(window_size()).await;
-        changes.recv().await;
-    }
-}
-
-async fn resize(terminal: &File) {
-    let Ok(mut changes) = signal(SignalKind::window_change()) else { return };
-    loop {
-        // An error means that the task has ended.
-        let _ = window_size().set(terminal);
-        changes.recv().await;
     }
 }
 
@@ -273,17 +222,16 @@ mod tests {
 
     #[test]
     fn the_definition_of_a_task_says_how_it_gets_its_input() {
-        let command = || vec!["cat".to_owned()];
-        let container = TaskInput::new(InputKind::Terminal, true).expect("an input");
-        assert!(container.docker_parameters().contains(&("tty", "true")));
-        assert_eq!(container.wrap(command()), Ok(command()));
-        let process = TaskInput::new(InputKind::Bytes, false).expect("an input");
-        assert!(process.docker_parameters().is_empty());
-        let wrapped = process.wrap(command()).expect("a path");
+        let setup =
+            |kind, is_docker| TaskInput::new(kind, is_docker).expect("an input").setup().expect("a path");
+        let container = setup(InputKind::Terminal, true);
+        assert!(container.docker_parameters.contains(&("tty", "true")));
+        assert!(container.helper.is_empty());
+        let process = setup(InputKind::Bytes, false);
+        assert!(process.docker_parameters.is_empty());
+        let wrapped = process.helper;
         assert!(wrapped[1..3] == ["launcher", "--input"] && wrapped[3].starts_with("/proc/"), "{wrapped:?}");
-        let path =
-            &TaskInput::new(InputKind::Terminal, false).expect("an input").wrap(command()).expect("a path")
-                [3];
+        let path = &setup(InputKind::Terminal, false).helper[3];
         assert!(path.starts_with("/dev/pts/"), "{path}");
     }
 }

@@ -1,13 +1,9 @@
-//! `mesita run SERVICE`: runs a one-off task with the definition of a service, as `docker compose run` does.
+//! A one-off task with the definition of a service.
 //!
-//! In the folder of a compose file that defines the service, `compose_service` runs instead. Here, the service must run in
-//! the cluster.
-//!
-//! The task is an app of its own ([`definition`]), so that it reaches the networks and volumes of the other services.
-//! [`run_app`] deploys it, connects this program with it, and removes it when the task has ended. If this program is
+//! The task is an app of its own ([`task_of`]), so that it reaches the networks and volumes of the other services.
+//! [`run`] deploys it, lets the caller follow it, and removes it when the task has ended. If this program is
 //! killed, the cluster removes the task of a compose project when its lease runs out.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::one_off::task_definition;
@@ -19,35 +15,27 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::instances;
 use mesita_client::services::names::service_of;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
-use mesita_project::one_off::hold_lease;
+use mesita_client::{ClientError, Exit, Reporter};
 use serde_json::{Value, json};
 
-use super::input::{PassedInput, TaskInput, container_of};
-use super::output::{OutputSource, TaskOutput};
-use super::{Ended, Run, agent_for_input, finish};
-use crate::interaction::signals::Interrupt;
-use crate::interaction::terminal::InputKind;
-use crate::output::Printer;
+use super::task::{InputSetup, Placement, SingleTask, TaskOptions};
+use mesita_project::one_off::hold_lease;
 
 /// Interval between two questions about the state of the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of these questions between two questions why the task does not start.
 const POLLS_PER_EXPLANATION: u32 = 10;
 
-/// Makes the definition of the one-off task that the arguments ask for.
-pub(crate) fn task_of(service: &Value, arguments: &Run, variables: &[(String, String)]) -> Value {
-    let changes = &arguments.changes;
-    // With such flags, the service has its command already, after the words of its entry point.
-    let command = if changes.are_empty() { arguments.words() } else { Vec::new() };
-    let mut app = definition(service, rand::random(), command, variables);
-    if changes.have_ports() {
+/// Makes the definition of the one-off task that the options ask for.
+pub(crate) fn task_of(service: &Value, options: &TaskOptions) -> Value {
+    let mut app = definition(service, rand::random(), options.command.clone(), &options.variables);
+    if options.keeps_ports {
         keep_ports(service, &mut app);
     }
-    if changes.name.is_some() {
+    if options.keeps_names {
         keep_parameters(service, &mut app, &["network", "net"]);
     }
-    for (key, amount) in [("cpus", arguments.cpus), ("mem", arguments.mem)] {
+    for (key, amount) in [("cpus", options.cpus), ("mem", options.mem)] {
         if let Some(amount) = amount {
             app[key] = amount.into();
         }
@@ -110,40 +98,30 @@ fn parameters_of(app: &mut Value) -> Option<&mut Vec<Value>> {
     app.pointer_mut("/container/docker/parameters")?.as_array_mut()
 }
 
-/// Runs an app in Marathon's JSON as a one-off task: passes the input of this program on, prints the output and returns
-/// the exit code. The app needs the label `mesita/restart=no`, and is removed at the end.
+/// Runs an app in Marathon's JSON as a one-off task, for as long as `follow` takes. The app needs the label
+/// `mesita/restart=no`, and is removed at the end.
 ///
 /// # Errors
-/// The cluster refuses the app, or does not place it within `timeout`.
-pub(crate) async fn run_app(
+/// The cluster refuses the app, or `follow` fails.
+pub(crate) async fn run(
     mut app: Value,
-    mut kind: InputKind,
-    timeout: Duration,
+    input: &InputSetup,
     target: &Target,
-    printer: Printer,
-    interrupt: &mut Interrupt,
+    reporter: &dyn Reporter,
+    follow: impl AsyncFnOnce(AppTask<'_>) -> Result<Exit, ClientError>,
 ) -> Result<Exit, ClientError> {
     let id = app["id"].as_str().unwrap_or_default().to_owned();
-    let is_docker = app.pointer("/container/docker").is_some();
-    if kind != InputKind::Nothing && !is_docker {
-        match agent_for_input(target, printer).await? {
-            Some(hostname) => add_constraint(&mut app, &hostname),
-            None => kind = InputKind::Nothing,
-        }
-    }
-    let input = TaskInput::new(kind, is_docker)?;
-    add_input(&mut app, &input)?;
+    add_input(&mut app, input);
     app["env"][SPOOL_VARIABLE] = "true".into();
     let services = MarathonClient::new(target)?;
     let project = app["labels"][PROJECT].as_str().map(|name| ProjectClient::new(target, name)).transpose()?;
-    services.deploy(&[app], false, &printer).await?;
-    let run = OneOffTask { services: &services, target, id: &id };
+    services.deploy(&[app], false, reporter).await?;
     let lease = async {
         let Some(project) = &project else { return std::future::pending().await };
         hold_lease(project, id.rsplit('/').next().unwrap_or_default()).await
     };
     let exit = tokio::select! {
-        exit = Box::pin(run.follow(input, timeout, printer, interrupt)) => exit,
+        exit = Box::pin(follow(AppTask { services: &services, target, id: &id })) => exit,
         never = Box::pin(lease) => match never {},
     };
     match services.remove(&id).await {
@@ -153,8 +131,13 @@ pub(crate) async fn run_app(
     }
 }
 
-/// Only an agent on this machine can pass an input to a plain process.
-fn add_constraint(app: &mut Value, hostname: &str) {
+/// Whether an app runs in a container, and not as a plain process.
+pub(crate) fn has_image(app: &Value) -> bool {
+    app.pointer("/container/docker").is_some()
+}
+
+/// Lets only the agents with this host name run an app.
+pub(crate) fn pin_to_host(app: &mut Value, hostname: &str) {
     let constraint = json!(["hostname", "CLUSTER", hostname]);
     match app.get_mut("constraints").and_then(Value::as_array_mut) {
         Some(constraints) => constraints.push(constraint),
@@ -163,8 +146,8 @@ fn add_constraint(app: &mut Value, hostname: &str) {
 }
 
 /// Changes the definition so that the task gets an input.
-fn add_input(app: &mut Value, input: &TaskInput) -> Result<(), ClientError> {
-    let parameters = input.docker_parameters().into_iter();
+fn add_input(app: &mut Value, input: &InputSetup) {
+    let parameters = input.docker_parameters.iter();
     let parameters: Vec<Value> =
         parameters.map(|(key, value)| json!({ "key": key, "value": value })).collect();
     if !parameters.is_empty() {
@@ -173,79 +156,24 @@ fn add_input(app: &mut Value, input: &TaskInput) -> Result<(), ClientError> {
             None => app["container"]["docker"]["parameters"] = parameters.into(),
         }
     }
-    if input.needs_this_machine() {
+    if !input.helper.is_empty() {
         let word = |text: &Value| text.as_str().unwrap_or_default().to_owned();
         let words = match app["args"].as_array() {
             Some(words) if !words.is_empty() => words.iter().map(word).collect(),
             _ => vec!["/bin/sh".to_owned(), "-c".to_owned(), word(&app["cmd"])],
         };
-        set_command(app, input.wrap(words)?);
+        set_command(app, [input.helper.clone(), words].concat());
     }
-    Ok(())
 }
 
 /// A task that was deployed as an app of its own.
-struct OneOffTask<'a> {
+pub(crate) struct AppTask<'a> {
     services: &'a MarathonClient,
     target: &'a Target,
     id: &'a str,
 }
 
-impl OneOffTask<'_> {
-    /// Connects this program with the task until that ends. The first interrupt ends the task; the second one returns at
-    /// once.
-    async fn follow(
-        &self,
-        input: TaskInput,
-        timeout: Duration,
-        printer: Printer,
-        interrupt: &mut Interrupt,
-    ) -> Result<Exit, ClientError> {
-        let task = tokio::select! {
-            placed = tokio::time::timeout(timeout, self.placed()) => match placed {
-                Ok(task) => task?,
-                Err(_) => return Err(self.not_placed(timeout).await),
-            },
-            () = interrupt.wait() => return Ok(Exit::Command(130)),
-        };
-        let (task_id, typed) = (&task.task_id.value, Arc::default());
-        let source = OutputSource {
-            framework_id: task.framework_id.value,
-            task_id: task_id.clone(),
-            agent_id: task.agent_id.value,
-        };
-        let mut output = TaskOutput::start(self.target, &source, printer, Arc::clone(&typed))?;
-        let mut looking = Box::pin(self.next_status(task_id));
-        let (mut input, mut passed_input) = (Some(input), PassedInput::default());
-        let mut second_interrupt = interrupt.clone();
-        let mut ending = false;
-        let ended = loop {
-            tokio::select! {
-                status = &mut looking => {
-                    let status = status?;
-                    if let Some(ended) = Ended::of(&status)? {
-                        break ended;
-                    }
-                    if status.state == i32::from(TaskState::TaskRunning) && let Some(input) = input.take() {
-                        output.on_running();
-                        let container = container_of(self.target, &source, task.container.as_ref(), &status);
-                        passed_input = input.start(container, Arc::clone(&typed), printer).await?;
-                    }
-                    looking = Box::pin(self.next_status(task_id));
-                }
-                () = interrupt.wait(), if !ending => {
-                    ending = true;
-                    self.services.remove(self.id).await?;
-                }
-                () = second_interrupt.wait_again() => return Ok(Exit::Command(130)),
-                error = output.failure() => return Err(error),
-            }
-        };
-        let interrupted =
-            async { if ending { interrupt.wait_again().await } else { interrupt.wait().await } };
-        finish(&ended, output, passed_input, printer, interrupted).await
-    }
-
+impl AppTask<'_> {
     /// Waits until the cluster has found an agent for the task.
     async fn placed(&self) -> Result<v1::Task, ClientError> {
         for poll in 1_u32.. {
@@ -275,20 +203,40 @@ impl OneOffTask<'_> {
         let message = reasons.fold(message, |message, reason| format!("{message}\n  {reason}"));
         ClientError::with(Exit::CannotBePlaced, message).hint("--timeout waits longer")
     }
+}
+
+impl SingleTask for AppTask<'_> {
+    async fn place(&mut self, timeout: Duration) -> Result<Placement, ClientError> {
+        let Ok(placed) = tokio::time::timeout(timeout, self.placed()).await else {
+            return Err(self.not_placed(timeout).await);
+        };
+        placed.map(|task| Placement {
+            framework_id: task.framework_id.value,
+            task_id: task.task_id.value,
+            agent_id: task.agent_id.value,
+            container: task.container.map(Box::new),
+        })
+    }
 
     /// Waits a moment, and returns the newest status of the task.
-    async fn next_status(&self, task_id: &str) -> Result<v1::TaskStatus, ClientError> {
+    async fn next_status(&mut self, placement: &Placement) -> Result<v1::TaskStatus, ClientError> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let found = instances::all_tasks(self.target).await?;
         let mut all = found.tasks.into_iter().chain(found.completed_tasks).chain(found.unreachable_tasks);
-        let task = all.find(|task| task.task_id.value == task_id);
+        let task = all.find(|task| task.task_id.value == placement.task_id);
         let task = task.ok_or_else(|| ClientError::new("the master does not know the task any more"))?;
         // A task without a status was just sent to its agent.
-        Ok(task
-            .statuses
-            .last()
-            .cloned()
-            .unwrap_or_else(|| v1::TaskStatus { state: TaskState::TaskStaging.into(), ..Default::default() }))
+        let staging = v1::TaskStatus { state: TaskState::TaskStaging.into(), ..Default::default() };
+        Ok(task.statuses.last().cloned().unwrap_or(staging))
+    }
+
+    async fn kill(&mut self) -> Result<(), ClientError> {
+        self.services.remove(self.id).await.map(drop)
+    }
+
+    /// [`run`] removes the app, however the task ends.
+    async fn release(self) -> Result<(), ClientError> {
+        Ok(())
     }
 }
 
@@ -359,17 +307,17 @@ mod tests {
 
     #[test]
     fn the_input_is_part_of_the_definition() {
-        let with_input = |mut app: Value, kind| {
-            let input = TaskInput::new(kind, !app["container"].is_null()).expect("an input");
-            add_input(&mut app, &input).expect("a path");
+        let with_input = |mut app: Value, docker_parameters, helper| {
+            add_input(&mut app, &InputSetup { docker_parameters, helper });
             app
         };
-        let container = with_input(service(), InputKind::Terminal);
+        let container = with_input(service(), vec![("tty", "true")], Vec::new());
         let parameters = container["container"]["docker"]["parameters"].as_array().expect("a list");
         assert!(
             parameters.contains(&json!({ "key": "tty", "value": "true" })) && container["cmd"] == "serve"
         );
-        let process = with_input(json!({ "id": "/a", "cmd": "cat | wc" }), InputKind::Bytes);
+        let process =
+            with_input(json!({ "id": "/a", "cmd": "cat | wc" }), Vec::new(), vec!["launcher".to_owned()]);
         let words = process["args"].as_array().expect("a list");
         assert!(
             process.get("cmd").is_none()

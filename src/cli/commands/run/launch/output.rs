@@ -14,6 +14,7 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::AgentApi as _;
 use mesita_api::tasks::SPOOLS_PATH;
 use mesita_api::v1::{TaskState, agent};
+use mesita_base::future::BoxFuture;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::{LogReader, Stream};
 use mesita_client::{ClientError, HttpAgent};
@@ -21,7 +22,8 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::output::{Printer, streams_share_a_file};
+use super::exit::Ended;
+use super::task::Placement;
 
 /// Pause between two reads that find no output.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,13 +38,9 @@ const PATIENCE_AFTER_SUCCESS: Duration = Duration::from_secs(60);
 /// The same time for a task that failed or was lost, so that the command fails in any case.
 const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
-/// The task whose output is printed.
-#[derive(Clone, Debug)]
-pub(crate) struct OutputSource {
-    pub(crate) framework_id: String,
-    pub(crate) task_id: String,
-    pub(crate) agent_id: String,
-}
+/// Prints bytes of a stream.
+pub(crate) type WriteOutput =
+    Box<dyn Fn(Stream, Vec<u8>) -> BoxFuture<'static, Result<(), ClientError>> + Send + Sync>;
 
 /// How far the task is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,16 +67,17 @@ impl TaskOutput {
     /// The address of the cluster is not valid.
     pub(crate) fn start(
         target: &Target,
-        source: &OutputSource,
-        printer: Printer,
+        source: &Placement,
+        write: WriteOutput,
+        streams_share_a_file: bool,
         typed: Arc<Notify>,
     ) -> Result<Self, ClientError> {
         let (phase, phases) = watch::channel(Phase::Starting);
         let stdout = StreamReader::new(target, source, Stream::Stdout)?;
         let stderr = StreamReader::new(target, source, Stream::Stderr)?;
         let printing = tokio::spawn(async move {
-            let print = |readers| Box::pin(print(readers, printer, phases.clone(), &typed));
-            if streams_share_a_file() {
+            let print = |readers| Box::pin(print(readers, &write, phases.clone(), &typed));
+            if streams_share_a_file {
                 return print(vec![stdout, stderr]).await;
             }
             // A program may read one stream and leave the other one for later.
@@ -100,16 +99,13 @@ impl TaskOutput {
         }
     }
 
-    /// Prints everything that is left of a task that has ended in this state.
+    /// Prints everything that is left of a task that has ended.
     ///
     /// # Errors
     /// Output was lost, or cannot be printed.
-    pub(crate) async fn finish(mut self, state: TaskState) -> Result<(), ClientError> {
-        self.phase.send_replace(if state == TaskState::TaskFinished {
-            Phase::Succeeded
-        } else {
-            Phase::Failed
-        });
+    pub(crate) async fn finish(mut self, ended: &Ended) -> Result<(), ClientError> {
+        let phase = if ended.state == TaskState::TaskFinished { Phase::Succeeded } else { Phase::Failed };
+        self.phase.send_replace(phase);
         self.printed().await
     }
 
@@ -130,7 +126,7 @@ impl Drop for TaskOutput {
 /// Prints streams in turn, until all are complete.
 async fn print(
     mut readers: Vec<StreamReader>,
-    printer: Printer,
+    write: &WriteOutput,
     mut phases: watch::Receiver<Phase>,
     typed: &Notify,
 ) -> Result<(), ClientError> {
@@ -143,14 +139,8 @@ async fn print(
         for index in 0..readers.len() {
             let bytes = readers[index].read(phase).await?;
             has_printed |= !bytes.is_empty();
-            let written = async {
-                match readers[index].stream {
-                    Stream::Stdout => printer.write(bytes).await,
-                    Stream::Stderr => printer.write_error(bytes).await,
-                }
-            };
             tokio::select! {
-                written = written => written?,
+                written = write(readers[index].stream, bytes) => written?,
                 never = send_heartbeats(&readers) => never?,
             }
         }
@@ -190,7 +180,7 @@ enum Origin {
 
 /// Reads one stream of a task.
 struct StreamReader {
-    source: OutputSource,
+    source: Placement,
     stream: Stream,
     agent: HttpAgent,
     sandbox: LogReader,
@@ -203,7 +193,7 @@ struct StreamReader {
 }
 
 impl StreamReader {
-    fn new(target: &Target, source: &OutputSource, stream: Stream) -> Result<Self, ClientError> {
+    fn new(target: &Target, source: &Placement, stream: Stream) -> Result<Self, ClientError> {
         Ok(Self {
             source: source.clone(),
             stream,
@@ -217,7 +207,7 @@ impl StreamReader {
     }
 
     fn spool_path(&self) -> String {
-        let OutputSource { framework_id, task_id, .. } = &self.source;
+        let Placement { framework_id, task_id, .. } = &self.source;
         format!("{SPOOLS_PATH}{framework_id}/{task_id}/{}", self.stream.name())
     }
 
@@ -280,7 +270,7 @@ impl StreamReader {
 
     /// Reads the files of the sandbox. The task goes on whatever happens to them, so doubts count only at its end.
     async fn read_sandbox(&mut self, phase: Phase) -> Result<Result<Vec<u8>, ApiError>, ClientError> {
-        let OutputSource { task_id, agent_id, .. } = &self.source;
+        let Placement { task_id, agent_id, .. } = &self.source;
         let bytes = self.sandbox.read(task_id, agent_id, self.stream).await?;
         if !bytes.is_empty() || matches!(phase, Phase::Starting | Phase::Running) {
             return Ok(Ok(bytes));
@@ -334,8 +324,12 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let target = Target::at(format!("http://{}", listener.local_addr().expect("an address")));
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(answer)).await });
-        let source =
-            OutputSource { framework_id: "F".to_owned(), task_id: "T".to_owned(), agent_id: "S".to_owned() };
+        let source = Placement {
+            framework_id: "F".to_owned(),
+            task_id: "T".to_owned(),
+            agent_id: "S".to_owned(),
+            container: None,
+        };
         let mut reader = StreamReader::new(&target, &source, Stream::Stdout)?;
         let mut bytes = Vec::new();
         while !reader.is_complete {

@@ -1,0 +1,116 @@
+//! The exit code of a single task, from the last status that its agent reports.
+
+use mesita_api::task_exit::described_signal;
+use mesita_api::v1::{self, TaskState};
+use mesita_client::{ClientError, Exit};
+
+/// How the task ended.
+pub(crate) struct Ended {
+    pub(super) state: TaskState,
+    message: String,
+}
+
+impl Ended {
+    /// Reads the newest status of a task; `None` while the task goes on.
+    ///
+    /// # Errors
+    /// The status has an unknown state.
+    pub(crate) fn of(status: &v1::TaskStatus) -> Result<Option<Self>, ClientError> {
+        let is_live =
+            [TaskState::TaskStaging, TaskState::TaskStarting, TaskState::TaskRunning, TaskState::TaskKilling];
+        let state = TaskState::try_from(status.state)
+            .map_err(|_| ClientError::new("the task has a state that this version does not know"))?;
+        let message = status.message.clone().unwrap_or_default();
+        Ok((!is_live.contains(&state)).then_some(Self { state, message }))
+    }
+
+    /// The exit code of the task: its status, or 128 plus the number of the signal that ended it. The second value is a note
+    /// for the user, if the code does not say everything.
+    pub(crate) fn exit(&self) -> (Exit, Option<String>) {
+        if self.state == TaskState::TaskFinished {
+            return (Exit::Ok, None);
+        }
+        let (exit, is_all) = match own_code(&self.message) {
+            Some((code, is_all)) => (Exit::Command(code), is_all),
+            None => (not_started(&self.message), false),
+        };
+        (exit, (!is_all).then(|| format!("the task ended as {}: {}", self.state.as_str_name(), self.message)))
+    }
+}
+
+/// The exit code if the command did not start, as in Docker: 127 if it does not exist, 126 if it cannot be executed.
+/// Only messages of the launcher and of Docker's runtime count, because a missing image is reported in similar words.
+fn not_started(message: &str) -> Exit {
+    let says = |words: &[&str]| words.iter().any(|words| message.contains(words));
+    // The runtime writes about the program after `exec: `. Before it, the Docker engine may report other denied
+    // permissions.
+    let runtime = message.split_once("exec: ").map_or("", |(_, rest)| rest);
+    if says(&["was not found; give its path", "executable file not found"]) {
+        Exit::Command(127)
+    } else if says(&["cannot be executed"]) || runtime.contains("permission denied") {
+        Exit::Command(126)
+    } else {
+        Exit::RunFailed
+    }
+}
+
+/// Reads the exit code from an executor's message. The second value tells whether the message says nothing else.
+fn own_code(message: &str) -> Option<(u8, bool)> {
+    // The phrase after `text`, up to the remedy that may follow it.
+    let phrase_after = |text: &str| {
+        let (_, rest) = message.split_once(text)?;
+        let phrase = rest.split(';').next()?;
+        let has_no_prefix = message.starts_with("Command ") || message.starts_with("Container ");
+        Some((phrase, has_no_prefix && rest == phrase))
+    };
+    if let Some((phrase, is_all)) = phrase_after("exited with status ") {
+        let code = phrase.split(' ').next()?;
+        return Some((code.parse().ok()?, is_all && code == phrase));
+    }
+    let (phrase, is_all) = phrase_after("terminated with signal ")?;
+    let number = described_signal(phrase).and_then(|number| u8::try_from(number).ok());
+    // Agents of earlier versions name the symbol of the signal.
+    let number =
+        number.or_else(|| phrase.parse::<nix::sys::signal::Signal>().ok().map(|signal| signal as u8));
+    Some((number?.checked_add(128)?, is_all))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn exit(state: TaskState, message: &str) -> Exit {
+        Ended { state, message: message.to_owned() }.exit().0
+    }
+
+    #[test]
+    fn the_command_s_own_code_is_passed_on() {
+        assert_eq!(exit(TaskState::TaskFinished, "Command exited with status 0"), Exit::Ok);
+        assert_eq!(exit(TaskState::TaskFailed, "Command exited with status 3"), Exit::Command(3));
+        assert_eq!(exit(TaskState::TaskFailed, "Container exited with status 17"), Exit::Command(17));
+        assert_eq!(
+            exit(TaskState::TaskKilled, "Command terminated with signal Terminated"),
+            Exit::Command(143)
+        );
+        let real_time = "Command terminated with signal Real-time signal 2";
+        assert_eq!(exit(TaskState::TaskFailed, real_time), Exit::Command(164));
+        assert_eq!(exit(TaskState::TaskFailed, "Command terminated with signal SIGHUP"), Exit::Command(129));
+        let no_memory = "Memory limit exceeded: Container exited with status 137; give the task more mem";
+        assert_eq!(exit(TaskState::TaskFailed, no_memory), Exit::Command(137));
+        assert_eq!(exit(TaskState::TaskLost, "the agent is gone"), Exit::RunFailed);
+    }
+
+    #[test]
+    fn a_command_that_did_not_start_has_docker_s_codes() {
+        for (message, wanted) in [
+            ("the command \"x\" was not found; give its path, or set PATH in the task's environment", 127),
+            ("the command \"x\" cannot be executed by the task's user; check its mode and owner", 126),
+            ("runc: unable to start: exec: \"x\": executable file not found in $PATH: unknown", 127),
+            ("runc: unable to start: exec: \"/etc/passwd\": permission denied: unknown", 126),
+            ("the image \"x\" was not found", 125),
+            ("permission denied while connecting to the engine", 125),
+        ] {
+            assert_eq!(exit(TaskState::TaskFailed, message).code(), wanted, "{message}");
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! A task of a service in a compose file.
+//!
+//! [`destination`] finds the cluster of the project, and [`ServiceRun::prepare`] gets the images. [`ServiceRun::run`] starts the
+//! services that the task depends on, and then the task itself. The cluster holds the task back until its dependencies fulfil
+//! their conditions.
+
+use std::time::Duration;
+
+use mesita_api::task_labels::{DEPENDS_ON, SERVICE};
+use mesita_client::cluster::options::ClusterOptions;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Exit, Reporter};
+use serde_json::Value;
+
+use super::app::task_of;
+use super::task::TaskOptions;
+use mesita_project::foreign_owner::RefusalWatch;
+use mesita_project::generated_files::GeneratedFiles;
+use mesita_project::local::project_lock::ProjectLock;
+use mesita_project::rollout::Rollout;
+use mesita_project::sources::{ComposeServices, Definitions};
+use mesita_project::start::{Destination, Start};
+
+/// Additional time to wait for the task if services that it depends on have to start first.
+const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The apps to run. Drop it only after a cluster that was started for the task, because it keeps the files that they mount.
+#[derive(Default)]
+pub(crate) struct ServiceRun {
+    /// The one-off task.
+    task: Value,
+    /// The services that it depends on.
+    dependencies: Vec<Value>,
+    /// Sends these services to the cluster.
+    rollout: Rollout,
+    files: Option<GeneratedFiles>,
+    /// Held until the cluster has the dependencies.
+    lock: Option<ProjectLock>,
+}
+
+/// Finds the cluster of the project, if one runs.
+///
+/// # Errors
+/// Another owner runs the project, or its cluster does not answer.
+pub(crate) async fn destination(
+    definitions: &Definitions,
+    options: &ClusterOptions,
+    reporter: &dyn Reporter,
+) -> Result<Destination, ClientError> {
+    let project = definitions.project()?;
+    let (named, timeout) = (options.addr.as_deref(), DEPENDENCIES_TIMEOUT);
+    let start = Start { definitions, named, data_dir: None, is_one_off: true, uses_node: true, timeout };
+    let destination = Box::pin(start.prepare(options, reporter)).await?;
+    if let Destination::Running(cluster, _) = &destination
+        && let Some(origin) = cluster.origin(&project).filter(|origin| project.is_copy_of(origin))
+    {
+        reporter.warning(&project.copy_warning(&origin));
+    }
+    Ok(destination)
+}
+
+impl ServiceRun {
+    /// Gets the images of the service `name` and of its dependencies, which `definitions` has.
+    ///
+    /// # Errors
+    /// An image cannot be had, or another command keeps the lock of the project.
+    pub(crate) async fn prepare(
+        definitions: Definitions,
+        name: &str,
+        options: &TaskOptions,
+        destination: &mut Destination,
+        reporter: &dyn Reporter,
+    ) -> Result<Self, ClientError> {
+        let (running, lock) = match destination {
+            Destination::Running(cluster, _) => (Some(&cluster.target), None),
+            Destination::New(lock) => (None, lock.take()),
+        };
+        let (project, files) = (definitions.project()?, definitions.hold_files());
+        let rollout = Rollout::keeping_orphans(&definitions);
+        let apps = Box::pin(definitions.into_apps_for(running, reporter)).await?;
+        let mut run = Self { rollout, files, lock, ..Self::of_apps(apps, name, options)? };
+        if let (Some(target), Some(files)) = (running, &run.files) {
+            files.keep_for(target)?;
+        }
+        if running.is_some() && run.has_dependencies() {
+            run.lock = ProjectLock::take(&project, DEPENDENCIES_TIMEOUT, reporter).await?;
+        }
+        Ok(run)
+    }
+
+    /// Separates the app of the service from its dependencies, and turns it into a one-off task.
+    fn of_apps(apps: Vec<Value>, name: &str, options: &TaskOptions) -> Result<Self, ClientError> {
+        let (own, dependencies): (Vec<Value>, Vec<Value>) =
+            apps.into_iter().partition(|app| app["labels"][SERVICE].as_str() == Some(name));
+        let service = own.first().ok_or_else(|| ClientError::new(format!("{name} has no definition")))?;
+        let mut task = task_of(service, options);
+        if let Some(labels) = task["labels"].as_object_mut().filter(|_| options.skips_dependencies) {
+            labels.remove(DEPENDS_ON);
+        }
+        Ok(Self { task, dependencies, ..Self::default() })
+    }
+
+    /// Whether the task needs other services.
+    pub(crate) fn has_dependencies(&self) -> bool {
+        !self.dependencies.is_empty()
+    }
+
+    /// Starts the dependencies. Then `run_app` gets the app of the task, and the time that it may take to find an agent.
+    ///
+    /// # Errors
+    /// The cluster or an agent refuses a service, or `run_app` fails.
+    pub(crate) async fn run(
+        &mut self,
+        target: &Target,
+        mut timeout: Duration,
+        reporter: &dyn Reporter,
+        run_app: impl AsyncFnOnce(Value, Duration) -> Result<Exit, ClientError>,
+    ) -> Result<Exit, ClientError> {
+        let lock = self.lock.take();
+        let services = MarathonClient::new(target)?;
+        let missing = not_started(self.dependencies.clone(), &services.list().await?);
+        let apps = missing.iter().chain([&self.task]);
+        let ids = apps.filter_map(|app| app["id"].as_str().map(str::to_owned)).collect();
+        let project = target.project().filter(|_| !missing.is_empty());
+        let started = project.map(|project| ComposeServices { project: project.to_owned(), ids });
+        let refusals = RefusalWatch::begin(&services, started).await?;
+        if !missing.is_empty() {
+            Box::pin(self.rollout.send(&services, &missing, false, DEPENDENCIES_TIMEOUT, reporter)).await?;
+            timeout += DEPENDENCIES_TIMEOUT;
+        }
+        drop(lock);
+        refusals.during(Box::pin(run_app(self.task.clone(), timeout))).await?
+    }
+}
+
+/// The dependencies that the cluster has to start: those that it does not know, that have no instances, or that failed.
+fn not_started(mut dependencies: Vec<Value>, list: &[Service]) -> Vec<Value> {
+    let is_started =
+        |service: &Service| service.instances > 0 && service.ended.iter().all(|task| task.succeeded);
+    dependencies.retain(|app| {
+        !list.iter().any(|service| app["id"].as_str() == Some(service.id.as_str()) && is_started(service))
+    });
+    dependencies
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_client::services::state::{EndedInstance, Instance};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_dependencies_that_do_not_run_are_started() {
+        let service = |id: &str, instances: u32| {
+            Instance::of_app(&json!({ "id": id, "instances": instances, "tasksRunning": instances })).0
+        };
+        let mut failed = service("/n/failed", 1);
+        failed.ended = vec![EndedInstance {
+            task_id: "t".to_owned(),
+            succeeded: false,
+            exit_code: Some(1),
+            signal: None,
+            ..EndedInstance::default()
+        }];
+        let list = [service("/n/db", 1), service("/n/stopped", 0), failed];
+        let apps = ["/n/db", "/n/stopped", "/n/failed", "/n/new"].map(|id| json!({ "id": id }));
+        let missing = not_started(apps.to_vec(), &list);
+        let missing: Vec<&str> = missing.iter().filter_map(|app| app["id"].as_str()).collect();
+        assert_eq!(missing, ["/n/stopped", "/n/failed", "/n/new"]);
+    }
+
+    #[test]
+    fn the_task_waits_for_its_dependencies_unless_the_user_leaves_them_out() {
+        let app = |name: &str, needed: &str| {
+            let labels = json!({ "mesita/service": name, "mesita/depends-on": needed });
+            json!({ "id": format!("/n/{name}"), "labels": labels })
+        };
+        let plan = |skips_dependencies| {
+            let options =
+                TaskOptions { command: vec!["ls".to_owned()], skips_dependencies, ..TaskOptions::default() };
+            ServiceRun::of_apps(vec![app("db", ""), app("web", "db=healthy")], "web", &options)
+                .expect("a plan")
+        };
+        let ServiceRun { task, dependencies, .. } = plan(false);
+        assert_eq!(
+            (&task["labels"]["mesita/depends-on"], &task["args"]),
+            (&json!("db=healthy"), &json!(["ls"]))
+        );
+        assert_eq!(dependencies, [app("db", "")]);
+        assert!(plan(true).task["labels"].get("mesita/depends-on").is_none());
+    }
+}

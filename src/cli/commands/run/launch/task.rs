@@ -1,0 +1,106 @@
+//! What all kinds of single tasks share.
+
+use std::time::Duration;
+
+use mesita_agent::containerizer::{RunningTask, TaskLocation};
+use mesita_api::interfaces::OperatorApi as _;
+use mesita_api::v1::{self, master};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::instances::{enter_task, is_here};
+use mesita_client::{ClientError, Reporter};
+
+/// What the user asks of a task.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TaskOptions {
+    /// The command and its arguments. Empty for that of the service.
+    pub(crate) command: Vec<String>,
+    /// Additional variables.
+    pub(crate) variables: Vec<(String, String)>,
+    /// Number of CPUs, instead of the default.
+    pub(crate) cpus: Option<f64>,
+    /// Memory in MiB, instead of the default.
+    pub(crate) mem: Option<f64>,
+    /// Whether the task gets the ports that its service has on the host.
+    pub(crate) keeps_ports: bool,
+    /// Whether the task gets the names that its service has in networks.
+    pub(crate) keeps_names: bool,
+    /// Whether the task starts without waiting for the services that its service depends on.
+    pub(crate) skips_dependencies: bool,
+}
+
+/// What the definition of a task needs for an input. The default gives it none.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct InputSetup {
+    /// The flags of `docker run` that open the input of a container.
+    pub(crate) docker_parameters: Vec<(&'static str, &'static str)>,
+    /// The words before the command of a plain process. They open a file of this machine, so its agent must run here.
+    pub(crate) helper: Vec<String>,
+}
+
+/// A task that a cluster runs for this program.
+pub(crate) trait SingleTask {
+    /// Waits until the task has an agent.
+    fn place(&mut self, timeout: Duration) -> impl Future<Output = Result<Placement, ClientError>>;
+
+    /// Waits for a status. The caller may drop this future and call again.
+    fn next_status(
+        &mut self,
+        placement: &Placement,
+    ) -> impl Future<Output = Result<v1::TaskStatus, ClientError>>;
+
+    /// Asks the cluster to end the task.
+    fn kill(&mut self) -> impl Future<Output = Result<(), ClientError>>;
+
+    /// Tells the cluster that this program needs no more output of the ended task.
+    fn release(self) -> impl Future<Output = Result<(), ClientError>>;
+}
+
+/// Where a task runs.
+#[derive(Clone, Debug)]
+pub(crate) struct Placement {
+    pub(super) framework_id: String,
+    pub(super) task_id: String,
+    pub(super) agent_id: String,
+    pub(super) container: Option<Box<v1::ContainerInfo>>,
+}
+
+impl Placement {
+    /// The way into the container of the task, which has reported `status`.
+    ///
+    /// # Errors
+    /// The status names no container, or the address of the cluster is not valid.
+    pub(crate) async fn enter(
+        &self,
+        target: &Target,
+        status: &v1::TaskStatus,
+    ) -> Result<Box<dyn RunningTask>, ClientError> {
+        let location = TaskLocation::of_status(self.container.as_deref(), status);
+        let location = location.ok_or_else(|| ClientError::new("its agent does not name its container"))?;
+        enter_task(target, &self.agent_id, &self.framework_id, &location).await
+    }
+}
+
+/// The agents that take tasks.
+///
+/// # Errors
+/// The cluster does not answer.
+pub(crate) async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>, ClientError> {
+    let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
+    let response = target.operator()?.call(call, None).await?;
+    let agents = response.and_then(|response| response.get_agents).unwrap_or_default().agents;
+    Ok(agents.into_iter().filter(|agent| agent.active).map(|agent| agent.agent_info).collect())
+}
+
+/// The host name of an agent on this machine, because only such an agent can pass the input to a plain process. If there is none, tells
+/// the user that the task gets no input.
+pub(crate) async fn agent_for_input(
+    target: &Target,
+    reporter: &dyn Reporter,
+) -> Result<Option<String>, ClientError> {
+    let mut names = active_agents(target).await?.into_iter().map(|agent| agent.hostname);
+    let found = names.find(|name| is_here(name, target));
+    if found.is_none() {
+        reporter.note("the task gets no input, because it has no image, and no agent runs on this machine");
+    }
+    Ok(found)
+}

@@ -1,0 +1,116 @@
+//! A cluster in this process, for the time of one task.
+//!
+//! Further `run` commands use the dependencies in such a cluster, so it ends only after their tasks.
+
+use std::time::Duration;
+
+use mesita_api::config::{HostAccess, NodeConfig};
+use mesita_client::cluster::local_node::LocalNode;
+use mesita_client::cluster::target::Target;
+use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::local::project::Project;
+use mesita_client::{ClientError, Exit};
+use mesita_node::Node;
+use mesita_node::settings::{NodeCommand, Settings};
+use mesita_project::cluster_search;
+
+use crate::interaction::signals::Interrupt;
+use crate::options::global::Global;
+use crate::output::Printer;
+use crate::output::formats::Format;
+use crate::own_cluster::{ready, setup};
+
+/// Time that the agent of a new cluster gets to register.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the running cluster, or starts a temporary one for this task.
+pub(super) async fn find_or_start(
+    global: &Global,
+    printer: Printer,
+) -> Result<(Target, Option<Node>), ClientError> {
+    let target = cluster_search::of_current_folder(&global.cluster, &printer).await?;
+    let answers = target.client()?.get("/health").await;
+    match answers {
+        Ok(_) => Ok((target, None)),
+        Err(error) if global.cluster.addr.is_some() => Err(error.into()),
+        Err(error) => {
+            if let Some(node) = LocalNode::find() {
+                node.master()?;
+                return Err(error.into());
+            }
+            if global.output == Format::Table {
+                printer.note("no cluster is running; starting the task in one of its own");
+            }
+            let config = setup::resolve(&Settings::none(NodeCommand::Dev))?.on_free_ports();
+            let (target, node) = start(config).await?;
+            Ok((target, Some(node)))
+        }
+    }
+}
+
+/// Starts a cluster for a project, calls `run` with it, and stops it.
+pub(super) async fn for_project(
+    project: Project,
+    has_dependencies: bool,
+    printer: Printer,
+    interrupt: &Interrupt,
+    run: impl AsyncFnOnce(&Target) -> Result<Exit, ClientError>,
+) -> Result<Exit, ClientError> {
+    let title = project.title();
+    if !printer.is_json() {
+        printer.note(&format!("{title} does not run; starting a cluster for this task"));
+    }
+    let mut config = setup::resolve(&Settings::none(NodeCommand::Dev))?.on_free_ports();
+    // Only the user who starts the cluster can deploy to it.
+    config.docker = HostAccess::of_engine_user();
+    let (target, node) = start(config).await?;
+    if node.wait_for_agents(AGENT_TIMEOUT).await.is_err() {
+        tracing::warn!("the agent has not registered so far");
+    }
+    let target = target.with_project(&project);
+    let mut cluster = RunningCluster::own(&ready::line(&node), project, false);
+    cluster.is_temporary = true;
+    // A cluster with nothing but the task does not run the project, and must not keep `up` from starting it.
+    let announced = has_dependencies.then(|| clusters::announce(&cluster)).transpose();
+    // Without the announcement, the agents refuse the services of other commands.
+    let announcement = announced.inspect_err(|error| tracing::debug!("{error}")).unwrap_or_default();
+    let mut end = interrupt.clone();
+    let outcome = Box::pin(run(&target)).await;
+    if let Some(announcement) = announcement.as_ref().filter(|announcement| !announcement.try_close()) {
+        printer.note(&format!("another `mesita run` still uses the services of {title}; Ctrl-C ends them"));
+        tokio::select! {
+            () = announcement.close() => {}
+            () = end.wait() => {}
+        }
+    }
+    stop(node, outcome, printer, &mut end).await
+}
+
+async fn start(config: NodeConfig) -> Result<(Target, Node), ClientError> {
+    let node = Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
+    let first = node.addresses().master_urls().into_iter().next().unwrap_or_default();
+    Ok((Target::at(first), node))
+}
+
+/// Stops the cluster after the task, and returns the `outcome` of the task. The second interrupt skips the grace
+/// periods.
+///
+/// # Errors
+/// The task failed, or not everything of the cluster could be removed.
+pub(super) async fn stop(
+    node: Node,
+    outcome: Result<Exit, ClientError>,
+    printer: Printer,
+    interrupt: &mut Interrupt,
+) -> Result<Exit, ClientError> {
+    let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
+    let Err(left) = stopped else { return outcome };
+    let problem = ClientError::not_cleaned_up(&left);
+    match outcome {
+        Err(error) if !error.is_quiet() => {
+            printer.error(&problem);
+            Err(error)
+        }
+        _ => Err(problem),
+    }
+}
