@@ -7,6 +7,8 @@
 //! 2. For a compose project, [`start::Start::prepare`] finds its cluster, and checks that no other owner runs it.
 //! 3. [`sources::Definitions::into_apps_for`] has `mesita_images` build and pull the images, and makes apps.
 //! 4. [`rollout::Rollout::send`] sends them, and [`deployments::wait::settled`] waits for the verdict.
+//!
+//! [`run`] starts the task of `mesita run` on any node, and [`operations::PreparedRun`] that of `mesita compose run`.
 
 pub mod app_files;
 pub mod apply;
@@ -26,6 +28,7 @@ pub mod orphans;
 pub mod owners;
 pub mod release;
 pub mod rollout;
+pub mod run;
 pub mod several_machines;
 pub mod sources;
 pub mod start;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::run::launch::exit::Ended;
-use crate::commands::run::launch::output::{TaskOutput, WriteOutput};
-use crate::commands::run::launch::{SingleTask, agent_for_input, app};
 use mesita_api::v1::TaskState;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Exit};
+use mesita_project::run::exit::Ended;
+use mesita_project::run::output::{TaskOutput, WriteOutput};
+use mesita_project::run::{SingleTask, agent_for_input, app};
 use serde_json::Value;
 
 use super::input::{PassedInput, TaskInput};

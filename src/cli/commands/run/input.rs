@@ -14,11 +14,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::run::launch::InputSetup;
 use mesita_agent::containerizer::{InputWriter, RunningTask};
 use mesita_client::ClientError;
 use mesita_os::terminal::PseudoTerminal;
 use mesita_project::local::spawn::own_program;
+use mesita_project::run::InputSetup;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;

@@ -1,15 +1,11 @@
-//! `mesita run`: runs one task, which is a plain command or has the definition of a service. `crate::commands::run::launch` starts it.
+//! `mesita run`: runs one task, which is a plain command or has the definition of a service. `mesita_project::run` starts it.
 
 mod console;
 mod input;
-mod launch;
 mod temporary_cluster;
 
 use std::time::Duration;
 
-use crate::commands::run::launch::command::{self, CommandTask};
-use crate::commands::run::launch::service::{self, ServiceRun};
-use crate::commands::run::launch::{TaskOptions, agent_for_input, app};
 use clap::Args;
 use mesita_client::cluster::target::Target;
 use mesita_client::escape::shell_command;
@@ -18,6 +14,9 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::OneOffChanges;
+use mesita_project::run::command::{self, CommandTask};
+use mesita_project::run::service::{self, ServiceRun};
+use mesita_project::run::{TaskOptions, agent_for_input, app};
 use mesita_project::sources::Definitions;
 use mesita_project::start::Destination;
 use mesita_project::{cluster_search, one_off};

@@ -16,19 +16,19 @@ use serde_json::Value;
 
 use super::app::task_of;
 use super::task::TaskOptions;
-use mesita_project::foreign_owner::RefusalWatch;
-use mesita_project::generated_files::GeneratedFiles;
-use mesita_project::local::project_lock::ProjectLock;
-use mesita_project::rollout::Rollout;
-use mesita_project::sources::{ComposeServices, Definitions};
-use mesita_project::start::{Destination, Start};
+use crate::foreign_owner::RefusalWatch;
+use crate::generated_files::GeneratedFiles;
+use crate::local::project_lock::ProjectLock;
+use crate::rollout::Rollout;
+use crate::sources::{ComposeServices, Definitions};
+use crate::start::{Destination, Start};
 
 /// Additional time to wait for the task if services that it depends on have to start first.
 const DEPENDENCIES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The apps to run. Drop it only after a cluster that was started for the task, because it keeps the files that they mount.
 #[derive(Default)]
-pub(crate) struct ServiceRun {
+pub struct ServiceRun {
     /// The one-off task.
     task: Value,
     /// The services that it depends on.
@@ -44,7 +44,7 @@ pub(crate) struct ServiceRun {
 ///
 /// # Errors
 /// Another owner runs the project, or its cluster does not answer.
-pub(crate) async fn destination(
+pub async fn destination(
     definitions: &Definitions,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
@@ -66,7 +66,7 @@ impl ServiceRun {
     ///
     /// # Errors
     /// An image cannot be had, or another command keeps the lock of the project.
-    pub(crate) async fn prepare(
+    pub async fn prepare(
         definitions: Definitions,
         name: &str,
         options: &TaskOptions,
@@ -103,7 +103,7 @@ impl ServiceRun {
     }
 
     /// Whether the task needs other services.
-    pub(crate) fn has_dependencies(&self) -> bool {
+    pub fn has_dependencies(&self) -> bool {
         !self.dependencies.is_empty()
     }
 
@@ -111,7 +111,7 @@ impl ServiceRun {
     ///
     /// # Errors
     /// The cluster or an agent refuses a service, or `run_app` fails.
-    pub(crate) async fn run(
+    pub async fn run(
         &mut self,
         target: &Target,
         mut timeout: Duration,

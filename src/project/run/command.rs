@@ -26,7 +26,7 @@ const DECLINED_SECONDS: f64 = 5.0;
 const DECLINED_SECONDS_AFTER_LAUNCH: f64 = 3_600.0;
 
 /// A command, and the subscription of its framework.
-pub(crate) struct CommandTask {
+pub struct CommandTask {
     framework: Framework,
     target: Target,
     task: v1::TaskInfo,
@@ -40,7 +40,7 @@ impl CommandTask {
     ///
     /// # Errors
     /// The resources are not valid, or the master refuses.
-    pub(crate) async fn open(
+    pub async fn open(
         target: &Target,
         image: Option<&str>,
         options: &TaskOptions,
@@ -139,7 +139,7 @@ impl SingleTask for CommandTask {
 ///
 /// # Errors
 /// An amount is not valid.
-pub(crate) fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource>, ClientError> {
+pub fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource>, ClientError> {
     let (cpus, mem) = (cpus.unwrap_or(DEFAULT_CPUS), mem.unwrap_or(DEFAULT_MEM_MIB));
     let resources = vec![scalar_resource("cpus", cpus), scalar_resource("mem", mem)];
     Resources::from_wire(&resources)

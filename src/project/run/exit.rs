@@ -5,7 +5,7 @@ use mesita_api::v1::{self, TaskState};
 use mesita_client::{ClientError, Exit};
 
 /// How the task ended.
-pub(crate) struct Ended {
+pub struct Ended {
     pub(super) state: TaskState,
     message: String,
 }
@@ -15,7 +15,7 @@ impl Ended {
     ///
     /// # Errors
     /// The status has an unknown state.
-    pub(crate) fn of(status: &v1::TaskStatus) -> Result<Option<Self>, ClientError> {
+    pub fn of(status: &v1::TaskStatus) -> Result<Option<Self>, ClientError> {
         let is_live =
             [TaskState::TaskStaging, TaskState::TaskStarting, TaskState::TaskRunning, TaskState::TaskKilling];
         let state = TaskState::try_from(status.state)
@@ -26,7 +26,7 @@ impl Ended {
 
     /// The exit code of the task: its status, or 128 plus the number of the signal that ended it. The second value is a note
     /// for the user, if the code does not say everything.
-    pub(crate) fn exit(&self) -> (Exit, Option<String>) {
+    pub fn exit(&self) -> (Exit, Option<String>) {
         if self.state == TaskState::TaskFinished {
             return (Exit::Ok, None);
         }

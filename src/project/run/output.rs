@@ -39,7 +39,7 @@ const PATIENCE_AFTER_SUCCESS: Duration = Duration::from_secs(60);
 const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// Prints bytes of a stream.
-pub(crate) type WriteOutput =
+pub type WriteOutput =
     Box<dyn Fn(Stream, Vec<u8>) -> BoxFuture<'static, Result<(), ClientError>> + Send + Sync>;
 
 /// How far the task is.
@@ -54,7 +54,7 @@ enum Phase {
 
 /// Prints the output of one task in the background, until it is dropped. So a slow reader delays neither an interrupt nor
 /// the acknowledgement of an update.
-pub(crate) struct TaskOutput {
+pub struct TaskOutput {
     /// `None` when all output is printed.
     printing: Option<JoinHandle<Result<(), ClientError>>>,
     phase: watch::Sender<Phase>,
@@ -65,7 +65,7 @@ impl TaskOutput {
     ///
     /// # Errors
     /// The address of the cluster is not valid.
-    pub(crate) fn start(
+    pub fn start(
         target: &Target,
         source: &Placement,
         write: WriteOutput,
@@ -87,12 +87,12 @@ impl TaskOutput {
     }
 
     /// Notes that the task runs.
-    pub(crate) fn on_running(&self) {
+    pub fn on_running(&self) {
         self.phase.send_if_modified(|phase| std::mem::replace(phase, Phase::Running) != Phase::Running);
     }
 
     /// Completes when output was lost, or cannot be printed. The caller may drop this future and call again.
-    pub(crate) async fn failure(&mut self) -> ClientError {
+    pub async fn failure(&mut self) -> ClientError {
         match self.printed().await {
             Ok(()) => std::future::pending().await,
             Err(error) => error,
@@ -103,7 +103,7 @@ impl TaskOutput {
     ///
     /// # Errors
     /// Output was lost, or cannot be printed.
-    pub(crate) async fn finish(mut self, ended: &Ended) -> Result<(), ClientError> {
+    pub async fn finish(mut self, ended: &Ended) -> Result<(), ClientError> {
         let phase = if ended.state == TaskState::TaskFinished { Phase::Succeeded } else { Phase::Failed };
         self.phase.send_replace(phase);
         self.printed().await

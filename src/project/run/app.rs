@@ -19,7 +19,7 @@ use mesita_client::{ClientError, Exit, Reporter};
 use serde_json::{Value, json};
 
 use super::task::{InputSetup, Placement, SingleTask, TaskOptions};
-use mesita_project::one_off::hold_lease;
+use crate::one_off::hold_lease;
 
 /// Interval between two questions about the state of the task.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLLS_PER_EXPLANATION: u32 = 10;
 
 /// Makes the definition of the one-off task that the options ask for.
-pub(crate) fn task_of(service: &Value, options: &TaskOptions) -> Value {
+pub fn task_of(service: &Value, options: &TaskOptions) -> Value {
     let mut app = definition(service, rand::random(), options.command.clone(), &options.variables);
     if options.keeps_ports {
         keep_ports(service, &mut app);
@@ -103,7 +103,7 @@ fn parameters_of(app: &mut Value) -> Option<&mut Vec<Value>> {
 ///
 /// # Errors
 /// The cluster refuses the app, or `follow` fails.
-pub(crate) async fn run(
+pub async fn run(
     mut app: Value,
     input: &InputSetup,
     target: &Target,
@@ -132,12 +132,12 @@ pub(crate) async fn run(
 }
 
 /// Whether an app runs in a container, and not as a plain process.
-pub(crate) fn has_image(app: &Value) -> bool {
+pub fn has_image(app: &Value) -> bool {
     app.pointer("/container/docker").is_some()
 }
 
 /// Lets only the agents with this host name run an app.
-pub(crate) fn pin_to_host(app: &mut Value, hostname: &str) {
+pub fn pin_to_host(app: &mut Value, hostname: &str) {
     let constraint = json!(["hostname", "CLUSTER", hostname]);
     match app.get_mut("constraints").and_then(Value::as_array_mut) {
         Some(constraints) => constraints.push(constraint),
@@ -167,7 +167,7 @@ fn add_input(app: &mut Value, input: &InputSetup) {
 }
 
 /// A task that was deployed as an app of its own.
-pub(crate) struct AppTask<'a> {
+pub struct AppTask<'a> {
     services: &'a MarathonClient,
     target: &'a Target,
     id: &'a str,

@@ -4,11 +4,11 @@
 //! ([`app`]). For a service of a compose file, [`service`] first starts the dependencies. The caller follows either kind as a
 //! [`SingleTask`], prints its [`output`], and learns its [`exit`] code.
 
-pub(crate) mod app;
-pub(crate) mod command;
-pub(crate) mod exit;
-pub(crate) mod output;
-pub(crate) mod service;
+pub mod app;
+pub mod command;
+pub mod exit;
+pub mod output;
+pub mod service;
 mod task;
 
-pub(crate) use task::{InputSetup, Placement, SingleTask, TaskOptions, agent_for_input};
+pub use task::{InputSetup, Placement, SingleTask, TaskOptions, active_agents, agent_for_input};

@@ -11,34 +11,34 @@ use mesita_client::{ClientError, Reporter};
 
 /// What the user asks of a task.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TaskOptions {
+pub struct TaskOptions {
     /// The command and its arguments. Empty for that of the service.
-    pub(crate) command: Vec<String>,
+    pub command: Vec<String>,
     /// Additional variables.
-    pub(crate) variables: Vec<(String, String)>,
+    pub variables: Vec<(String, String)>,
     /// Number of CPUs, instead of the default.
-    pub(crate) cpus: Option<f64>,
+    pub cpus: Option<f64>,
     /// Memory in MiB, instead of the default.
-    pub(crate) mem: Option<f64>,
+    pub mem: Option<f64>,
     /// Whether the task gets the ports that its service has on the host.
-    pub(crate) keeps_ports: bool,
+    pub keeps_ports: bool,
     /// Whether the task gets the names that its service has in networks.
-    pub(crate) keeps_names: bool,
+    pub keeps_names: bool,
     /// Whether the task starts without waiting for the services that its service depends on.
-    pub(crate) skips_dependencies: bool,
+    pub skips_dependencies: bool,
 }
 
 /// What the definition of a task needs for an input. The default gives it none.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct InputSetup {
+pub struct InputSetup {
     /// The flags of `docker run` that open the input of a container.
-    pub(crate) docker_parameters: Vec<(&'static str, &'static str)>,
+    pub docker_parameters: Vec<(&'static str, &'static str)>,
     /// The words before the command of a plain process. They open a file of this machine, so its agent must run here.
-    pub(crate) helper: Vec<String>,
+    pub helper: Vec<String>,
 }
 
 /// A task that a cluster runs for this program.
-pub(crate) trait SingleTask {
+pub trait SingleTask {
     /// Waits until the task has an agent.
     fn place(&mut self, timeout: Duration) -> impl Future<Output = Result<Placement, ClientError>>;
 
@@ -57,7 +57,7 @@ pub(crate) trait SingleTask {
 
 /// Where a task runs.
 #[derive(Clone, Debug)]
-pub(crate) struct Placement {
+pub struct Placement {
     pub(super) framework_id: String,
     pub(super) task_id: String,
     pub(super) agent_id: String,
@@ -69,7 +69,7 @@ impl Placement {
     ///
     /// # Errors
     /// The status names no container, or the address of the cluster is not valid.
-    pub(crate) async fn enter(
+    pub async fn enter(
         &self,
         target: &Target,
         status: &v1::TaskStatus,
@@ -84,7 +84,7 @@ impl Placement {
 ///
 /// # Errors
 /// The cluster does not answer.
-pub(crate) async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>, ClientError> {
+pub async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>, ClientError> {
     let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
     let response = target.operator()?.call(call, None).await?;
     let agents = response.and_then(|response| response.get_agents).unwrap_or_default().agents;
@@ -93,7 +93,7 @@ pub(crate) async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>,
 
 /// The host name of an agent on this machine, because only such an agent can pass the input to a plain process. If there is none, tells
 /// the user that the task gets no input.
-pub(crate) async fn agent_for_input(
+pub async fn agent_for_input(
     target: &Target,
     reporter: &dyn Reporter,
 ) -> Result<Option<String>, ClientError> {
