@@ -15,7 +15,7 @@ use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::interaction::signals::Interrupt;
-use crate::output::{Printer, Report, Table, ago};
+use crate::output::{Printer, Report, Table, ago, or_dash};
 
 /// Interval between two questions about a run, and two reads of its output.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -133,7 +133,7 @@ fn history(job: &JobStatus, now: Timestamp) -> Report {
             run.due.0.rfc3339_millis(),
             run.author.clone().unwrap_or_else(|| "schedule".to_owned()),
             state(run).to_owned(),
-            or_dash(exit_code(run).map(|code| code.to_string())),
+            or_dash(exit_code(run)),
             run.attempts.len().to_string(),
             or_dash(took.map(rounded)),
             or_dash(task.map(|task| task.host.clone())),
@@ -142,10 +142,6 @@ fn history(job: &JobStatus, now: Timestamp) -> Report {
     }
     let ids = runs().map(|run| run.number.to_string()).collect();
     Report::table("runs", runs().map(|run| json!(run)).collect(), &table, ids)
-}
-
-fn or_dash(text: Option<String>) -> String {
-    text.unwrap_or_else(|| "-".to_owned())
 }
 
 /// A duration in whole seconds, or in whole minutes from an hour on.
@@ -247,11 +243,10 @@ impl RunOutput {
         for stream in [Stream::Stdout, Stream::Stderr] {
             loop {
                 let bytes = self.reader.read(&task.id, &task.agent_id, stream).await?;
-                match stream {
-                    _ if bytes.is_empty() => break,
-                    Stream::Stdout => self.printer.write(bytes).await?,
-                    Stream::Stderr => self.printer.write_error(bytes).await?,
+                if bytes.is_empty() {
+                    break;
                 }
+                self.printer.write_to(stream, bytes).await?;
             }
             unread = unread.or_else(|| self.reader.last_error(&task.id, stream));
         }

@@ -14,7 +14,7 @@ use mesita_project::local::project_state::ProjectState;
 use serde_json::json;
 
 use crate::options::global::Global;
-use crate::output::{Paint, Report, Table, Tint, ago};
+use crate::output::{Paint, Report, Table, Tint, ago, or_dash};
 
 /// Maximum time that a cluster gets to list its services. The list of projects does not wait longer.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -72,12 +72,10 @@ fn report(entries: &[Entry], paint: Paint) -> Report {
         };
         table.row(vec![
             project.title(),
-            running
-                .zip(total)
-                .map_or_else(|| "-".to_owned(), |(running, total)| format!("{running}/{total}")),
+            or_dash(running.zip(total).map(|(running, total)| format!("{running}/{total}"))),
             paint.text(tint, status),
-            address.unwrap_or("-").to_owned(),
-            since.map_or_else(|| "-".to_owned(), |since| ago(since, now)),
+            or_dash(address),
+            or_dash(since.map(|since| ago(since, now))),
             project.folder.display().to_string(),
         ]);
         rows.push(json!({

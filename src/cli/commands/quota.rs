@@ -11,7 +11,7 @@ use mesita_client::{ClientError, Exit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::output::{Report, Table};
+use crate::output::{Report, Table, or_dash};
 
 /// Subcommands of `quota`.
 #[derive(Debug, Subcommand)]
@@ -147,9 +147,7 @@ fn list(roles: &[Role]) -> Report {
         let with_quota = quota.guarantee.keys().chain(quota.limit.keys()).map(String::as_str);
         for name in with_quota.chain(["cpus", "mem"]).collect::<BTreeSet<&str>>() {
             let unit = if ["mem", "disk"].contains(&name) { " MiB" } else { "" };
-            let cell = |amount: Option<&f64>| {
-                amount.map_or_else(|| "-".to_owned(), |amount| format!("{amount}{unit}"))
-            };
+            let cell = |amount: Option<&f64>| or_dash(amount.map(|amount| format!("{amount}{unit}")));
             let amounts =
                 [quota.consumed.get(name).or(Some(&0.0)), quota.guarantee.get(name), quota.limit.get(name)];
             table.row(

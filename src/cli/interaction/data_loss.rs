@@ -74,9 +74,19 @@ pub(crate) fn ask(loss: &str, name: &str, printer: Printer) -> Result<(), Client
         .hint("--yes confirms it without a question"))
 }
 
+/// Asks a question to which the answer is yes or no. No answer means no.
+pub(crate) fn agrees(question: &str, printer: Printer) -> bool {
+    ["y", "yes"].contains(&prompt(&format!("{question} [y/N]"), printer).trim().to_lowercase().as_str())
+}
+
 fn answer_to(loss: &str, name: &str, printer: Printer) -> String {
     printer.note(loss);
-    printer.note(&format!("Type {name} to confirm that:"));
+    prompt(&format!("Type {name} to confirm that:"), printer)
+}
+
+/// Prints a question, and reads a line from standard input.
+fn prompt(question: &str, printer: Printer) -> String {
+    printer.note(question);
     let mut answer = String::new();
     // An error means that there is no answer.
     let _ = std::io::stdin().lock().read_line(&mut answer);

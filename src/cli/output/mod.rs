@@ -29,7 +29,7 @@ pub(crate) use escape::{plain, shown};
 pub(crate) use log_text::LogText;
 pub(crate) use paint::{Paint, Tint};
 pub(crate) use printer::{Printer, Report};
-pub(crate) use table::{Table, short};
+pub(crate) use table::{Columns, Table, or_dash, short};
 
 /// Prints a message for people to stderr, without the passwords of URLs.
 pub(crate) fn say(text: &str) {

@@ -9,22 +9,52 @@ const MIN_COLUMN_WIDTH: usize = 10;
 /// Number of spaces between two columns.
 const GAP: usize = 2;
 
+/// The widths of the columns of a table, in characters.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Columns {
+    /// Minimum width of a column with its gap.
+    pub(crate) min_width: usize,
+    /// Minimum number of spaces after a cell.
+    pub(crate) gap: usize,
+}
+
+impl Columns {
+    /// Aligns the cells of lines, which tabs separate.
+    pub(crate) fn align(self, lines: &[String]) -> Vec<String> {
+        let rows: Vec<_> = lines.iter().map(|line| line.split('\t').map(str::to_owned).collect()).collect();
+        self.lines(&rows)
+    }
+
+    /// Joins the cells of each row. The last one gets no spaces after it.
+    fn lines(self, rows: &[Vec<String>]) -> Vec<String> {
+        let widths = widths(rows);
+        let padded = |(cell, width): (&String, &usize)| {
+            cell.clone() + &" ".repeat((width + self.gap).max(self.min_width) - visible(cell))
+        };
+        let line = |row: &Vec<String>| {
+            let Some((last, cells)) = row.split_last() else { return String::new() };
+            cells.iter().zip(&widths).map(padded).collect::<String>() + last
+        };
+        rows.iter().map(line).collect()
+    }
+}
+
 /// A table with headings.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Table {
-    headings: Vec<&'static str>,
+    /// The headings come first.
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
     /// Creates a table with these headings.
     pub(crate) fn new(headings: &[&'static str]) -> Self {
-        Self { headings: headings.to_vec(), rows: Vec::new() }
+        Self { rows: vec![headings.iter().copied().map(str::to_owned).collect()] }
     }
 
     /// Adds a row with one cell for each heading.
     pub(crate) fn row(&mut self, cells: Vec<String>) {
-        debug_assert_eq!(cells.len(), self.headings.len(), "a cell for each heading");
+        debug_assert_eq!(cells.len(), self.rows[0].len(), "a cell for each heading");
         self.rows.push(cells.iter().map(|cell| escape::cell(cell)).collect());
     }
 
@@ -35,7 +65,7 @@ impl Table {
 
     /// Shortens the longest cells, so that the table has at most this many columns.
     pub(crate) fn fitted_to(mut self, max_width: usize) -> Self {
-        let mut widths = self.widths();
+        let mut widths = widths(&self.rows);
         let mut total = widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1);
         while total > max_width
             && let Some(widest) = widths.iter_mut().max().filter(|width| **width > MIN_COLUMN_WIDTH)
@@ -43,7 +73,7 @@ impl Table {
             *widest -= 1;
             total -= 1;
         }
-        for row in &mut self.rows {
+        for row in &mut self.rows[1..] {
             for (cell, width) in row.iter_mut().zip(&widths) {
                 if visible(cell) > *width {
                     *cell = shortened(cell, *width);
@@ -53,30 +83,22 @@ impl Table {
         self
     }
 
-    /// The width of each column: that of its widest cell.
-    fn widths(&self) -> Vec<usize> {
-        let width = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column)).map(|cell| visible(cell));
-            cells.chain([self.headings[column].len()]).max().unwrap_or(0)
-        };
-        (0..self.headings.len()).map(width).collect()
-    }
-
     /// Formats the table.
     pub(crate) fn lines(&self) -> Vec<String> {
-        let widths = self.widths();
-        let line = |cells: &mut dyn Iterator<Item = &str>| {
-            let mut line = String::new();
-            for (cell, width) in cells.zip(&widths) {
-                line.push_str(cell);
-                line.push_str(&" ".repeat(width.saturating_sub(visible(cell)) + GAP));
-            }
-            line.trim_end().to_owned()
-        };
-        let heading = line(&mut self.headings.iter().copied());
-        let rows = self.rows.iter().map(|row| line(&mut row.iter().map(String::as_str)));
-        std::iter::once(heading).chain(rows).collect()
+        let lines = Columns { min_width: 0, gap: GAP }.lines(&self.rows);
+        lines.iter().map(|line| line.trim_end().to_owned()).collect()
     }
+}
+
+/// The cell for a value that may be missing.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// The width of each column: that of its widest cell.
+fn widths(rows: &[Vec<String>]) -> Vec<usize> {
+    let width = |column: usize| rows.iter().filter_map(|row| Some(visible(row.get(column)?))).max();
+    (0..).map_while(width).collect()
 }
 
 /// The width of a cell in characters. Colour marks have no width.

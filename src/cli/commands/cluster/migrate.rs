@@ -12,7 +12,7 @@ use mesita_client::{ClientError, Exit, Reporter as _};
 use serde_json::json;
 
 use crate::commands::volume::transfers;
-use crate::output::{Printer, Report, Table};
+use crate::output::{Printer, Report, Table, or_dash};
 
 /// Arguments of `cluster migrate`.
 #[derive(Debug, Args)]
@@ -217,7 +217,7 @@ fn steps_table(steps: &[MigrationStep]) -> Table {
             listed(step.volumes.iter().map(|volume| volume.name.as_str()).collect()),
             machines(&step.from),
             machines(&step.to),
-            step.bytes.map_or_else(|| "-".to_owned(), |bytes| HumanBytes(bytes).to_string()),
+            or_dash(step.bytes.map(HumanBytes)),
             match step.pause_ms {
                 0 if step.action == StepAction::Drain && !step.services.is_empty() => "they end".to_owned(),
                 0 => "none".to_owned(),

@@ -20,7 +20,7 @@ use crate::interaction::signals::Interrupt;
 use crate::interaction::terminal::{RawTerminal, can_read_keys};
 use crate::options::global::Global;
 use crate::output::plot::{averages, plot};
-use crate::output::{Paint, Printer, Report, Table, Tint};
+use crate::output::{Paint, Printer, Report, Table, Tint, or_dash};
 
 /// Time between two measurements. The use of processors is the difference between them.
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -203,12 +203,9 @@ fn report(
     let mut table = Table::new(&["SERVICE", "INSTANCES", "CPUS", "MEMORY"]);
     let mib = |bytes: u64| bytes / (1024 * 1024);
     for (service, instances, used) in rows {
-        let (cpus, memory) = used.map_or_else(
-            || ("-".to_owned(), "-".to_owned()),
-            |used| {
-                let memory = format!("{} of {} MiB", mib(used.mem_bytes), mib(used.mem_allocated_bytes));
-                (format!("{:.2} of {:.1}", used.cpus, used.cpus_allocated), memory)
-            },
+        let cpus = or_dash(used.map(|used| format!("{:.2} of {:.1}", used.cpus, used.cpus_allocated)));
+        let memory = or_dash(
+            used.map(|used| format!("{} of {} MiB", mib(used.mem_bytes), mib(used.mem_allocated_bytes))),
         );
         table.row(vec![service.short_name(project).to_owned(), instances.to_string(), cpus, memory]);
     }
@@ -255,7 +252,7 @@ fn plots(history: &ClusterHistory, paint: Paint) -> Vec<String> {
         ("tasks", last.tasks.to_string(), highest(tasks), |sample| Some(tasks(sample))),
         (
             "commit latency",
-            newest_latency.map_or_else(|| "-".to_owned(), |latency| format!("{latency:.1} ms")),
+            or_dash(newest_latency.map(|latency| format!("{latency:.1} ms"))),
             highest(latency),
             |sample| sample.commit_latency_ms,
         ),

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::transfers::{self, StartArgs};
 use crate::interaction::data_loss;
-use crate::output::{Printer, Report, Table, ago};
+use crate::output::{Printer, Report, Table, ago, or_dash};
 
 /// Arguments of `volume use`.
 #[derive(Debug, Args)]
@@ -71,7 +71,7 @@ fn listing(volumes: &[VolumeCopies]) -> Report {
             contents.map(|contents| HumanBytes(contents.bytes).to_string()),
             contents.map(|contents| ago(&String::from(contents.changed), now)),
         ];
-        table.row(cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect());
+        table.row(cells.map(or_dash).into());
         let mut row = json!(copy);
         (row["volume"], row["id"]) = (json!(name), json!(copy.id()));
         rows.push(row);

@@ -7,15 +7,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 use mesita_client::ClientError;
 
 use super::template::{Row, Template};
-
-/// The widths of the columns of a table, in characters.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Columns {
-    /// Minimum width of a column with its gap.
-    pub(super) min_width: usize,
-    /// Minimum number of spaces after a cell.
-    pub(super) gap: usize,
-}
+use crate::output::Columns;
 
 /// The columns of `ls` and `images`.
 pub(super) const WIDE_COLUMNS: Columns = Columns { min_width: 20, gap: 3 };
@@ -25,23 +17,6 @@ const TEMPLATE_COLUMNS: Columns = Columns { min_width: 10, gap: 3 };
 
 /// Number of digits in the short form of an id.
 const SHORT_ID_DIGITS: usize = 12;
-
-impl Columns {
-    /// Aligns the cells of lines, which tabs separate.
-    pub(super) fn align(self, lines: &[String]) -> Vec<String> {
-        let mut widths: Vec<usize> = Vec::new();
-        for (column, cell) in lines.iter().flat_map(|line| line.split('\t').enumerate()) {
-            widths.resize(widths.len().max(column + 1), self.min_width);
-            widths[column] = widths[column].max(cell.chars().count() + self.gap);
-        }
-        let aligned = |line: &String| {
-            let Some((cells, last)) = line.rsplit_once('\t') else { return line.clone() };
-            let padded = cells.split('\t').zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
-            padded.collect::<String>() + last
-        };
-        lines.iter().map(aligned).collect()
-    }
-}
 
 /// The value of a `--format` that takes templates.
 #[derive(Debug)]

@@ -6,9 +6,9 @@ use mesita_client::ClientError;
 use mesita_docker::engine::{is_absent, is_conflict};
 use mesita_project::containers::engine_error;
 
-use super::layout::Columns;
 use super::scope::Scope;
 use crate::compose::context::Context;
+use crate::output::Columns;
 
 const COLUMNS: Columns = Columns { min_width: 4, gap: 2 };
 

@@ -3,8 +3,8 @@
 use clap::Args;
 use mesita_client::ClientError;
 
-use super::terminal;
 use crate::compose::context::Context;
+use crate::interaction::data_loss;
 
 /// Arguments of `rm`.
 #[derive(Debug, Args)]
@@ -32,7 +32,7 @@ pub(super) async fn run(arguments: Rm, context: &Context) -> Result<(), ClientEr
         let announcement = format!("Going to remove {}", names.join(", "));
         match arguments.force {
             true => context.printer.data(&[announcement]).map(|()| true),
-            false => Ok(terminal::confirm(&announcement, context.printer)),
+            false => Ok(data_loss::agrees(&announcement, context.printer)),
         }
     };
     existing

@@ -7,8 +7,8 @@ use mesita_project::operations::{ApplyOptions, Event, ExistingProject, Observer,
 
 use crate::compose::context::{Context, NamedProject};
 use crate::compose::images::{self, ImageFlags};
+use crate::compose::usage::truth;
 use crate::interaction::data_loss;
-use crate::output::Printer;
 
 impl Context {
     /// What the global flags mean for an operation.
@@ -65,20 +65,11 @@ impl Observer for Context {
     }
 
     fn confirm(&self, question: &str) -> bool {
-        confirm(question, self.printer)
+        data_loss::agrees(question, self.printer)
     }
 }
 
 /// Whether one of Compose's variables is set to a word for true.
 pub(super) fn is_set(variable: &str) -> bool {
-    std::env::var(variable)
-        .is_ok_and(|value| ["1", "t", "true", "y"].contains(&value.trim().to_lowercase().as_str()))
-}
-
-/// Asks a question, and reads the answer from standard input. No answer means no.
-pub(super) fn confirm(question: &str, printer: Printer) -> bool {
-    printer.note(&format!("{question} [y/N]"));
-    let mut answer = String::new();
-    std::io::stdin().read_line(&mut answer).is_ok()
-        && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
+    std::env::var(variable).is_ok_and(|value| truth(value.trim()) == Some(true))
 }
