@@ -10,7 +10,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use bollard::query_parameters::{RemoveContainerOptionsBuilder, WaitContainerOptionsBuilder};
+use bollard::query_parameters::WaitContainerOptionsBuilder;
 use futures_util::StreamExt as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, LEASE_SECONDS, OneOff, ProjectChange, Removal, Selection, Verdict};
@@ -19,10 +19,10 @@ use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::services::projects::ProjectClient;
 use mesita_compose::reader::model::Condition;
 use mesita_compose::reader::{self, Loaded, OneOffChanges, Project, Request};
-use mesita_docker::engine::{is_absent, is_conflict};
+use mesita_docker::engine::is_absent;
 
 use super::release::service_name;
-use crate::containers::{ProjectContainers, engine_error};
+use crate::containers::{ContainerChange, ProjectContainers, engine_error};
 
 /// Interval between two renewals of the lease. Two of them may get lost.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(LEASE_SECONDS / 3);
@@ -121,12 +121,7 @@ impl OneOffTask {
         let removal = Removal { services, stop_timeout_seconds: Some(0), ..Removal::default() };
         client.verdict(client.change(&ProjectChange::Remove(removal)).await?.release).await?;
         let Some(id) = self.container_id(engine).await? else { return Ok(()) };
-        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-        match engine.client.remove_container(&id, Some(options)).await {
-            // The other errors mean that the agent was faster.
-            Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(engine_error(error)),
-            _ => Ok(()),
-        }
+        engine.change(&id, ContainerChange::Remove { with_volumes: true }).await
     }
 }
 

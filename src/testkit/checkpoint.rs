@@ -234,7 +234,7 @@ async fn kill(remote: &RemoteProject, services: BTreeSet<String>) -> Result<(), 
     let stop = Selection { stop_timeout_seconds: Some(0), ..selection(services.clone(), Goal::Started) };
     let client = remote.client()?;
     let release = client.change(&ProjectChange::Stop(stop)).await?.release;
-    remote.kill_all(|service| services.contains(service)).await?;
+    remote.engine.kill_all(|container| services.contains(&container.service)).await?;
     remote.conclude(client.verdict(release).await?).await
 }
 

@@ -68,7 +68,7 @@ impl OwnedProject {
         let removal =
             Removal { services: None, leftovers, stop_timeout_seconds: Some(0), keeps_definitions: false };
         let release = client.change(&ProjectChange::Delete(removal)).await?.release;
-        remote.kill_all(|_| true).await?;
+        remote.engine.kill_all(|_| true).await?;
         // The cluster would wait until it gives up a lost agent, although the containers of that agent have ended.
         let faults = affecting(&remote.target, None).await;
         if faults.iter().any(|active| matches!(active.fault, Fault::LostAgent(_))) {

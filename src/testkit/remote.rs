@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, Verdict};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
-use mesita_project::containers::{ContainerChange, ProjectContainers};
+use mesita_project::containers::ProjectContainers;
 
 use super::error::ProjectError;
 use super::report;
@@ -68,14 +67,6 @@ impl RemoteProject {
     pub(super) async fn release(&self, change: ProjectChange) -> Result<(), ProjectError> {
         let client = self.client()?;
         self.conclude(client.verdict(client.change(&change).await?.release).await?).await
-    }
-
-    /// Kills the containers of some services all at once. The cluster would end them in the order of their dependencies.
-    pub(super) async fn kill_all(&self, is_chosen: impl Fn(&str) -> bool) -> Result<(), ProjectError> {
-        let mut containers = self.engine.list().await?;
-        containers.retain(|container| container.is_running() && is_chosen(&container.service));
-        let kills = containers.iter().map(|one| self.engine.change(&one.id, ContainerChange::Signal("KILL")));
-        Ok(try_join_all(kills).await.map(drop)?)
     }
 
     pub(super) async fn conclude(&self, verdict: Verdict) -> Result<(), ProjectError> {

@@ -6,14 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::errors::Error;
-use bollard::query_parameters::WaitContainerOptions;
-use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
 use mesita_api::projects::{Goal, ProjectChange, Selection, TaskStatus};
 use mesita_client::services::faults::FaultClient;
 use mesita_compose::reader::model::{NetworkMode, Protocol};
-use mesita_project::containers::{ContainerChange, ServiceContainer, engine_error};
+use mesita_project::containers::{ContainerChange, ServiceContainer};
 
 use super::addresses::present_address;
 use super::deployment::{Deployment, POLL_INTERVAL};
@@ -183,17 +180,12 @@ impl Service {
     pub async fn wait_exit(&self, timeout: Duration) -> Result<i32, ProjectError> {
         let (container, remote) = (self.container().await?, self.deployment.remote()?);
         let waiting = async {
-            let client = remote.engine.client.clone().with_timeout(timeout.saturating_mul(2));
-            match client.wait_container(&container.id, None::<WaitContainerOptions>).boxed().next().await {
-                Some(Ok(_)) => Ok(0),
-                Some(Err(Error::DockerContainerWaitError { code, .. })) => {
-                    Ok(i32::try_from(code).unwrap_or(i32::MAX))
-                }
-                Some(Err(error)) => Err(engine_error(error).into()),
-                None => {
-                    Err(ProjectError::of_request("the Docker engine has not said how the container ended"))
-                }
-            }
+            let mut engine = remote.engine.clone();
+            engine.client.set_timeout(timeout.saturating_mul(2));
+            let unknown =
+                || ProjectError::of_request("the Docker engine has not said how the container ended");
+            let code = engine.await_exit(&container.id).await?.ok_or_else(unknown)?;
+            Ok(i32::try_from(code).unwrap_or(i32::MAX))
         };
         remote.within(timeout, &format!("{self} to exit"), waiting).await
     }

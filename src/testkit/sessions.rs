@@ -2,10 +2,9 @@
 
 use mesita_agent::containerizer::{ExecCommand, ExecError, RunningTask as _};
 use mesita_api::projects::{Apply, OneOff, ProjectChange};
-use mesita_client::local::folder::{self, DiskFiles};
-use mesita_compose::reader::{self, OneOffChanges, Request};
+use mesita_compose::reader::{OneOffChanges, Request};
 use mesita_docker::containerizer::AttachRequest;
-use mesita_project::one_off::{OneOffTask, await_removal};
+use mesita_project::one_off::{OneOffTask, await_removal, change_service};
 use mesita_project::release::{self, ReleaseOptions};
 
 use super::command::{Command, Output};
@@ -72,10 +71,9 @@ impl Service {
             has_stdin: true,
             ..OneOffChanges::default()
         };
+        let request = Request { current_directory: loaded.project.folder.clone(), ..Request::default() };
+        change_service(&mut loaded, self.name(), &changes, &request)?;
         for service in loaded.project.services.values_mut() {
-            let request = Request { current_directory: loaded.project.folder.clone(), ..Request::default() };
-            reader::make_one_off(service, &changes, &request, &DiskFiles)
-                .map_err(|found| folder::problems(&found))?;
             let variables =
                 command.environment.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
             service.process.environment.extend(variables);

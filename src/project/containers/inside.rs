@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use bollard::errors::Error;
 use bollard::models::ContainerConfig;
 use bollard::query_parameters::CommitContainerOptions;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_agent::containerizer::Archive;
 use mesita_client::{ClientError, Exit};
@@ -11,6 +13,7 @@ use mesita_docker::containerizer::TaskContainer;
 use mesita_docker::engine::explain;
 
 use super::list::{ProjectContainers, ServiceContainer, engine_error};
+use super::unowned::ContainerChange;
 
 /// How long the engine may take to export or to commit the files of a container.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -80,6 +83,30 @@ impl ProjectContainers {
             self.client.unpause_container(id).await
         };
         changed.map_err(engine_error)
+    }
+
+    /// Kills the chosen containers all at once. The cluster would end them in the order of their dependencies.
+    ///
+    /// # Errors
+    /// The engine refuses.
+    pub async fn kill_all(&self, is_chosen: impl Fn(&ServiceContainer) -> bool) -> Result<(), ClientError> {
+        let mut containers = self.list().await?;
+        containers.retain(|container| container.is_running() && is_chosen(container));
+        let kills = containers.iter().map(|one| self.change(&one.id, ContainerChange::Signal("KILL")));
+        try_join_all(kills).await.map(drop)
+    }
+
+    /// Waits until a container has exited, and returns its exit code. `None` if the engine does not tell it.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn await_exit(&self, id: &str) -> Result<Option<i64>, ClientError> {
+        match self.client.wait_container(id, None).boxed().next().await.transpose() {
+            Ok(exit) => Ok(exit.map(|exit| exit.status_code)),
+            // The client library reports every code but 0 as an error.
+            Err(Error::DockerContainerWaitError { code, .. }) => Ok(Some(code)),
+            Err(error) => Err(engine_error(error)),
+        }
     }
 
     /// The files of a container, as a tar archive.

@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use mesita_client::cluster::target::running_at;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Exit};
-use mesita_docker::engine::{is_absent, is_conflict};
 use mesita_project::containers::{
-    Activity, Monitor, ProjectContainers, ServiceContainer, Subjects, cluster_view, engine_error,
+    Activity, Monitor, ProjectContainers, ServiceContainer, Subjects, cluster_view,
 };
 use tokio::sync::{Notify, watch};
 
@@ -101,7 +99,7 @@ impl Foreground {
             progress.stopping("Gracefully Stopping... press Ctrl+C again to force");
             stop_request.notify_one();
             signals.next().await;
-            kill(&containers, &stopped).await?;
+            containers.kill_all(|one| !one.is_one_off && stopped.contains(&one.service)).await?;
             // The third signal ends the command at once.
             signals.next().await;
             Ok(())
@@ -262,18 +260,4 @@ async fn start_and_stop(
     }
     phase.send_replace(Phase::Stopping);
     Box::pin(stop).await
-}
-
-/// Sends SIGKILL to the running containers of services.
-async fn kill(containers: &ProjectContainers, services: &BTreeSet<String>) -> Result<(), ClientError> {
-    let listed = containers.list().await?;
-    let running =
-        listed.iter().filter(|one| one.is_running() && !one.is_one_off && services.contains(&one.service));
-    let kills = running.map(|container| async move {
-        match containers.client.kill_container(&container.id, None).await {
-            Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(engine_error(error)),
-            _ => Ok(()),
-        }
-    });
-    try_join_all(kills).await.map(drop)
 }

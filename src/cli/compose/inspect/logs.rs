@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use mesita_client::ClientError;
-use mesita_project::containers::{Activity, LogRange, Monitor, Subjects, cluster_view};
+use mesita_project::containers::{Activity, LogRange, Monitor, Subjects, choose, cluster_view};
 
-use super::scope::{Scope, not_running, time};
+use super::scope::{Scope, time};
 use crate::compose::context::Context;
 use crate::compose::log_lines::{LinePrinter, LineStyle};
 
@@ -53,8 +53,9 @@ pub(super) async fn run(arguments: Logs, context: &Context) -> Result<(), Client
     scope.check(&arguments.services)?;
     let subjects = subjects(&arguments, &scope);
     let selected: Vec<_> = scope.listed.iter().filter(|one| subjects.includes(one)).cloned().collect();
-    if arguments.index > 0 && selected.is_empty() {
-        return Err(not_running(&arguments.services[0], arguments.index));
+    if arguments.index > 0 {
+        // This fails if no container has the number.
+        choose(selected.clone(), &arguments.services[0], Some(arguments.index))?;
     }
     scope.warn_of_other_machines(context, "logs").await;
     let mut awaited: BTreeSet<String> = selected.iter().map(|container| container.name.clone()).collect();

@@ -2,9 +2,10 @@
 
 use clap::Args;
 use mesita_client::ClientError;
+use mesita_project::containers::{ServiceContainer, choose};
 
 use super::ps::ports;
-use super::scope::{Scope, not_running};
+use super::scope::Scope;
 use crate::compose::context::Context;
 
 /// Arguments of `port`.
@@ -25,11 +26,10 @@ pub(in crate::compose) struct Port {
 /// Prints the address and the port on the host.
 pub(super) async fn run(arguments: Port, context: &Context) -> Result<(), ClientError> {
     let Port { service, private_port, index, protocol } = arguments;
-    let (scope, protocol) = (Scope::open(context, &[]).await?, protocol.to_lowercase());
-    let mut running = scope.listed.iter().filter(|one| one.service == service && one.is_running());
-    let container = running.find(|one| index == 0 || one.number == index && !one.is_one_off);
-    let container = container.ok_or_else(|| not_running(&service, index))?;
-    let (mut ports, name) = (ports(container), &container.name);
+    let (mut scope, protocol) = (Scope::open(context, &[]).await?, protocol.to_lowercase());
+    scope.listed.retain(ServiceContainer::is_running);
+    let container = choose(scope.listed, &service, Some(index))?;
+    let (mut ports, name) = (ports(&container), &container.name);
     // A port without an address in its file also answers at `::1` and at the engine's gateway.
     ports.sort_by_key(|port| port.address != "127.0.0.1");
     match ports.iter().find(|port| port.target == private_port && port.protocol == protocol) {

@@ -101,9 +101,3 @@ pub(super) fn time(text: Option<&str>) -> Result<Option<Timestamp>, ClientError>
     let now = SystemClock::new().now().wall;
     text.filter(|text| !text.is_empty()).map(|text| since::parse(text, now)).transpose()
 }
-
-/// The error for a service without the wanted container. 0 stands for any container.
-pub(super) fn not_running(service: &str, index: u32) -> ClientError {
-    let which = if index == 0 { String::new() } else { format!(" container #{index}") };
-    ClientError::new(format!("service {service:?} is not running{which}"))
-}

@@ -1,11 +1,9 @@
 //! `mesita compose wait`: waits until the containers of services have exited.
 
-use bollard::errors::Error;
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesita_client::{ClientError, Exit};
-use mesita_project::containers::{ProjectContainers, ServiceContainer, engine_error};
 
 use super::scope::Scope;
 use crate::compose::context::Context;
@@ -27,10 +25,13 @@ pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit, Clie
     let scope = Scope::open(context, &[]).await?;
     let running = scope.of(&arguments.services).into_iter().filter(|container| container.is_running());
     let mut exits: FuturesUnordered<_> =
-        running.map(|container| exit_of(&scope.containers, container)).collect();
+        running.map(async |one| (one, scope.containers.await_exit(&one.id).await)).collect();
     scope.warn_of_other_machines(context, "wait").await;
     let mut last = None;
-    while let Some((container, code)) = exits.next().await.transpose()? {
+    while let Some((container, code)) = exits.next().await {
+        let code = code?.ok_or_else(|| {
+            ClientError::new(format!("the Docker engine did not say how {} has exited", container.name))
+        })?;
         context.printer.data(&[format!("container {:?} exited with status code {code}", container.id)])?;
         last = Some(code);
     }
@@ -40,19 +41,4 @@ pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit, Clie
         Box::pin(down::remove_project(context)).await?;
     }
     Ok(Exit::Command(u8::try_from(code).unwrap_or(u8::MAX)))
-}
-
-async fn exit_of<'a>(
-    containers: &ProjectContainers,
-    container: &'a ServiceContainer,
-) -> Result<(&'a ServiceContainer, i64), ClientError> {
-    match containers.client.wait_container(&container.id, None).boxed().next().await {
-        Some(Ok(exit)) => Ok((container, exit.status_code)),
-        // The client library reports every code but 0 as an error.
-        Some(Err(Error::DockerContainerWaitError { code, .. })) => Ok((container, code)),
-        Some(Err(error)) => Err(engine_error(error)),
-        None => {
-            Err(ClientError::new(format!("the Docker engine did not say how {} has exited", container.name)))
-        }
-    }
 }
