@@ -22,7 +22,7 @@ use crate::options::global::Global;
 use crate::options::project;
 use crate::output::{self, Printer, Report};
 use crate::routing::{self, Route, documented_program};
-use crate::{compose, config_layers, own_log, suggestions};
+use crate::{compose, config_layers, own_log, runtime, suggestions};
 
 /// Runs the program and returns its exit code.
 #[must_use]
@@ -98,14 +98,7 @@ fn usage(error: &clap::Error) -> ExitCode {
 
 fn start(command: Command, global: &Global, layers: &Layers, printer: Printer) -> Result<Exit, ClientError> {
     own_log::start(global)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| ClientError::new(format!("the runtime could not start: {error}")))?;
-    let exit = runtime.block_on(dispatch(command, global, layers, printer));
-    // Only a blocking read of a closed terminal can still run here. The program does not wait for it.
-    runtime.shutdown_background();
-    exit
+    runtime::block_on(dispatch(command, global, layers, printer))
 }
 
 async fn dispatch(

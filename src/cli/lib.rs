@@ -22,6 +22,7 @@ mod project_update;
 #[cfg(test)]
 mod reference_tests;
 mod routing;
+mod runtime;
 mod service_logs;
 mod suggestions;
 

@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Args;
 use mesita_api::interfaces::cluster::LostMachine;
 use mesita_api::task_exit::TaskExit;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::LogReader;
 use mesita_client::services::agent_names::NamesOfAgents;
@@ -24,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::lost_machines;
 use crate::interaction::signals::Interrupt;
-use crate::output::{Printer, plain};
+use crate::output::{Printer, now, plain};
 
 /// Arguments of `events`.
 #[derive(Debug, Args)]
@@ -59,7 +58,6 @@ async fn watch(
     only: Option<&BTreeSet<String>>,
     printer: Printer,
 ) -> Result<(), ClientError> {
-    let clock = SystemClock::new();
     let mut cluster = FollowedCluster::connect(services).await;
     let mut before: Option<Snapshot> = None;
     let mut changes = ChangeSignal::default();
@@ -70,7 +68,7 @@ async fn watch(
                 nodes.complete(&after, cluster.services().target()).await;
                 if let Some(before) = &before {
                     after.complete_from(before);
-                    let now = clock.now().wall;
+                    let now = now();
                     let shown = |event: Event| {
                         let agent_id = after.agents.get(&event.id).or_else(|| before.agents.get(&event.id));
                         let node = agent_id.and_then(|id| nodes.names.node(id));

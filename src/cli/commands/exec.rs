@@ -10,6 +10,7 @@ use mesita_client::{ClientError, Exit};
 
 use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::terminal::{self, InputKind};
+use crate::options::one_off;
 use crate::output::Printer;
 
 /// Arguments of `exec`.
@@ -83,14 +84,10 @@ fn variable(
     text: &str,
     own: impl Fn(&str) -> Option<String>,
 ) -> Option<Result<(String, String), ClientError>> {
-    let (name, value) = match text.split_once('=') {
-        Some((name, value)) => (name, value.to_owned()),
-        None => (text, own(text)?),
-    };
-    if name.is_empty() {
-        return Some(Err(ClientError::with(Exit::Usage, format!("--env {text:?} is not NAME=VALUE"))));
+    if text.contains('=') {
+        return Some(one_off::variable(text));
     }
-    Some(Ok((name.to_owned(), value)))
+    Some(Ok((text.to_owned(), own(text)?)))
 }
 
 #[cfg(test)]

@@ -7,8 +7,6 @@ use clap::{Args, Subcommand};
 use mesita_api::config::duration;
 use mesita_api::docker::parse_bytes;
 use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkEffect, LinkFault, NumberedAgent};
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
@@ -18,7 +16,7 @@ use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::options::global::Global;
-use crate::output::{Report, Table, ago};
+use crate::output::{Report, Table, ago, now};
 
 /// The units of rates in bits per second, with the bytes per second that one of each stands for.
 const BIT_UNITS: [(&str, u64); 3] = [("kbit", 125), ("mbit", 125_000), ("gbit", 125_000_000)];
@@ -231,7 +229,7 @@ fn list(
     project: Option<&str>,
 ) -> Report {
     let mut table = Table::new(&["ID", "PROJECT", "FAULT", "SINCE"]);
-    let now = SystemClock::new().now().wall;
+    let now = now();
     for ActiveFault { id, fault, since, description } in active {
         let project = if let Fault::Link(link) = fault { &link.project } else { "-" };
         table.row(vec![id.to_string(), project.to_owned(), description.clone(), ago(since, now)]);

@@ -4,15 +4,14 @@ use clap::Subcommand;
 use mesita_api::archives::ArchiveId;
 use mesita_api::docker::check_image;
 use mesita_api::interfaces::archives::ImageStatus;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Exit, Reporter as _};
 use mesita_docker::engine::Engine;
 use mesita_images::archives::{ClusterArchives, local_pin, no_image};
 use serde_json::json;
 
-use crate::output::{Printer, Report, Table, ago};
+use crate::output::{Printer, Report, Table, ago, now};
 
 /// Subcommands of `image`.
 #[derive(Debug, Subcommand)]
@@ -47,7 +46,7 @@ pub(crate) async fn image(
         ImageCommand::Load { images } => load(archives.as_ref(), images, printer).await,
         ImageCommand::Ls => {
             let images = archives.map(|archives| archives.status.images).unwrap_or_default();
-            Ok(list(images, SystemClock::new().now().wall))
+            Ok(list(images, now()))
         }
         ImageCommand::Rm { images } => {
             let Some(archives) = archives else { return Err(keeps_none()) };

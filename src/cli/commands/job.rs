@@ -6,8 +6,7 @@ use clap::Subcommand;
 use mesita_api::ApiError;
 use mesita_api::config::duration;
 use mesita_api::jobs::{AttemptTask, JobStatus, Outcome, Run};
-use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::{LogReader, Stream};
 use mesita_client::services::jobs::JobClient;
@@ -15,7 +14,7 @@ use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::interaction::signals::Interrupt;
-use crate::output::{Printer, Report, Table, ago, or_dash};
+use crate::output::{Printer, Report, Table, ago, now, or_dash};
 
 /// Interval between two questions about a run, and two reads of its output.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -57,7 +56,7 @@ pub(crate) enum JobCommand {
 
 /// Runs a subcommand of `mesita job`.
 pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
-    let (client, now) = (JobClient::new(target)?, SystemClock::new().now().wall);
+    let (client, now) = (JobClient::new(target)?, now());
     let report = match command {
         JobCommand::Ls => list(&client, &client.list().await?, now),
         JobCommand::History { job } => history(&client.find(&job).await?, now),

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::{EndedTask, LogReader, Source};
 use mesita_client::logs::since;
@@ -18,7 +16,7 @@ use mesita_client::{ClientError, Exit};
 use crate::interaction::signals;
 use crate::options::global::Global;
 use crate::output::formats::Color;
-use crate::output::{Paint, Printer};
+use crate::output::{Paint, Printer, now};
 use crate::service_logs::{LogPrinter, NewServices, Selection, every_service, follow, hidden_tasks};
 
 /// Arguments of `logs`.
@@ -75,7 +73,7 @@ pub(crate) async fn logs(
     target: &Target,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
-    let now = SystemClock::new().now().wall;
+    let now = now();
     let time = |text: &Option<String>| text.as_deref().map(|text| since::parse(text, now)).transpose();
     let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
     let services = MarathonClient::new(target)?;

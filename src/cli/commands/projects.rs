@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::ClientError;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::project::Project;
@@ -14,7 +12,7 @@ use mesita_project::local::project_state::ProjectState;
 use serde_json::json;
 
 use crate::options::global::Global;
-use crate::output::{Paint, Report, Table, Tint, ago, or_dash};
+use crate::output::{Paint, Report, Table, Tint, ago, now, or_dash};
 
 /// Maximum time that a cluster gets to list its services. The list of projects does not wait longer.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,7 +47,7 @@ pub(crate) async fn projects(global: &Global) -> Result<Report, ClientError> {
 }
 
 fn report(entries: &[Entry], paint: Paint) -> Report {
-    let now = SystemClock::new().now().wall;
+    let now = now();
     let mut table = Table::new(&["PROJECT", "SERVICES", "STATUS", "ADDRESS", "SINCE", "FOLDER"]);
     let (mut rows, mut ids) = (Vec::new(), Vec::new());
     for Entry { project, cluster, services } in entries {

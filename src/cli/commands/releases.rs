@@ -2,14 +2,12 @@
 
 use clap::Args;
 use mesita_api::projects::{Release, ServiceAction, ServiceChange, Verdict};
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
 use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
-use crate::output::{Report, Table, ago, plain};
+use crate::output::{Report, Table, ago, now, plain};
 
 /// Width to which the list is shortened, in characters. `mesita releases NUMBER` shows everything.
 const MAX_LIST_WIDTH: usize = 160;
@@ -38,7 +36,7 @@ pub(crate) async fn releases(arguments: &Releases, target: &Target) -> Result<Re
     }
     releases.retain(|release| arguments.all || release.is_deployment);
     releases.reverse();
-    let now = SystemClock::new().now().wall;
+    let now = now();
     let mut table = Table::new(&["RELEASE", "TIME", "AUTHOR", "RESULT", "RESTORABLE", "CHANGES"]);
     for release in &releases {
         let restorable = if release.is_restorable { "yes" } else { "no" };

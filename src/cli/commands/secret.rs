@@ -128,7 +128,7 @@ fn has_stray_line_break(value: &[u8]) -> bool {
 }
 
 /// The opposite of `encoded`.
-fn decoded(body: &Value) -> Result<Vec<u8>, ClientError> {
+pub(super) fn decoded(body: &Value) -> Result<Vec<u8>, ClientError> {
     if let Some(text) = body["value"].as_str() {
         return Ok(text.as_bytes().to_vec());
     }

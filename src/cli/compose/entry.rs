@@ -24,7 +24,7 @@ use crate::args::Cli;
 use crate::options::global::Global;
 use crate::output::formats::{Color, Format};
 use crate::output::{self, Printer};
-use crate::{config_layers, own_log};
+use crate::{config_layers, own_log, runtime};
 
 /// The commands that give containers their environment.
 const CREATING_COMMANDS: [&str; 5] = ["up", "create", "run", "scale", "watch"];
@@ -149,12 +149,7 @@ fn start(
     }
     let progress = Progress::new(flags.progress.as_deref());
     let context = Context { flags, global, settings, printer, progress, creates_containers, has_warned };
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| ClientError::new(format!("the runtime could not start: {error}")))?;
-    let exit = runtime.block_on(run(command, &context));
-    runtime.shutdown_background();
-    exit
+    runtime::block_on(run(command, &context))
 }
 
 /// Gives this process the variables that Docker's flags stand for, and the `COMPOSE_*` variables of `.env`. A process cannot

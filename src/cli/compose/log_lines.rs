@@ -34,12 +34,7 @@ pub(super) struct LinePrinter {
 impl LinePrinter {
     /// A printer that writes everything to stdout.
     pub(super) fn new(context: &Context, style: LineStyle) -> Self {
-        let paint = Paint::stdout(match context.flags.ansi.as_deref() {
-            _ if style.no_color => Color::Never,
-            Some("never") => Color::Never,
-            Some("always") => Color::Always,
-            _ => context.global.color,
-        });
+        let paint = Paint::stdout(if style.no_color { Color::Never } else { context.global.color });
         Self { printer: context.printer, paint, style, keeps_streams_apart: false, names: Vec::new() }
     }
 

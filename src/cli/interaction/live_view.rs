@@ -5,13 +5,12 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_client::ClientError;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::followed_cluster::FollowedCluster;
 
-use crate::output::{Paint, Printer, Report, Tint, ago};
+use crate::output::{Paint, Printer, Report, Tint, ago, now};
 
 /// Time without an answer after which a result counts as old.
 const SLOW_ANSWER: Duration = Duration::from_secs(5);
@@ -27,8 +26,7 @@ pub(crate) async fn refresh<T>(
     mut read: impl AsyncFnMut(&MarathonClient) -> Result<Report, ClientError>,
     mut show: impl FnMut(&Report, Option<&str>) -> Result<(), ClientError>,
 ) -> Result<T, ClientError> {
-    let clock = SystemClock::new();
-    let (mut last, mut read_at) = (read(&services).await?, clock.now().wall);
+    let (mut last, mut read_at) = (read(&services).await?, now());
     show(&last, None)?;
     let mut cluster = FollowedCluster::connect_until_interrupt(services).await;
     loop {
@@ -39,7 +37,7 @@ pub(crate) async fn refresh<T>(
                 tokio::select! {
                     outcome = &mut reading => break outcome,
                     () = tokio::time::sleep(SLOW_ANSWER) => {
-                        let problem = outdated(read_at, clock.now().wall, "has not answered since then");
+                        let problem = outdated(read_at, now(), "has not answered since then");
                         show(&last, Some(&problem))?;
                     }
                 }
@@ -47,13 +45,13 @@ pub(crate) async fn refresh<T>(
         };
         match outcome {
             Ok(report) => {
-                (last, read_at) = (report, clock.now().wall);
+                (last, read_at) = (report, now());
                 cluster.on_answer().await;
                 show(&last, None)?;
             }
             Err(error) => {
                 let problem = format!("does not answer: {}", error.message);
-                let problem = outdated(read_at, clock.now().wall, &problem);
+                let problem = outdated(read_at, now(), &problem);
                 cluster.on_error(error)?;
                 show(&last, Some(&problem))?;
             }

@@ -1,6 +1,12 @@
 //! Formats points in time relative to now.
 
-use mesita_base::time::{Timestamp, rough_duration};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::{Clock as _, Timestamp, rough_duration};
+
+/// The present time on this machine.
+pub(crate) fn now() -> Timestamp {
+    SystemClock::new().now().wall
+}
 
 /// Turns an RFC 3339 time into a text such as `3m ago`. Any other text is returned unchanged.
 pub(crate) fn ago(text: &str, now: Timestamp) -> String {

@@ -24,7 +24,7 @@ mod paint;
 mod printer;
 mod table;
 
-pub(crate) use ago::ago;
+pub(crate) use ago::{ago, now};
 pub(crate) use escape::{plain, shown};
 pub(crate) use log_text::LogText;
 pub(crate) use paint::{Paint, Tint};

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use mesita_api::interfaces::cluster::PATH;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Exit};
 use mesita_crypto::secrets::KEY_FILE;
@@ -14,7 +12,7 @@ use mesita_node::membership::{Contents, Recovery, Snapshot, check_empty, restore
 use mesita_node::settings::{self, Settings};
 use serde_json::{Value, json};
 
-use crate::output::{Report, ago, private_file};
+use crate::output::{Report, ago, now, private_file};
 
 /// Subcommands of `cluster snapshot`.
 #[derive(Debug, Subcommand)]
@@ -178,7 +176,7 @@ fn read(path: &Path) -> Result<Snapshot, ClientError> {
 
 fn taken(snapshot: &Snapshot) -> String {
     let at = snapshot.taken().rfc3339_millis();
-    let since = ago(&at, SystemClock::new().now().wall);
+    let since = ago(&at, now());
     format!("snapshot of {at} ({since}) at entry {}, by mesita {}", snapshot.index(), snapshot.program())
 }
 

@@ -6,15 +6,13 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
 use serde_json::json;
 
 use self::archive::{Entry, pack};
-use crate::output::{Printer, Report, private_file};
+use crate::output::{Printer, Report, now, private_file};
 
 mod archive;
 mod collect;
@@ -50,7 +48,7 @@ pub(crate) async fn debug(
     printer: Printer,
 ) -> Result<Exit, ClientError> {
     let DebugCommand::Bundle { file } = command;
-    let now = SystemClock::new().now().wall;
+    let now = now();
     let path = file.unwrap_or_else(|| {
         let time =
             now.rfc3339_millis().replace(':', "").chars().take("2024-01-31T235959".len()).collect::<String>();

@@ -5,8 +5,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use mesita_api::kept_container::ServiceExtras;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
@@ -23,6 +21,7 @@ use mesita_kubernetes::{File, Input, MAX_MOUNT_BYTES, ProjectPath, convert};
 use mesita_project::sources::{Sources, no_definitions};
 use serde_json::{Value, json};
 
+use crate::commands::secret::decoded;
 use crate::output::{Printer, Report};
 
 /// Prints the manifests, and their notes as warnings.
@@ -82,13 +81,8 @@ pub(super) async fn of_cluster(
         );
         for secret in spec.definition.secrets.values().filter(|_| with_secrets) {
             let reply = client.get(&secrets::path(&secret.source)?).await?;
-            let value = match reply["value"].as_str() {
-                Some(text) => Some(text.as_bytes().to_vec()),
-                None => reply["base64"].as_str().and_then(|text| STANDARD.decode(text).ok()),
-            };
-            let value = value.ok_or_else(|| {
-                ClientError::new(format!("the cluster sent no value for {}", secret.source))
-            })?;
+            let value = decoded(&reply)
+                .map_err(|_| ClientError::new(format!("the cluster sent no value for {}", secret.source)))?;
             input.secrets.insert(secret.source.clone(), value);
         }
         input.services.push(spec);

@@ -5,14 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
-use mesita_api::interfaces::{AgentApi as _, OperatorApi as _};
-use mesita_api::v1::{self, agent, master};
+use mesita_api::interfaces::AgentApi as _;
+use mesita_api::v1::{self, agent};
 use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::groups::ListedGroup;
 use mesita_definitions::AppSpec;
 use mesita_marathon::core::{PlacementFailure, placement_failure_alone};
+use mesita_project::run::active_agents;
 
 use crate::output::Printer;
 
@@ -121,11 +122,7 @@ impl Agent {
 
 /// The agents that are connected to the cluster.
 async fn agents(target: &Target, printer: Printer) -> Result<Vec<Agent>, ClientError> {
-    let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
-    let response = target.operator()?.call(call, None).await?;
-    let agents = response.and_then(|response| response.get_agents).unwrap_or_default().agents;
-    let infos = agents.into_iter().filter(|agent| agent.active).map(|agent| agent.agent_info);
-    let reading = stream::iter(infos).map(|info| async move {
+    let reading = stream::iter(active_agents(target).await?).map(|info| async move {
         let settings = settings_of(&info, target).await.unwrap_or_else(|error| {
             printer.warning(&format!(
                 "the settings of the agent {} are unknown, so it may refuse some containers: {error}",

@@ -316,7 +316,8 @@ async fn wanted(
 
 /// Turns the services of a compose project into apps.
 async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Result<Mapped, ClientError> {
-    let known = known_images(project).await;
+    // What the services inherit from those images that this machine has.
+    let known = mesita_images::known(&project.name, &project.services).await;
     let mut images = known.clone();
     for name in project.services.keys() {
         if let Some(app) = current.get(&app_id(&project.name, name)) {
@@ -332,11 +333,6 @@ async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Resu
         _ => true,
     });
     Ok(mapped)
-}
-
-/// What the services inherit from those images that this machine has.
-async fn known_images(project: &reader::Project) -> BTreeMap<String, ImageFacts> {
-    mesita_images::known(&project.name, &project.services).await
 }
 
 /// Leaves the volumes as they are that `deploy` would not change, and warns about them. Without an engine, there are none.

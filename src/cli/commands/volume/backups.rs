@@ -8,8 +8,6 @@ use mesita_api::transfers::{
     Backup, BackupFile, BackupStore, Bucket, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
     TransferRequest, other_volume_problem,
 };
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
 use mesita_client::services::operations::OperationClient;
@@ -18,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};
 use crate::interaction::data_loss;
-use crate::output::{Printer, Report, Table, ago};
+use crate::output::{Printer, Report, Table, ago, now};
 
 /// Arguments of `volume backup`.
 #[derive(Debug, Args)]
@@ -323,8 +321,7 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError
     let mut backups: Vec<Backup> = serde_json::from_value(document["backups"].clone())
         .map_err(|error| ClientError::new(error.to_string()))?;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
-    let (mut table, now) =
-        (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE"]), SystemClock::new().now().wall);
+    let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE"]), now());
     for Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in &backups {
         let origin = match (is_of_old_copy, is_of_earlier_volume) {
             (true, _) => " (old copy)",

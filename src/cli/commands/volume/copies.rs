@@ -4,15 +4,13 @@ use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::copies::{KnownCopy, VolumeCopies};
 use mesita_api::transfers::TransferRequest;
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use super::transfers::{self, StartArgs};
 use crate::interaction::data_loss;
-use crate::output::{Printer, Report, Table, ago, or_dash};
+use crate::output::{Printer, Report, Table, ago, now, or_dash};
 
 /// Arguments of `volume use`.
 #[derive(Debug, Args)]
@@ -56,7 +54,7 @@ pub(super) async fn list(name: Option<String>, operations: &OperationClient) -> 
 fn listing(volumes: &[VolumeCopies]) -> Report {
     let mut table =
         Table::new(&["VOLUME", "COPY", "NODE", "STATE", "GENERATION", "SINCE", "SIZE", "LAST WRITE"]);
-    let (now, mut rows, mut ids) = (SystemClock::new().now().wall, Vec::new(), Vec::new());
+    let (now, mut rows, mut ids) = (now(), Vec::new(), Vec::new());
     for (name, copy) in
         volumes.iter().flat_map(|volume| volume.copies.iter().map(|copy| (&volume.name, copy)))
     {

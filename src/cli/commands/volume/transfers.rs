@@ -3,13 +3,11 @@
 use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
-use mesita_base::clock::SystemClock;
-use mesita_base::time::Clock as _;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::{ClientError, Reporter as _};
 use serde_json::json;
 
-use crate::output::{Printer, Report, Table, ago};
+use crate::output::{Printer, Report, Table, ago, now};
 
 /// Characters of the progress bar.
 const BAR_WIDTH: u64 = 24;
@@ -204,8 +202,7 @@ pub(crate) fn report(transfer: &Transfer) -> Report {
 }
 
 pub(super) fn list(transfers: &[Transfer]) -> Report {
-    let (mut table, now) =
-        (Table::new(&["NUMBER", "TRANSFER", "STARTED", "STATE", "DETAILS"]), SystemClock::new().now().wall);
+    let (mut table, now) = (Table::new(&["NUMBER", "TRANSFER", "STARTED", "STATE", "DETAILS"]), now());
     for transfer in transfers {
         let details = transfer.problem.clone().or_else(|| progress_text(transfer, false));
         table.row(vec![

@@ -2,12 +2,11 @@
 
 use std::collections::HashMap;
 
-use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_client::ClientError;
 
 use super::template::{Row, Template};
-use crate::output::Columns;
+use crate::output::{Columns, now};
 
 /// The columns of `ls` and `images`.
 pub(super) const WIDE_COLUMNS: Columns = Columns { min_width: 20, gap: 3 };
@@ -103,7 +102,7 @@ fn size(bytes: u64, base: f64, digits: usize, units: [&str; 6]) -> String {
 
 /// The time since `then`, such as `3 minutes ago`.
 pub(super) fn age(then: Timestamp) -> String {
-    format!("{} ago", duration(SystemClock::new().now().wall.since(then).as_secs()))
+    format!("{} ago", duration(now().since(then).as_secs()))
 }
 
 fn duration(seconds: u64) -> String {

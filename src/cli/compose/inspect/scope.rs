@@ -1,7 +1,6 @@
 //! What the commands of this group share: the project's containers on this engine, and the way to its cluster.
 
-use mesita_base::clock::SystemClock;
-use mesita_base::time::{Clock as _, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_client::ClientError;
 use mesita_client::local::project::Project;
 use mesita_client::local::{clusters, folder};
@@ -11,6 +10,7 @@ use mesita_project::cluster_search::{self, ProjectCluster, Search};
 use mesita_project::containers::{ProjectContainers, ServiceContainer, cluster_view};
 
 use crate::compose::context::{Context, NamedProject};
+use crate::output::now;
 
 /// The project that a command looks at.
 pub(super) struct Scope {
@@ -98,6 +98,6 @@ impl Scope {
 
 /// Reads the value of `--since` or `--until`.
 pub(super) fn time(text: Option<&str>) -> Result<Option<Timestamp>, ClientError> {
-    let now = SystemClock::new().now().wall;
+    let now = now();
     text.filter(|text| !text.is_empty()).map(|text| since::parse(text, now)).transpose()
 }

@@ -12,6 +12,7 @@ use super::target::{EnteredContainer, Index, Streams};
 use crate::compose::context::Context;
 use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::terminal;
+use crate::options::one_off;
 
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
@@ -91,13 +92,10 @@ pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, Clie
 fn variables(texts: &[String], context: &Context) -> Result<Vec<(String, String)>, ClientError> {
     let mut variables = Vec::new();
     for text in texts {
-        match text.split_once('=') {
-            Some(("", _)) => return Err(ClientError::new(format!("--env {text:?} is not NAME=VALUE"))),
-            Some((name, value)) => variables.push((name.to_owned(), value.to_owned())),
-            None => {
-                let value = reader::variable(text, &context.request(&[])?, &DiskFiles);
-                variables.extend(value.map(|value| (text.clone(), value)));
-            }
+        if text.contains('=') {
+            variables.push(one_off::variable(text)?);
+        } else if let Some(value) = reader::variable(text, &context.request(&[])?, &DiskFiles) {
+            variables.push((text.clone(), value));
         }
     }
     Ok(variables)
