@@ -3,13 +3,12 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::process::Stdio;
 
 use serde_json::{Value, json};
 
 use crate::compose_folder::ComposeFolder;
 use crate::engine::{Image, engine};
-use crate::support::{DEADLINE, end, lines_of, wait_for};
+use crate::support::{DEADLINE, Foreground, lines_of, wait_for};
 
 /// Runs a command that must succeed. Returns its output, with `shop` for the name of the project.
 fn compose(shop: &ComposeFolder, arguments: &str) -> String {
@@ -98,10 +97,10 @@ fn stop_start_restart_scale_and_rm_change_only_what_they_name() {
 fn pause_unpause_and_kill_reach_the_processes_and_events_reports_that() {
     let Some(shop) = running_shop() else { return };
     let since = container(&shop, "web-1")["State"]["StartedAt"].take();
-    let mut events =
+    let events =
         shop.command(&["compose", "events", "--json", "--since", since.as_str().expect("a time"), "web"]);
-    let mut events = events.stdout(Stdio::piped()).spawn().expect("the program runs");
-    let lines = lines_of(&mut events);
+    let mut events = Foreground::start(events);
+    let lines = lines_of(&mut events.0);
     wait_for("the handler", || compose(&shop, "logs web").contains("up").then_some(()));
     compose(&shop, "pause web");
     assert_eq!([status(&shop, "db-1"), status(&shop, "web-1")], ["running", "paused"]);
@@ -112,7 +111,6 @@ fn pause_unpause_and_kill_reach_the_processes_and_events_reports_that() {
     let reported = std::iter::from_fn(|| lines.recv_timeout(DEADLINE).ok());
     let actions = reported.map(|line| serde_json::from_str::<Value>(&line).expect("JSON")["action"].take());
     let actions: Vec<Value> = actions.filter(|action| action != "start").take(3).collect();
-    end(&mut events);
     assert_eq!(actions, ["pause", "unpause", "kill"]);
 }
 
@@ -139,13 +137,13 @@ fn attach_gives_input_to_a_service_and_wait_returns_its_exit_code() {
     let flaky = shop.service("sleep 1; exit 5", json!({ "restart": "always" }));
     shop.save(&json!({ "services": { "reader": reader, "flaky": flaky } }));
     compose(&shop, "up -d");
-    let mut attached = shop.command(&["compose", "attach", "reader"]);
-    let mut attached =
-        attached.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program runs");
-    attached.stdin.as_mut().expect("a pipe").write_all(b"4\n").expect("written");
-    let line = lines_of(&mut attached).recv_timeout(DEADLINE);
-    end(&mut attached);
-    assert_eq!((line.as_deref(), code_of(&shop, "wait flaky")), (Ok("got 4"), Some(5)));
+    let mut attached = Foreground::start(shop.command(&["compose", "attach", "reader"]));
+    attached.0.stdin.as_mut().expect("a pipe").write_all(b"4\n").expect("written");
+    let line = lines_of(&mut attached.0).recv_timeout(DEADLINE);
+    drop(attached);
+    // Between two runs, `wait` finds no container, and fails.
+    let code = wait_for("a run of flaky", || code_of(&shop, "wait flaky").filter(|code| *code != 1));
+    assert_eq!((line.as_deref(), code), (Ok("got 4"), 5));
 }
 
 #[test]

@@ -2,29 +2,12 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::process::{Child, Stdio};
 
 use serde_json::json;
 
 use crate::compose_folder::ComposeFolder;
 use crate::engine::engine;
-use crate::support::{DEADLINE, end, lines_of, signal_process, wait_for};
-
-/// A command in the foreground. Dropping it ends the command.
-struct Foreground(Child);
-
-impl Foreground {
-    fn start(shop: &ComposeFolder, arguments: &[&str]) -> Self {
-        let mut command = shop.command(arguments);
-        Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program runs"))
-    }
-}
-
-impl Drop for Foreground {
-    fn drop(&mut self) {
-        end(&mut self.0);
-    }
-}
+use crate::support::{DEADLINE, Foreground, lines_of, signal_process, wait_for};
 
 #[test]
 fn a_run_gets_input_and_signals_and_leaves_its_dependencies_running() {
@@ -35,8 +18,16 @@ fn a_run_gets_input_and_signals_and_leaves_its_dependencies_running() {
         &json!({ "services": { "db": db, "job": shop.service(script, json!({ "depends_on": ["db"] })) } }),
     );
     let name = format!("{}-once", shop.name);
-    let mut run =
-        Foreground::start(&shop, &["compose", "run", "--rm", "--name", &name, "-e", "GIVEN=two", "job"]);
+    let mut run = Foreground::start(shop.command(&[
+        "compose",
+        "run",
+        "--rm",
+        "--name",
+        &name,
+        "-e",
+        "GIVEN=two",
+        "job",
+    ]));
     run.0.stdin.take().expect("a pipe").write_all(b"one\n").expect("written");
     assert_eq!(lines_of(&mut run.0).recv_timeout(DEADLINE).expect("a line"), "one two");
     signal_process(run.0.id(), "TERM");
@@ -55,7 +46,7 @@ fn watch_copies_a_file_and_runs_its_command_as_the_rule_says() {
     let rule = json!({ "path": "src", "target": "/www", "action": "sync+exec", "exec": exec });
     shop.save(&json!({ "services": { "web": shop.service("exec sleep 1000", json!({ "develop": { "watch": [rule] } })) } }));
     fs::create_dir(shop.path().join("src")).expect("a folder");
-    let mut watch = Foreground::start(&shop, &["compose", "watch"]);
+    let mut watch = Foreground::start(shop.command(&["compose", "watch"]));
     let lines = lines_of(&mut watch.0);
     let next = || lines.recv_timeout(DEADLINE).expect("a line");
     assert_eq!(next(), "Watch enabled");

@@ -9,6 +9,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::Value;
 
 pub(crate) use crate::docker_engine::split_answer;
@@ -90,18 +92,25 @@ pub(crate) fn run(arguments: &[&str]) -> Output {
     let mut command = program();
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let child = command.spawn().expect("the program runs");
-    let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
+    // SIGTERM lets the program clean up.
+    wait_within(child, RUN_LIMIT, Signal::SIGTERM).0
+}
+
+/// Waits for the end of a process, which gets `signal` at the limit. The second value tells whether it ended before that.
+pub(crate) fn wait_within(child: Child, limit: Duration, signal: Signal) -> (Output, bool) {
+    let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
     let (ended, end) = mpsc::channel::<()>();
-    let limit = std::thread::spawn(move || {
-        if end.recv_timeout(RUN_LIMIT) == Err(mpsc::RecvTimeoutError::Timeout) {
-            // The program may have ended just now.
-            let _ = nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM);
+    let timer = std::thread::spawn(move || {
+        let is_in_time = end.recv_timeout(limit) != Err(mpsc::RecvTimeoutError::Timeout);
+        if !is_in_time {
+            // The process may have ended just now.
+            let _ = kill(pid, signal);
         }
+        is_in_time
     });
-    let output = child.wait_with_output().expect("the program ends");
+    let output = child.wait_with_output().expect("the process ends");
     drop(ended);
-    limit.join().expect("no panic");
-    output
+    (output, timer.join().expect("no panic"))
 }
 
 /// A file of the repository.
@@ -206,6 +215,22 @@ impl Dev {
 impl Drop for Dev {
     fn drop(&mut self) {
         end(&mut self.child);
+    }
+}
+
+/// A command that runs beside its test. Dropping it ends the command, also if the test fails.
+pub(crate) struct Foreground(pub(crate) Child);
+
+impl Foreground {
+    /// Starts a command with pipes for its input and its output.
+    pub(crate) fn start(mut command: Command) -> Self {
+        Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("the program runs"))
+    }
+}
+
+impl Drop for Foreground {
+    fn drop(&mut self) {
+        end(&mut self.0);
     }
 }
 

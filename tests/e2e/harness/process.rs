@@ -3,15 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use libtest_mimic::Failed;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 use tempfile::NamedTempFile;
 
 use super::needs::{self, Need};
+use crate::support::wait_within;
 
 /// A test that takes longer hangs, and is killed. With `--nocapture` there is no limit: the user sees the test, and the
 /// scripts that run tests at length use that flag.
@@ -59,18 +58,8 @@ pub(super) fn spawn(name: &str, is_captured: bool) -> Result<BTreeSet<Need>, Fai
 }
 
 /// Waits for the end of a process, and kills it at the limit.
-pub(super) fn wait(mut child: Child, limit: Option<Duration>) -> Result<ExitStatus, String> {
-    let pid = Pid::from_raw(i32::try_from(child.id()).expect("a process id"));
-    let (ended, end) = mpsc::channel();
-    std::thread::spawn(move || ended.send(child.wait()));
+pub(super) fn wait(child: Child, limit: Option<Duration>) -> Result<ExitStatus, String> {
     let limit = limit.unwrap_or(Duration::MAX);
-    match end.recv_timeout(limit) {
-        Ok(status) => status.map_err(|error| error.to_string()),
-        Err(RecvTimeoutError::Disconnected) => unreachable!("the thread sends before it ends"),
-        Err(RecvTimeoutError::Timeout) => {
-            // The process may have ended just now.
-            let _ = (kill(pid, Signal::SIGKILL), end.recv());
-            Err(format!("it was killed after {limit:?}"))
-        }
-    }
+    let (output, is_in_time) = wait_within(child, limit, Signal::SIGKILL);
+    if is_in_time { Ok(output.status) } else { Err(format!("it was killed after {limit:?}")) }
 }
