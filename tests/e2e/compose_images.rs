@@ -83,3 +83,17 @@ fn pull_and_push_say_what_they_skip_and_what_fails() {
     );
     assert_eq!(run(&["push", "--ignore-push-failures"]).0, Some(0));
 }
+
+#[test]
+fn pull_gets_an_image_with_the_login_of_the_user() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let registry = Registry::start("user", "password");
+    let image = Image { name: registry.image.clone() };
+    shop.save(&json!({ "services": { "web": { "image": image.name } } }));
+    let auths = json!({ "auths": { (registry.address.as_str()): { "auth": registry.login } } });
+    fs::write(shop.path().join("config.json"), auths.to_string()).expect("written");
+    let pulled = output_of(shop.command(&["compose", "pull"]).env("DOCKER_CONFIG", shop.path()));
+    let progress = streams(&pulled).1;
+    assert!(pulled.status.success() && progress.contains(&format!("{} Pulled", image.name)), "{progress}");
+    assert_eq!(engine("GET", &format!("/images/{}/json", image.name), b"").0, 200);
+}

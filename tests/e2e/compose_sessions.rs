@@ -54,3 +54,17 @@ fn watch_copies_a_file_and_runs_its_command_as_the_rule_says() {
     fs::rename(shop.path().join("page"), shop.path().join("src/page")).expect("moved");
     assert_eq!([next(), next()], ["Syncing service \"web\" after 1 changes were detected", "got new"]);
 }
+
+#[test]
+fn a_detached_run_prints_its_container_and_keeps_its_name() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    shop.save(&json!({ "services": { "job": shop.service("exec sleep 1000", json!({})) } }));
+    let name = format!("{}-once", shop.name);
+    let arguments = ["compose", "run", "--detach", "--rm", "--name", &name, "job"];
+    let id = shop.says(&arguments);
+    assert_eq!(engine("GET", &format!("/containers/{name}/json"), b"").1["Id"], id.trim());
+    let second = shop.run(&arguments);
+    let error = String::from_utf8_lossy(&second.stderr);
+    assert!(!second.status.success() && error.contains("is already in use"), "{error}");
+    shop.says(&["compose", "down", "--remove-orphans"]);
+}
