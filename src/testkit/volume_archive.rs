@@ -12,15 +12,16 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptions, ListContainersOptionsBuilder, ListVolumesOptionsBuilder,
 };
+use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt as _, stream};
 use mesita_agent::containerizer::RunningTask as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels::PROJECT;
 use mesita_docker::engine::is_absent;
+use mesita_project::containers::copy::read_archive;
 use mesita_project::containers::{ContainerChange, ProjectContainers, engine_error};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufWriter};
+use tokio::io::{AsyncWriteExt as _, BufWriter};
 
 use super::error::ProjectError;
 
@@ -101,12 +102,9 @@ pub(super) async fn restore(
     if volumes.is_empty() {
         return Ok(());
     }
-    let chunks = stream::try_unfold(file, |mut file| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        Ok((file.read_buf(&mut chunk).await? > 0).then(|| (chunk.into(), file)))
-    });
     let helper = engine.enter(&create_helper(engine, volumes, image).await?);
-    let written = helper.write_files("/", chunks.boxed()).await.map_err(ProjectError::of_request);
+    let archive = read_archive(file, CHUNK_BYTES);
+    let written = helper.write_files("/", archive).await.map_err(ProjectError::of_request);
     written.and(remove_helpers(engine).await)
 }
 

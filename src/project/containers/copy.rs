@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mesita_agent::containerizer::{Archive, FileKind, RunningTask, UnpackTarget, pack, unpack};
 use mesita_client::{ClientError, Exit};
-use tokio::io::AsyncReadExt as _;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Maximum number of symbolic links that lead to a destination.
 const MAX_LINKS: usize = 10;
@@ -108,7 +108,8 @@ pub async fn copy_in(
         if kind != Some(FileKind::Directory) {
             return Err(no_directory(&destination));
         }
-        return task.write_files(&destination, standard_input()).await.map_err(ClientError::new);
+        let archive = read_archive(tokio::io::stdin(), CHUNK_BYTES);
+        return task.write_files(&destination, archive).await.map_err(ClientError::new);
     }
     let unreadable = |error: io::Error| ClientError::new(format!("{source} cannot be read: {error}"));
     let mut path = PathBuf::from(source);
@@ -142,15 +143,11 @@ async fn follow(task: &dyn RunningTask, path: &str) -> Result<(String, Option<Fi
     Err(ClientError::new(format!("more than {MAX_LINKS} symbolic links lead to {path}")))
 }
 
-fn standard_input() -> Archive {
-    let chunks = stream::unfold(Some(tokio::io::stdin()), |input| async {
-        let mut input = input?;
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        match input.read_buf(&mut chunk).await {
-            Ok(0) => None,
-            Ok(_) => Some((Ok(Bytes::from(chunk)), Some(input))),
-            Err(error) => Some((Err(error), None)),
-        }
+/// Reads an archive in pieces of at most `chunk_bytes`.
+pub fn read_archive(input: impl AsyncRead + Unpin + Send + 'static, chunk_bytes: usize) -> Archive {
+    let chunks = stream::try_unfold(input, move |mut input| async move {
+        let mut chunk = Vec::with_capacity(chunk_bytes);
+        Ok((input.read_buf(&mut chunk).await? > 0).then(|| (Bytes::from(chunk), input)))
     });
     chunks.boxed()
 }

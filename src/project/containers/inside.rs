@@ -137,7 +137,7 @@ impl ProjectContainers {
 }
 
 /// Splits the name of an image. A colon before a slash belongs to the port of a registry.
-fn split_tag(reference: &str) -> (&str, &str) {
+pub fn split_tag(reference: &str) -> (&str, &str) {
     reference.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((reference, "latest"))
 }
 

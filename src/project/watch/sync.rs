@@ -11,7 +11,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use bytes::Bytes;
 use futures_util::StreamExt as _;
 use mesita_agent::containerizer::{Archive, ExecCommand, Output, RunningTask, Session};
 use mesita_base::clock::SystemClock;
@@ -22,10 +21,11 @@ use mesita_client::services::instances::start_error;
 use mesita_docker::engine::Engine;
 use mesita_docker::engine::owners::{GROUP_PATH, Owner, PASSWD_PATH, is_root, read_entries, read_text};
 use tar::EntryType;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 
 use super::decide::{FileTargets, Source};
 use crate::compose_apps::user_of;
+use crate::containers::copy::read_archive;
 
 /// Maximum number of bytes of the output of a failed command that an error shows.
 const MAX_SHOWN_BYTES: usize = 4096;
@@ -101,7 +101,8 @@ pub(super) async fn write(
     }
     let packed = tokio::task::spawn_blocking(move || pack(&entries)).await.map_err(io::Error::other);
     let archive = packed.and_then(|packed| packed).map_err(|error| ClientError::new(error.to_string()))?;
-    task.write_files("/", chunks_of(archive)).await.map_err(ClientError::new)
+    let archive = read_archive(tokio::fs::File::from_std(archive), CHUNK_BYTES);
+    task.write_files("/", archive).await.map_err(ClientError::new)
 }
 
 /// Runs a command without input to its end.
@@ -307,13 +308,4 @@ fn add(
         tracing::warn!("{} is not copied, because it is a device, a pipe or a socket", source.display());
         Ok(())
     }
-}
-
-fn chunks_of(file: File) -> Archive {
-    let chunks = futures_util::stream::try_unfold(tokio::fs::File::from_std(file), |mut file| async move {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        let length = file.read_buf(&mut chunk).await?;
-        Ok((length > 0).then(|| (Bytes::from(chunk), file)))
-    });
-    chunks.boxed()
 }

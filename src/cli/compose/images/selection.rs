@@ -7,6 +7,7 @@ use mesita_compose::reader::{Project, needed_services, summaries};
 use mesita_images::{BuilderChoice, ImageOptions};
 
 use crate::compose::context::Context;
+use crate::compose::usage::truth;
 
 /// The builder of `docker buildx` that is the engine's own.
 const DEFAULT_BUILDER: &str = "default";
@@ -34,8 +35,7 @@ pub(super) fn load(
 /// The options of every command. `builder` is the value of `--builder`.
 pub(super) fn options(context: &Context, builder: Option<String>) -> ImageOptions {
     let variable = |name: &str| std::env::var(name).ok();
-    let is_classic = variable("DOCKER_BUILDKIT")
-        .is_some_and(|value| ["0", "f", "false"].contains(&value.to_lowercase().as_str()));
+    let is_classic = variable("DOCKER_BUILDKIT").is_some_and(|value| truth(&value) == Some(false));
     let builder = builder
         .or_else(|| variable("BUILDX_BUILDER"))
         .filter(|name| !name.is_empty() && name != DEFAULT_BUILDER);

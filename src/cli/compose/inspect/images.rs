@@ -8,7 +8,7 @@ use futures_util::future::try_join_all;
 use mesita_base::time::Timestamp;
 use mesita_client::ClientError;
 use mesita_docker::engine::{find_image, platform_of};
-use mesita_project::containers::ServiceContainer;
+use mesita_project::containers::{ServiceContainer, split_tag};
 use serde_json::{Value, json};
 
 use super::layout::{WIDE_COLUMNS, age, decimal_size, is_json, short_id};
@@ -106,8 +106,7 @@ fn repository_and_tag(name: &str) -> (&str, &str) {
     let name = name.strip_prefix("docker.io/").unwrap_or(name);
     let name = name.strip_prefix("library/").unwrap_or(name);
     let (name, has_digest) = name.split_once('@').map_or((name, false), |(name, _)| (name, true));
-    let (repository, tag) =
-        name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((name, "latest"));
+    let (repository, tag) = split_tag(name);
     (repository, if has_digest { "" } else { tag })
 }
 
