@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 /// Default port of the ingress for HTTP.
@@ -23,6 +24,8 @@ pub struct IngressConfig {
     pub has_local_names: bool,
     /// Load balancers whose forwarding headers the ingress believes.
     pub trusted_proxies: Vec<IpAddr>,
+    /// Ranges of further ones, each as an address and the length of its prefix.
+    pub trusted_networks: Vec<(IpAddr, u8)>,
     /// The file that gets a line for each request.
     pub access_log: Option<PathBuf>,
     /// Time that an instance has to begin its response after the end of the request.
@@ -63,6 +66,7 @@ impl Default for IngressConfig {
             https: Some(listen),
             has_local_names: true,
             trusted_proxies: Vec::new(),
+            trusted_networks: Vec::new(),
             access_log: None,
             response_timeout: Duration::from_secs(60),
             max_body_bytes: None,
@@ -72,6 +76,14 @@ impl Default for IngressConfig {
 }
 
 impl IngressConfig {
+    /// Whether the ingress believes the forwarding headers of a client.
+    #[must_use]
+    pub fn trusts(&self, client: IpAddr) -> bool {
+        let mut networks =
+            self.trusted_networks.iter().flat_map(|(address, bits)| IpNet::new(*address, *bits));
+        self.trusted_proxies.contains(&client) || networks.any(|network| network.contains(&client))
+    }
+
     /// Replaces the ports by free ones.
     pub fn use_free_ports(&mut self) {
         self.http.iter_mut().chain(&mut self.https).for_each(|listen| listen.address.set_port(0));

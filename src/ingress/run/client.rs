@@ -82,7 +82,7 @@ impl Client {
     pub(super) fn new(shared: Arc<Shared>, address: IpAddr, is_tls: bool, place: Arc<Place>) -> Arc<Self> {
         let address = address.to_canonical();
         Arc::new(Self {
-            origin: Origin::new(address, is_tls, shared.config.trusted_proxies.contains(&address)),
+            origin: Origin::new(address, is_tls, shared.config.trusts(address)),
             shared,
             address,
             is_tls,

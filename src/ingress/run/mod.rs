@@ -91,7 +91,8 @@ impl Ingress {
     fn with_limits(config: IngressConfig, network: Arc<dyn TaskNetwork>, limits: Limits) -> Self {
         let total = max_connections();
         // All connections of a load balancer come from one address.
-        let per_client = if config.trusted_proxies.is_empty() { total / 2 } else { total };
+        let is_direct = config.trusted_proxies.is_empty() && config.trusted_networks.is_empty();
+        let per_client = if is_direct { total / 2 } else { total };
         let shared = Shared {
             limits,
             network,

@@ -20,12 +20,14 @@ const DEV_FALLBACK_PORTS: (u16, u16) = (8880, 8443);
 pub(super) fn config(settings: &Settings) -> Result<IngressConfig, Problem> {
     let default = IngressConfig::default();
     let proxies = settings.list(&keys::INGRESS_TRUSTED_PROXIES);
+    let networks = proxies.iter().filter_map(|proxy| proxy.parse::<ipnet::IpNet>().ok());
     let max_body_mib = settings.count(&keys::INGRESS_MAX_BODY_MIB).and_then(|mib| u64::try_from(mib).ok());
     Ok(IngressConfig {
         http: listen(settings, &keys::INGRESS_HTTP_ADDR, HTTP_PORT, DEV_FALLBACK_PORTS.0),
         https: listen(settings, &keys::INGRESS_HTTPS_ADDR, HTTPS_PORT, DEV_FALLBACK_PORTS.1),
         has_local_names: settings.command() == NodeCommand::Dev,
         trusted_proxies: proxies.iter().filter_map(|proxy| Some(with_port(proxy, HTTP_PORT)?.ip())).collect(),
+        trusted_networks: networks.map(|network| (network.addr(), network.prefix_len())).collect(),
         access_log: settings.text(&keys::INGRESS_ACCESS_LOG).map(PathBuf::from),
         response_timeout: settings.time(&keys::INGRESS_RESPONSE_TIMEOUT).unwrap_or(default.response_timeout),
         max_body_bytes: max_body_mib.filter(|mib| *mib > 0).map(|mib| mib * MIB),

@@ -372,7 +372,7 @@ keys! {
     /// Load balancers in front of the ingress.
     INGRESS_TRUSTED_PROXIES = Key {
         name: "ingress.trusted_proxies",
-        kind: Kind::Addresses,
+        kind: Kind::Networks,
         default: KeyDefault::Fixed(""),
         meaning: "Addresses of load balancers in front of the ingress. It keeps their X-Forwarded-For, X-Forwarded-Proto and Forwarded headers, and replaces those of all other clients",
         variable: "MESITA_INGRESS_TRUSTED_PROXIES",

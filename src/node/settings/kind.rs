@@ -29,6 +29,8 @@ pub enum Kind {
     Domain,
     /// IP addresses, optionally with ports.
     Addresses,
+    /// The same, or ranges such as `10.0.0.0/8`.
+    Networks,
     /// An API address: `HOST:PORT` or a URL.
     Target,
     /// A path. The argument describes what the path leads to.
@@ -118,6 +120,7 @@ impl Kind {
             (
                 Self::Hosts
                 | Self::Addresses
+                | Self::Networks
                 | Self::Paths
                 | Self::LogReceivers
                 | Self::Choices(_)
@@ -127,6 +130,7 @@ impl Kind {
             (
                 Self::Hosts
                 | Self::Addresses
+                | Self::Networks
                 | Self::Paths
                 | Self::LogReceivers
                 | Self::Choices(_)
@@ -142,6 +146,7 @@ impl Kind {
                 | Self::Count(..)
                 | Self::Hosts
                 | Self::Addresses
+                | Self::Networks
                 | Self::Paths
                 | Self::LogReceivers
                 | Self::Choices(_)
@@ -165,6 +170,9 @@ impl Kind {
         let is_allowed = match self {
             Self::Hosts => items.iter().all(|item| is_host(item)),
             Self::Addresses => items.iter().all(|item| with_port(item, 0).is_some()),
+            Self::Networks => {
+                items.iter().all(|item| with_port(item, 0).is_some() || item.parse::<ipnet::IpNet>().is_ok())
+            }
             Self::Paths => items.iter().all(|item| item.starts_with('/') && !item.contains('\0')),
             Self::LogReceivers => {
                 detail = items.iter().find_map(|item| LogReceiver::parse(item).err());
@@ -235,6 +243,7 @@ impl Kind {
             Self::Endpoint => "HOST:PORT, such as \"10.0.0.1:5052\"".to_owned(),
             Self::Domain => "a domain name, such as \"mesos\"".to_owned(),
             Self::Addresses => "a list of IP addresses, such as [\"10.0.0.53\"]".to_owned(),
+            Self::Networks => "a list of IP addresses and ranges, such as [\"10.0.0.0/24\"]".to_owned(),
             Self::Target => "HOST:PORT or a URL, such as \"127.0.0.1:5050\", without a password".to_owned(),
             Self::Path(what) => format!("the path of {what}, as text"),
             Self::Switch => "true or false".to_owned(),
@@ -266,7 +275,7 @@ impl Kind {
             Self::Listen | Self::OptionalListen => "IP:PORT",
             Self::Endpoint => "HOST:PORT",
             Self::Domain => "DOMAIN",
-            Self::Addresses => "IP,…",
+            Self::Addresses | Self::Networks => "IP,…",
             Self::Target => "ADDR",
             Self::Path(what) if what.contains("directory") => "DIR",
             Self::Path(_) => "FILE",

@@ -89,6 +89,19 @@ async fn only_a_trusted_proxy_can_say_who_the_client_is() {
 }
 
 #[tokio::test]
+async fn a_range_of_proxies_ends_at_its_prefix() {
+    let port = echo().await;
+    for (network, bits, is_trusted) in
+        [("127.0.0.2", 30, true), ("127.0.0.2", 31, false), ("::", 0, false), ("127.0.0.1", 33, false)]
+    {
+        let range = (network.parse().unwrap(), bits);
+        let proxy = TestIngress::serving(&[port], |config, _| config.trusted_networks.push(range)).await;
+        let response = proxy.send("GET /", "X-Forwarded-For: 192.0.2.1\r\n", "").await;
+        assert_eq!(response.contains("192.0.2.1"), is_trusted, "{range:?}");
+    }
+}
+
+#[tokio::test]
 async fn malformed_requests_are_refused_and_stay_text_in_the_log() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("access.log");
