@@ -19,7 +19,7 @@ const HOST: &str = "shop.example";
 const ACME_SECRET: &str = "ingress/acme/certificates/shop.example";
 
 /// A free port at a loopback address that no other test uses, so that it stays free.
-fn free_address(number: u8) -> SocketAddr {
+pub(crate) fn free_address(number: u8) -> SocketAddr {
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let listener = TcpListener::bind((Ipv4Addr::new(127, high | 0x80, low, number), 0)).expect("a free port");
     listener.local_addr().expect("an address")
@@ -128,7 +128,7 @@ impl Drop for Pebble {
     }
 }
 
-fn set_secret(node: &Node, name: &str, value: &str) {
+pub(crate) fn set_secret(node: &Node, name: &str, value: &str) {
     let (path, body) = (format!("/secrets/v1/secret/default/{name}"), json!({ "value": value }).to_string());
     let set = |method| {
         request(&node.master(), method, &path, &[("Content-Type", "application/json")], body.as_bytes()).0

@@ -5,6 +5,7 @@
 extern crate mesita_test_attribute;
 
 mod access;
+mod acme;
 mod addresses;
 mod agent_api;
 mod app_containers;

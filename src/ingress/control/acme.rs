@@ -2,22 +2,26 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http_body_util::Limited;
-use hyper::Request;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::{Request, StatusCode, header};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeType, HttpClient, Identifier,
-    NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier, ChallengeType,
+    ExternalAccountKey, HttpClient, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use mesita_api::config::AcmeConfig;
 use mesita_api::marathon::MarathonError;
 use mesita_base::text::root_cause;
+use mesita_base::time::{Clock, Timestamp};
 use mesita_crypto::tls_client;
 use mesita_crypto::tls_config::ServerTrust;
 use rustls::pki_types::CertificateDer;
@@ -32,6 +36,12 @@ use crate::core::plan::{ACME_CERTIFICATES, issuer_line};
 
 /// The secret with the account.
 const ACCOUNT_SECRET: &str = "ingress/acme/account";
+/// The secret with `KEY_ID:HMAC_KEY`, for a server that binds accounts to its customers (RFC 8555, 7.3.4).
+const BINDING_SECRET: &str = "ingress/acme/external-account";
+/// The longest `Retry-After` that counts. The limits of Let's Encrypt last a week.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Time that a request for renewal information may take.
+const RENEWAL_INFO_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time that an order may take.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(180);
 /// How the client waits for the server to check a challenge, and to issue a certificate.
@@ -62,6 +72,33 @@ pub(super) enum OrderError {
     Store(MarathonError),
     #[error("the ACME server did not finish within {} s", ORDER_TIMEOUT.as_secs())]
     Timeout,
+    #[error(
+        "the ACME server needs an external account: store its KEY_ID:HMAC_KEY in the secret {BINDING_SECRET}"
+    )]
+    Binding,
+}
+
+impl OrderError {
+    /// The pause that the server demands.
+    pub(super) fn retry_after(&self) -> Option<Duration> {
+        let Self::Server(instant_acme::Error::Other(other)) = self else { return None };
+        Some(other.downcast_ref::<RateLimit>()?.retry_after)
+    }
+
+    /// Whether the server has answered with this type of problem.
+    fn is_problem(&self, name: &str) -> bool {
+        let Self::Server(instant_acme::Error::Api(problem)) = self else { return false };
+        problem.r#type.as_ref().and_then(|urn| urn.rsplit(':').next()) == Some(name)
+    }
+}
+
+/// A refusal with `Retry-After`. The errors of the library do not have that header.
+#[derive(Debug, thiserror::Error)]
+#[error("it answers {status}: {detail}")]
+struct RateLimit {
+    status: StatusCode,
+    detail: String,
+    retry_after: Duration,
 }
 
 /// The answers to pending challenges, by their tokens.
@@ -72,6 +109,7 @@ pub(super) struct AcmeClient {
     config: AcmeConfig,
     store: SecretStore,
     challenges: Challenges,
+    clock: Arc<dyn Clock>,
     /// Held while an order reads or creates the account, so that there is only one.
     account: Mutex<()>,
 }
@@ -89,8 +127,13 @@ impl Drop for Answer<'_> {
 }
 
 impl AcmeClient {
-    pub(super) fn new(config: AcmeConfig, store: SecretStore, challenges: Challenges) -> Self {
-        Self { config, store, challenges, account: Mutex::new(()) }
+    pub(super) fn new(
+        config: AcmeConfig,
+        store: SecretStore,
+        challenges: Challenges,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { config, store, challenges, clock, account: Mutex::new(()) }
     }
 
     /// Orders a certificate for a host, and stores it.
@@ -101,9 +144,57 @@ impl AcmeClient {
         self.store.set(&format!("{ACME_CERTIFICATES}{host}"), &pem).await.map_err(OrderError::Store)
     }
 
+    /// The window in which the server wants the certificate in a secret renewed (RFC 9773), and when to ask again. `None` if the
+    /// server has no such information.
+    pub(super) async fn renewal_window(
+        &self,
+        secret: &str,
+    ) -> Result<Option<([Timestamp; 2], Duration)>, OrderError> {
+        let Some(id) = self.certificate_id(secret) else { return Ok(None) };
+        let asking = Box::pin(async { Ok(self.account(None).await?.renewal_info(&id).await?) });
+        let late = |_| instant_acme::Error::Str("it does not answer in time");
+        let (info, pause) = match tokio::time::timeout(RENEWAL_INFO_TIMEOUT, asking).await.map_err(late)? {
+            Err(OrderError::Server(instant_acme::Error::Unsupported(_))) => return Ok(None),
+            answer => answer?,
+        };
+        let window = [info.suggested_window.start, info.suggested_window.end]
+            .map(|time| Timestamp::from_nanos(time.unix_timestamp().saturating_mul(1_000_000_000)));
+        Ok((window[0] < window[1]).then_some((window, pause)))
+    }
+
+    /// How this server knows the certificate in a secret, if it has issued that.
+    fn certificate_id(&self, secret: &str) -> Option<CertificateIdentifier<'static>> {
+        let pem =
+            self.store.get(secret).filter(|pem| pem.starts_with(&issuer_line(&self.config.directory)))?;
+        (&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?).try_into().ok()
+    }
+
+    /// Places an order, with a new account if the server has forgotten the stored one.
+    async fn new_order(&self, host: &str) -> Result<Order, OrderError> {
+        let (identifiers, account) = ([Identifier::Dns(host.to_owned())], self.account(None).await?);
+        // Rate limits spare an order that names what it replaces. The server refuses that after an order that a former leader began.
+        if let Some(id) = self.certificate_id(&format!("{ACME_CERTIFICATES}{host}")) {
+            match account.new_order(&NewOrder::new(&identifiers).replaces(id)).await.map_err(OrderError::from)
+            {
+                Err(error) if error.retry_after().is_none() => {
+                    tracing::debug!(%error, "the order for {host} is no replacement")
+                }
+                placed => return placed,
+            }
+        }
+        match account.new_order(&NewOrder::new(&identifiers)).await.map_err(OrderError::from) {
+            Err(error) if error.is_problem("accountDoesNotExist") => {
+                tracing::warn!(
+                    "ingress: the ACME server has forgotten the account, so the cluster creates a new one"
+                );
+                Ok(self.account(Some(account.id())).await?.new_order(&NewOrder::new(&identifiers)).await?)
+            }
+            placed => placed,
+        }
+    }
+
     async fn issue(&self, host: &str) -> Result<String, OrderError> {
-        let identifiers = [Identifier::Dns(host.to_owned())];
-        let mut order = self.account().await?.new_order(&NewOrder::new(&identifiers)).await?;
+        let mut order = Box::pin(self.new_order(host)).await?;
         let answers = self.answer_challenges(&mut order).await?;
         match order.poll_ready(&POLLING).await {
             Ok(OrderStatus::Ready) => drop(answers),
@@ -139,13 +230,14 @@ impl AcmeClient {
         Ok(answers)
     }
 
-    /// The stored account, or a new one if there is none for this server.
-    async fn account(&self) -> Result<Account, OrderError> {
+    /// The stored account, or a new one if there is none for this server, or only the `forgotten` one.
+    async fn account(&self, forgotten: Option<&str>) -> Result<Account, OrderError> {
         let _only_one = self.account.lock().await;
         let builder = Account::builder_with_http(Box::new(self.http()?));
         let stored =
             self.store.get(ACCOUNT_SECRET).and_then(|text| serde_json::from_str::<Value>(&text).ok());
         let stored = stored.filter(|account| account["directory"] == self.config.directory.as_str());
+        let stored = stored.filter(|account| account["id"].as_str() != forgotten);
         if let Some(credentials) = stored.and_then(|account| serde_json::from_str(&account.to_string()).ok())
         {
             return Ok(builder.from_credentials(credentials).await?);
@@ -154,7 +246,16 @@ impl AcmeClient {
         let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         let new =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) = builder.create(&new, self.config.directory.clone(), None).await?;
+        let binding = self
+            .store
+            .get(BINDING_SECRET)
+            .map(|text| external_key(&text).ok_or(OrderError::Binding))
+            .transpose()?;
+        let created = builder.create(&new, self.config.directory.clone(), binding.as_ref()).await;
+        let (account, credentials) = match created.map_err(OrderError::from) {
+            Err(error) if error.is_problem("externalAccountRequired") => return Err(OrderError::Binding),
+            created => created?,
+        };
         self.store
             .set(ACCOUNT_SECRET, &serde_json::to_string(&credentials)?)
             .await
@@ -176,7 +277,7 @@ impl AcmeClient {
             }
         };
         connector.enforce_https();
-        Ok(Https(Client::builder(TokioExecutor::new()).build(connector)))
+        Ok(Https(Client::builder(TokioExecutor::new()).build(connector), Arc::clone(&self.clock)))
     }
 }
 
@@ -206,19 +307,72 @@ fn trusting(path: &Path) -> Result<ClientConfig, Box<dyn std::error::Error>> {
 }
 
 /// Sends the requests of the ACME library.
-struct Https(Client<tls_client::Connector<HttpConnector>, BodyWrapper<Bytes>>);
+struct Https(Client<tls_client::Connector<HttpConnector>, BodyWrapper<Bytes>>, Arc<dyn Clock>);
 
 impl HttpClient for Https {
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let responding = self.0.request(request);
+        let (responding, now) = (self.0.request(request), self.1.now().wall);
         Box::pin(async move {
             let response = responding.await;
             let response = response
                 .map_err(|error| instant_acme::Error::Other(root_cause(&error).to_string().into()))?;
-            Ok(response.map(|body| Limited::new(body, MAX_RESPONSE_BYTES)).into())
+            let (status, response) =
+                (response.status(), response.map(|body| Limited::new(body, MAX_RESPONSE_BYTES)));
+            let is_limited =
+                [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&status);
+            let pause = response.headers().get(header::RETRY_AFTER).filter(|_| is_limited);
+            let Some(retry_after) = pause.and_then(|value| retry_after(value.to_str().ok()?, now)) else {
+                return Ok(response.into());
+            };
+            // The pause holds even if the reason cannot be read.
+            let body = response.collect().await.unwrap_or_default().to_bytes();
+            let problem = serde_json::from_slice::<instant_acme::Problem>(&body).ok();
+            let detail = problem.and_then(|problem| problem.detail).unwrap_or_else(|| "try later".to_owned());
+            Err(instant_acme::Error::Other(Box::new(RateLimit { status, detail, retry_after })))
         })
+    }
+}
+
+/// Reads `Retry-After`: seconds, or a date.
+fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
+    let pause = value.parse().map(Duration::from_secs).ok().or_else(|| {
+        let date = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(value).ok()?;
+        Some(Timestamp::from_nanos(date.as_second().saturating_mul(1_000_000_000)).since(now))
+    });
+    Some(pause?.min(MAX_RETRY_AFTER))
+}
+
+/// Reads `KEY_ID:HMAC_KEY`. Authorities write the key in either alphabet of base64.
+fn external_key(text: &str) -> Option<ExternalAccountKey> {
+    let (id, key) = text.trim().rsplit_once(':').filter(|(id, key)| !id.is_empty() && !key.is_empty())?;
+    let key = URL_SAFE_NO_PAD.decode(key.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()?;
+    Some(ExternalAccountKey::new(id.to_owned(), &key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_is_seconds_or_a_date_and_at_most_a_week() {
+        let now = Timestamp::parse_rfc3339("2026-01-01T00:00:00Z").unwrap();
+        for (value, seconds) in [
+            ("3600", Some(3_600)),
+            ("Thu, 01 Jan 2026 02:00:00 GMT", Some(7_200)),
+            ("Wed, 31 Dec 2025 00:00:00 GMT", Some(0)),
+            ("18446744073709551615", Some(604_800)),
+            ("soon", None),
+        ] {
+            assert_eq!(retry_after(value, now), seconds.map(Duration::from_secs), "{value}");
+        }
+    }
+
+    #[test]
+    fn an_external_account_needs_an_id_and_a_key() {
+        assert!(["id:-_8\n", "urn:id:+/8="].iter().all(|text| external_key(text).is_some()));
+        assert!(["-_8", "id:", ":-_8", "id:no key"].iter().all(|text| external_key(text).is_none()));
     }
 }

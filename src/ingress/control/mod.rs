@@ -1,6 +1,7 @@
 //! Runs on the leading node: tells all nodes the routes and the certificates, and orders certificates that are due.
 
 mod acme;
+mod renewal;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::acme::{AcmeClient, OrderError};
+use self::renewal::RenewalPoller;
 use crate::core::certificate::ServerCertificate;
 use crate::core::plan::{ACME_CERTIFICATES, AppRoutes, Inputs, OWN_CERTIFICATES, Plan, StoredCertificate};
 
@@ -122,8 +124,10 @@ impl Controller {
         let challenges = watch::Sender::new(BTreeMap::new());
         let mut pending = challenges.subscribe();
         let acme = self.config.acme.clone();
-        let acme =
-            acme.map(|config| Arc::new(AcmeClient::new(config, self.store.clone(), challenges.clone())));
+        let acme = acme.map(|config| {
+            Arc::new(AcmeClient::new(config, self.store.clone(), challenges.clone(), Arc::clone(&self.clock)))
+        });
+        let mut renewals = RenewalPoller::default();
         let mut orders: FuturesUnordered<Order> = FuturesUnordered::new();
         loop {
             changes.borrow_and_update();
@@ -132,6 +136,7 @@ impl Controller {
             self.store.cluster.publish(Arc::new(IngressState { challenges, ..state }));
             if let Some(acme) = &acme {
                 self.start_orders(acme, due, &mut orders);
+                renewals.ask(acme, &self.certificates.usable);
             }
             if let Some(secret) = obsolete.first()
                 && let Err(error) = self.store.cluster.remove_secret(secret).await
@@ -141,6 +146,7 @@ impl Controller {
             tokio::time::sleep(MIN_PLAN_INTERVAL).await;
             tokio::select! {
                 Some((host, outcome)) = orders.next() => self.end_order(&host, outcome),
+                () = renewals.answer(&mut self.certificates.usable) => {}
                 changed = changes.changed() => if changed.is_err() { return },
                 _ = pending.changed() => {}
                 () = tokio::time::sleep(CHECK_INTERVAL) => {}
@@ -206,6 +212,7 @@ impl Controller {
         let Some(attempts) = self.attempts.get_mut(host) else { return };
         // Also after a success: a wrong clock can make a new certificate due at once.
         let delay = attempts.delays.next_delay();
+        let delay = outcome.as_ref().err().and_then(OrderError::retry_after).unwrap_or_default().max(delay);
         attempts.next = Some(Instant::now() + delay);
         match outcome {
             Ok(()) => tracing::info!("ingress: {host} has a new certificate"),

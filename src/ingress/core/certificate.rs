@@ -19,6 +19,8 @@ pub(crate) struct ServerCertificate {
     pub(crate) names: Vec<String>,
     pub(crate) not_before: Timestamp,
     pub(crate) not_after: Timestamp,
+    /// The time of renewal that its ACME server suggests.
+    pub(crate) renew_at: Option<Timestamp>,
     pub(crate) key: Arc<CertifiedKey>,
 }
 
@@ -62,19 +64,37 @@ impl ServerCertificate {
             rustls::Error::InconsistentKeys(_) => CertificateError::OtherKey,
             error => CertificateError::UnsupportedKey(error.to_string()),
         })?;
-        Ok(Self { names, not_before, not_after, key: Arc::new(key) })
+        Ok(Self { names, not_before, not_after, renew_at: None, key: Arc::new(key) })
     }
 
     pub(crate) fn covers(&self, host: &str) -> bool {
         self.names.iter().any(|name| covers(name, host))
     }
 
-    /// Whether two thirds of its lifetime have passed, which is when Let's Encrypt recommends a renewal.
+    /// Whether the suggested time has come, or else two thirds of its lifetime have passed, as Let's Encrypt recommends. No
+    /// suggestion delays the renewal beyond five sixths.
     pub(crate) fn is_due(&self, now: Timestamp) -> bool {
-        now >= self.not_before.after(self.not_after.since(self.not_before) / 3 * 2)
+        let sixths = |count| self.not_before.after(self.not_after.since(self.not_before) / 6 * count);
+        now >= self.renew_at.map_or_else(|| sixths(4), |suggested| suggested.min(sixths(5)))
     }
 
     pub(crate) fn has_expired(&self, now: Timestamp) -> bool {
         now > self.not_after
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::tests::pem;
+
+    #[test]
+    fn a_server_can_advance_a_renewal_but_not_let_the_certificate_expire() {
+        let year = |year: u32| Timestamp::parse_rfc3339(&format!("{year}-01-01T00:00:00Z")).unwrap();
+        let mut certificate = ServerCertificate::parse(&pem("shop.example", 2000, 2060)).unwrap();
+        for (suggested, due) in [(None, 2040), (Some(2010), 2010), (Some(2045), 2045), (Some(2100), 2050)] {
+            certificate.renew_at = suggested.map(year);
+            assert!(!certificate.is_due(year(due - 1)) && certificate.is_due(year(due + 1)), "{suggested:?}");
+        }
     }
 }
