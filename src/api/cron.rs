@@ -4,6 +4,8 @@
 //! that no result depends on the files of the machine that leads.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 use croner::parser::{CronParser, FixedTimeRule, Year};
 use croner::{CivilDate, CivilDateTime, CivilTime, Cron, CronDateTime, CronError, Resolution, Weekday};
@@ -41,6 +43,45 @@ impl Timetable {
         }
     }
 
+    /// The name of its zone, as the IANA database spells it.
+    #[must_use]
+    pub fn zone_name(&self) -> &str {
+        self.zone.iana_name().unwrap_or("UTC")
+    }
+
+    /// Whether it names other seconds than the first of a minute.
+    #[must_use]
+    pub fn has_seconds(&self) -> bool {
+        self.cron.pattern.seconds.values() != [0]
+    }
+
+    /// Its minutes as five fields with only numbers, ranges and steps, which every cron reads alike. `None` if its days need more.
+    #[must_use]
+    pub fn portable_expression(&self) -> Option<String> {
+        let pattern = &self.cron.pattern;
+        let has_both = !pattern.is_dom_wildcard() && !pattern.is_dow_wildcard();
+        if pattern.days.has_modifiers()
+            || pattern.days_of_week.has_modifiers()
+            || has_both && pattern.matches_dom_and_dow()
+        {
+            return None;
+        }
+        let weekdays = BTreeSet::from_iter(pattern.days_of_week.values().into_iter().map(|day| day % 7));
+        let mut days = [field(&pattern.days.values(), 1..=31), field(&Vec::from_iter(weekdays), 0..=6)];
+        // A day needs to be in only one of two lists.
+        if has_both && days.iter().any(|field| field == "*") {
+            days.fill("*".to_owned());
+        }
+        let [minutes, hours] = [(&pattern.minutes, 59), (&pattern.hours, 23)].map(|(part, last)| {
+            let values = part.values();
+            let step = values
+                .get(1)
+                .filter(|step| **step > 1 && (0..=last).step_by((**step).into()).eq(values.iter().copied()));
+            step.map_or_else(|| field(&values, 0..=last), |step| format!("*/{step}"))
+        });
+        Some(format!("{minutes} {hours} {} {} {}", days[0], field(&pattern.months.values(), 1..=12), days[1]))
+    }
+
     /// The first of its times that is later than `time`. `None` if there is none.
     #[must_use]
     pub fn next_after(&self, time: Timestamp) -> Option<Timestamp> {
@@ -48,6 +89,16 @@ impl Timetable {
         let found = self.cron.find_next_occurrence(&LocalTime(instant.to_zoned(self.zone.clone())), false);
         found.ok()?.0.timestamp().as_second().checked_mul(NANOS_PER_SECOND).map(Timestamp::from_nanos)
     }
+}
+
+/// Ascending values as a field of an expression.
+fn field(values: &[u16], all: RangeInclusive<u16>) -> String {
+    let ranges = values.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
+        _ if run.len() == all.len() => "*".to_owned(),
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    });
+    Vec::from_iter(ranges).join(",")
 }
 
 fn time_zone(name: &str) -> Result<TimeZone, String> {

@@ -235,6 +235,8 @@ fn cap_requests(resources: &mut Value) {
 }
 
 fn set_user(draft: &mut Draft<'_>, container: &mut Value, user: &str) {
+    draft.user.take_if(|earlier| volumes::is_root(earlier));
+    draft.user.get_or_insert_with(|| user.to_owned());
     for (name, key) in user.split(':').zip(["runAsUser", "runAsGroup"]).filter(|(name, _)| !name.is_empty()) {
         match if name == "root" { Ok(0) } else { name.parse::<u32>() } {
             Ok(id) => container["securityContext"][key] = json!(id),

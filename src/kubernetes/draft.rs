@@ -6,10 +6,13 @@ use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_definitions::{AppSpec, ids, is_in_group};
 use serde_json::{Value, json};
 
+use crate::index::ServiceIndex;
 use crate::{Export, Input};
 
 /// Longest name. The controllers of StatefulSets and CronJobs add 11 characters, and a label has at most 63.
 const MAX_NAME_BYTES: usize = 52;
+/// The annotations of an object may have 256 KiB. This leaves room for its metadata.
+const MAX_APPLIED_BYTES: usize = 250 << 10;
 
 /// What all services share.
 #[derive(Default)]
@@ -18,6 +21,9 @@ pub(crate) struct Output {
     /// The names that were given, by scope and by what they stand for.
     names: BTreeMap<(String, String), String>,
     taken: BTreeSet<(String, String)>,
+    /// The kinds and names of the objects in `export`, and its notes.
+    objects: BTreeSet<(String, String)>,
+    notes: BTreeSet<String>,
 }
 
 impl Output {
@@ -88,11 +94,14 @@ pub(crate) fn push(list: &mut Value, item: Value) {
 /// A service while its parts are collected.
 pub(crate) struct Draft<'a> {
     pub(crate) input: &'a Input,
+    pub(crate) index: &'a ServiceIndex<'a>,
     pub(crate) spec: &'a AppSpec,
     pub(crate) output: &'a mut Output,
     pub(crate) name: String,
     /// The PodSpec.
     pub(crate) pod: Value,
+    /// The user that the definition names; among several, one who is not root.
+    pub(crate) user: Option<String>,
     /// The annotations of the pods.
     pub(crate) annotations: BTreeMap<String, String>,
     /// The claims of which each instance has its own.
@@ -100,11 +109,26 @@ pub(crate) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(crate) fn new(input: &'a Input, spec: &'a AppSpec, output: &'a mut Output) -> Self {
+    pub(crate) fn new(
+        input: &'a Input,
+        index: &'a ServiceIndex<'a>,
+        spec: &'a AppSpec,
+        output: &'a mut Output,
+    ) -> Self {
         let name = output.name("service", spec.id(), spec.id());
         // Links would add variables such as REDIS_PORT=tcp://…, which images take for their own settings.
         let pod = json!({ "enableServiceLinks": false, "automountServiceAccountToken": false });
-        Self { input, spec, output, name, pod, annotations: BTreeMap::new(), claim_templates: Value::Null }
+        Self {
+            input,
+            index,
+            spec,
+            output,
+            name,
+            pod,
+            user: None,
+            annotations: BTreeMap::new(),
+            claim_templates: Value::Null,
+        }
     }
 
     pub(crate) fn is_compose(&self) -> bool {
@@ -124,7 +148,7 @@ impl<'a> Draft<'a> {
 
     pub(crate) fn note(&mut self, text: impl AsRef<str>) {
         let note = format!("{}: {}", self.name, text.as_ref());
-        if !self.output.export.notes.contains(&note) {
+        if self.output.notes.insert(note.clone()) {
             self.output.export.notes.push(note);
         }
     }
@@ -141,11 +165,19 @@ impl<'a> Draft<'a> {
             object.extend(body);
         }
         remove_nulls(&mut object);
-        let objects = &mut self.output.export.objects;
-        if !objects.iter().any(|other| other["kind"] == kind && other["metadata"]["name"] == name) {
-            objects.push(object);
+        if !fits_annotation(&object) {
+            self.note(format!("the {kind} {name} is so large that it needs `kubectl apply --server-side`"));
+        }
+        if self.output.objects.insert((kind.to_owned(), name.to_owned())) {
+            self.output.export.objects.push(object);
         }
     }
+}
+
+/// Whether `kubectl apply` can repeat an object in an annotation. Its JSON has six bytes for some characters.
+pub(crate) fn fits_annotation(object: &Value) -> bool {
+    let text = object.to_string();
+    text.len() + 5 * text.matches(['<', '>', '&', '\u{2028}', '\u{2029}']).count() <= MAX_APPLIED_BYTES
 }
 
 fn remove_nulls(value: &mut Value) {

@@ -8,6 +8,7 @@
 
 mod container;
 mod draft;
+mod index;
 mod network;
 mod scheduling;
 #[cfg(test)]
@@ -35,6 +36,8 @@ pub struct Input {
     pub exposed_ports: BTreeMap<String, Vec<(u16, String)>>,
     /// What the groups of an app or pod depend on, by its id.
     pub group_dependencies: BTreeMap<String, Vec<String>>,
+    /// The `USER` of the image of each app, by its id, as far as it is known.
+    pub image_users: BTreeMap<String, String>,
     /// Images that no registry has, each with a tag.
     pub local_images: BTreeSet<String>,
     /// The mounted paths that belong to the project. All other paths belong to the nodes.
@@ -81,9 +84,9 @@ impl Export {
 /// Converts all services for one namespace.
 #[must_use]
 pub fn convert(input: &Input) -> Export {
-    let mut output = Output::new(&input.services);
+    let (mut output, index) = (Output::new(&input.services), index::ServiceIndex::new(&input.services));
     for spec in &input.services {
-        workload::add(Draft::new(input, spec, &mut output));
+        workload::add(Draft::new(input, &index, spec, &mut output));
     }
     output.export
 }

@@ -15,6 +15,8 @@ use crate::draft::{Draft, label, push};
 
 /// The first of the numbers for ports that the cluster used to choose. In a pod's own network, all are free.
 const FIRST_CHOSEN_PORT: u32 = 31_000;
+/// The most domains that the API server takes in `dnsConfig`.
+const MAX_SEARCH_DOMAINS: usize = 32;
 
 /// The number on which the program listens for the port at this position.
 pub(crate) fn port_number(spec: &AppSpec, index: usize) -> u32 {
@@ -115,18 +117,67 @@ pub(crate) fn apply(draft: &mut Draft<'_>, parameter: &Parameter) -> bool {
         Parameter::AddHost(entry) => {
             let parts = entry
                 .split_once(':')
-                .and_then(|(name, address)| Some((name, address.parse::<IpAddr>().ok()?)));
-            let Some((name, address)) =
-                parts.filter(|(name, _)| name.split('.').all(|part| label(part) == part))
-            else {
+                .and_then(|(name, address)| Some((dns_name(name)?, address.parse::<IpAddr>().ok()?)));
+            let Some((name, address)) = parts else {
                 return false;
             };
             push(&mut pod["hostAliases"], json!({ "ip": address.to_string(), "hostnames": [name] }));
         }
-        Parameter::DnsSearch(domain) => push(&mut pod["dnsConfig"]["searches"], json!(domain)),
+        Parameter::DnsSearch(domain) => {
+            let domain = dns_name(domain)
+                .filter(|_| pod["dnsConfig"]["searches"].get(MAX_SEARCH_DOMAINS - 1).is_none());
+            let Some(domain) = domain else { return false };
+            push(&mut pod["dnsConfig"]["searches"], json!(domain));
+        }
         _ => return false,
     }
     true
+}
+
+/// A name as a subdomain of RFC 1123 in lower case, if it is one.
+fn dns_name(typed: &str) -> Option<String> {
+    let name = typed.trim_end_matches('.').to_ascii_lowercase();
+    let is_label = |part: &str| {
+        (1..=63).contains(&part.len())
+            && part.trim_matches('-') == part
+            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    (name.len() <= 253 && name.split('.').all(is_label)).then_some(name)
+}
+
+/// Whether the command of a health check seems to connect to this host. The same word may be the name of a user or a program.
+fn is_probed_host(pod: &Value, host: &str) -> bool {
+    let commands = pod["containers"].as_array().into_iter().flatten();
+    let words = commands.filter_map(|one| one["readinessProbe"]["exec"]["command"].as_array()).flatten();
+    let line =
+        Vec::from_iter(words.filter_map(Value::as_str)).join(" ").to_lowercase().replace(['"', '\''], "");
+    let is_in_name = |letter: char| letter.is_alphanumeric() || "-_.".contains(letter);
+    line.match_indices(host).any(|(at, _)| {
+        let (before, after) = (&line[..at], &line[at + host.len()..]);
+        let has_port = after
+            .strip_prefix([':', ' '])
+            .is_some_and(|port| port.starts_with(|digit: char| digit.is_ascii_digit()));
+        let has_mark =
+            ["//", "@", " -h", " -h ", "host ", "host=", "/tcp/"].iter().any(|mark| before.ends_with(mark));
+        !after.starts_with(is_in_name) && (has_mark || has_port && !before.ends_with(is_in_name))
+    })
+}
+
+/// Adds a headless Service. It resolves to the pods, so its name also leads to the ports that no file declares. But it has only
+/// ready pods, so a health check that asks for this name needs another way to its pod.
+fn add_name(draft: &mut Draft<'_>, name: &str, ports: &Value) {
+    let mut spec = json!({ "clusterIP": "None", "selector": draft.selector(), "ports": ports });
+    if is_probed_host(&draft.pod, name) {
+        // A StatefulSet names its pods itself.
+        let can_name = draft.claim_templates.is_null() && draft.pod["hostNetwork"] != true;
+        if can_name && draft.pod.get("hostname").is_none_or(|own| own == name) {
+            draft.pod["hostname"] = json!(name);
+        } else {
+            spec["publishNotReadyAddresses"] = json!(true);
+            draft.note(format!("its health check asks for {name}, so this name also leads to pods that are not ready; ask for localhost instead"));
+        }
+    }
+    draft.add("v1", "Service", name, json!({ "spec": spec }));
 }
 
 fn add_port(ports: &mut Value, number: u32, target: u32, protocol: &str) {
@@ -150,9 +201,7 @@ pub(crate) fn add(draft: &mut Draft<'_>) {
     for (number, protocol) in listening(draft, 0..spec.ports.len()).into_iter().chain(routed) {
         add_port(&mut ports, number, number, &protocol);
     }
-    // A headless Service resolves to the pods, so its name also leads to the ports that no file declares.
-    let headless = json!({ "spec": { "clusterIP": "None", "selector": draft.selector(), "ports": ports } });
-    draft.add("v1", "Service", &name, headless.clone());
+    add_name(draft, &name, &ports);
     let own = spec.definition.labels.get(mesita_api::task_labels::SERVICE);
     let aliases: BTreeSet<String> = network_names(spec.parameters()).into_values().flatten().collect();
     for alias in aliases.iter().filter(|alias| Some(*alias) != own && alias.to_lowercase() != name) {
@@ -160,7 +209,7 @@ pub(crate) fn add(draft: &mut Draft<'_>) {
         if label(alias) == wanted
             && draft.output.name("service", &format!("{name} as {wanted}"), &wanted) == wanted
         {
-            draft.add("v1", "Service", &wanted, headless.clone());
+            add_name(draft, &wanted, &ports);
         } else {
             draft.omit(format!(
                 "its second name {alias}, which is taken or no DNS label; clients must use {name}"

@@ -1,7 +1,7 @@
 //! Where and when pods start: constraints, and init containers that wait for dependencies.
 
 use mesita_api::deploy_policy::node_attributes::{ARCH, NAME, OS, ROLE};
-use mesita_definitions::{Field, Operator, is_in_group};
+use mesita_definitions::{Field, Operator};
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, literal, push};
@@ -14,7 +14,7 @@ const RBAC: &str = "rbac.authorization.k8s.io";
 
 pub(crate) fn place(draft: &mut Draft<'_>) {
     let (placed, selector) = (draft.spec.placed(), json!({ "matchLabels": draft.selector() }));
-    let (mut required, is_daemon) = (Value::Null, Kind::of(draft.spec, draft.input) == Kind::DaemonSet);
+    let (mut required, is_daemon) = (Value::Null, Kind::of(draft.spec, draft.index) == Kind::DaemonSet);
     for constraint in placed.constraints.iter().filter(|one| !is_daemon || one.field != Field::Agent) {
         let key = match &constraint.field {
             Field::Host | Field::NodeName | Field::Agent => HOSTNAME,
@@ -104,15 +104,14 @@ pub(crate) fn await_dependencies(draft: &mut Draft<'_>) {
         }
     }
     for path in paths {
-        let others =
-            input.services.iter().filter(|other| is_in_group(other.id(), path) && other.id() != spec.id());
-        let others: Vec<_> = others.filter(|other| other.instances() > 0).collect();
+        let others = draft.index.running.get(path.as_str()).into_iter().flatten();
+        let others: Vec<_> = others.filter(|other| other.id() != spec.id()).collect();
         if others.is_empty() {
             draft.omit(format!("waiting for {path}, which has no pods in this export"));
         }
         for other in others {
             let name = draft.output.name("service", other.id(), other.id());
-            let test = if Kind::of(other, input) == Kind::Job {
+            let test = if Kind::of(other, draft.index) == Kind::Job {
                 job_test(draft, &name)
             } else {
                 // A headless Service has an address only while a pod is ready.

@@ -90,7 +90,7 @@ fn the_controller_follows_from_how_a_service_runs() {
     assert_eq!(find(&export, "Job", "migrate")["spec"]["template"]["spec"]["restartPolicy"], "Never");
     assert_eq!(find(&export, "Role", "web-awaits-migrate")["rules"][0]["resourceNames"], json!(["migrate"]));
     assert!(find(&export, "DaemonSet", "agent")["spec"]["template"]["spec"]["affinity"].is_null());
-    assert_eq!(find(&export, "CronJob", "report")["spec"]["schedule"], "30 3 * * 5-6,0");
+    assert_eq!(find(&export, "CronJob", "report")["spec"]["schedule"], "30 3 * * 0,5-6");
 }
 
 #[test]
@@ -118,4 +118,120 @@ fn a_marathon_app_gets_its_port_its_route_and_secrets_on_request() {
     assert!(export.objects.iter().all(|one| one["kind"] != "Secret"));
     input.secrets.insert("site/key".to_owned(), b"abc".to_vec());
     assert_eq!(find(&convert(&input), "Secret", "site-key")["data"]["value"], "YWJj");
+}
+
+fn pod<'a>(export: &'a Export, kind: &str) -> &'a Value {
+    &find(export, kind, "web")["spec"]["template"]["spec"]
+}
+
+fn cron_job(cron: &str, zone: &str) -> Value {
+    let mut job = service("job", &[]);
+    let schedule = json!({ "cron": cron, "timeZone": zone }).to_string();
+    (job["labels"]["mesita/schedule"], job["instances"]) = (json!(schedule), json!(0));
+    find(&convert(&input(&job)), "CronJob", "job")["spec"].clone()
+}
+
+#[test]
+fn a_schedule_is_written_from_its_parsed_form_and_keeps_its_times() {
+    let times = |cron: &str| {
+        let timetable = mesita_api::cron::Timetable::new(cron, "UTC").unwrap();
+        Vec::from_iter(
+            std::iter::successors(Some(Default::default()), |time| timetable.next_after(*time)).take(80),
+        )
+    };
+    for (typed, written) in [
+        ("0 0 * * SAT-SUN", "0 0 * * 0,6"),
+        ("0 0 * * MON-SUN", "0 0 * * *"),
+        ("0 0 * * 1-7/2", "0 0 * * 0-1,3,5"),
+        ("*/15 9-17 * JUL,dec wed", "*/15 9-17 * 7,12 3"),
+        ("5-59/20 */7 */10 * 7", "5,25,45 */7 1,11,21,31 * 0"),
+        ("0 0 1-31 * MON", "0 0 * * *"),
+        ("0 0 13 * *,1", "0 0 13 * *"),
+        ("@weekly", "0 0 * * 0"),
+    ] {
+        assert_eq!(cron_job(typed, "UTC")["schedule"], written);
+        assert_eq!(times(typed), times(written), "{typed}");
+    }
+    for typed in ["0 0 L * *", "0 0 15W * *", "0 0 * * FRI#2", "0 0 13 * +FRI"] {
+        assert_eq!(cron_job(typed, "UTC")["suspend"], true, "{typed}");
+    }
+    assert_eq!(
+        ["utc", "europe/berlin"].map(|zone| cron_job("@daily", zone)["timeZone"].take()),
+        ["UTC", "Europe/Berlin"]
+    );
+}
+
+#[test]
+fn names_in_dns_are_lower_case_or_noted() {
+    let flags = [("dns-search", "Corp.Example."), ("dns-search", "a_b"), ("add-host", "1.DB:10.0.0.1")];
+    let export = convert(&input(&service("web", &flags)));
+    assert_eq!(pod(&export, "Deployment")["dnsConfig"]["searches"], json!(["corp.example"]));
+    assert_eq!(pod(&export, "Deployment")["hostAliases"][0]["hostnames"], json!(["1.db"]));
+    assert_eq!(export.notes, ["web: not exported: --dns-search a_b"]);
+}
+
+#[test]
+fn a_health_check_reaches_its_pod_by_the_name_of_its_service() {
+    let checked = |command: &str, flags: &[(&str, &str)]| {
+        let mut web = service("web", flags);
+        web["healthChecks"] = json!([{ "protocol": "COMMAND", "command": { "value": command } }]);
+        convert(&input(&web))
+    };
+    for command in ["curl http://WEB/up", "nc -z web 80", "wget 'web:80'", "ready -h web", "ready -hweb"] {
+        assert_eq!(pod(&checked(command, &[]), "Deployment")["hostname"], "web", "{command}");
+    }
+    for command in ["ready -U web", "curl http://web-2/", "curl localhost/web", "nc cobweb 80"] {
+        assert_eq!(pod(&checked(command, &[]), "Deployment")["hostname"], Value::Null, "{command}");
+    }
+    for flag in [("volume", "shop_data:/data"), ("hostname", "other")] {
+        let export = checked("curl http://web/", &[flag]);
+        assert_eq!(find(&export, "Service", "web")["spec"]["publishNotReadyAddresses"], true);
+        assert!(export.notes.iter().any(|note| note.contains("pods that are not ready")));
+    }
+}
+
+#[test]
+fn the_pods_of_an_autoscaler_share_their_volume() {
+    let mut web = service("web", &[("volume", "shop_files:/files")]);
+    web["labels"]["mesita/deploy"] = json!(r#"{"autoscale":{"min":1,"max":4,"milliCpus":250}}"#);
+    let export = convert(&input(&web));
+    assert_eq!(pod(&export, "Deployment")["volumes"][0]["persistentVolumeClaim"]["claimName"], "files");
+    assert_eq!(find(&export, "PersistentVolumeClaim", "files")["spec"]["accessModes"][0], "ReadWriteMany");
+}
+
+#[test]
+fn a_user_other_than_root_can_write_to_its_claims() {
+    for (own, of_image, group) in [
+        (Some("1000:33"), "", Some(33)),
+        (Some("1000"), "", Some(1_000)),
+        (None, "node", Some(65_534)),
+        (Some("root"), "node", None),
+        (None, "", None),
+    ] {
+        let flags =
+            Vec::from_iter(own.map(|user| ("user", user)).into_iter().chain([("volume", "shop_data:/data")]));
+        let mut input = input(&service("web", &flags));
+        input.image_users.insert("/shop/web".to_owned(), of_image.to_owned());
+        assert_eq!(
+            pod(&convert(&input), "StatefulSet")["securityContext"]["fsGroup"],
+            json!(group),
+            "{own:?}"
+        );
+    }
+}
+
+#[test]
+fn a_text_whose_escapes_are_too_large_for_kubectl_becomes_binary() {
+    for (letter, size, member, notes) in
+        [(b'a', 123_000, "data", 0), (b'<', 123_000, "binaryData", 0), (b'a', 300_000, "binaryData", 1)]
+    {
+        let mut web = service("web", &[]);
+        web["container"]["volumes"] =
+            json!([{ "hostPath": "/p/page", "containerPath": "/page", "mode": "RO" }]);
+        let (mut input, file) = (input(&web), File { content: vec![letter; size], is_executable: false });
+        input.paths.insert("/p/page".to_owned(), ProjectPath::File(file));
+        let export = convert(&input);
+        assert!(find(&export, "ConfigMap", "web-page")[member]["page"].is_string());
+        assert_eq!(export.notes.iter().filter(|note| note.contains("--server-side")).count(), notes);
+    }
 }

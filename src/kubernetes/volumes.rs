@@ -8,10 +8,9 @@ use mesita_api::archives::SnapshotPath;
 use mesita_api::docker::{Mount, MountSource, Parameter, parse_bytes};
 use mesita_api::marathon::PodContainer;
 use mesita_api::task_labels::{PROJECT, SERVICE};
-use mesita_definitions::AppSpec;
 use serde_json::{Value, json};
 
-use crate::draft::{Draft, push};
+use crate::draft::{Draft, fits_annotation, push};
 use crate::workload::Kind;
 use crate::{File, ProjectPath};
 
@@ -21,6 +20,8 @@ pub(crate) const SANDBOX: &str = "/mnt/mesos/sandbox";
 pub(crate) const SECRET_KEY: &str = "value";
 /// The size of a claim for a volume that has none.
 const DEFAULT_SIZE: &str = "1Gi";
+/// The group of the claims of a user who has only a name: `nogroup`.
+const FALLBACK_GROUP: i32 = 65_534;
 
 /// A volume of the pod, or a file in it.
 struct Source {
@@ -154,10 +155,21 @@ pub(crate) fn apply(draft: &mut Draft<'_>, container: &mut Value, parameter: &Pa
     true
 }
 
-/// Whether a service mounts the volume or host path `key`.
-fn uses(spec: &AppSpec, key: &str) -> bool {
-    let mut volumes = spec.definition.container.iter().flat_map(|container| &container.volumes);
-    spec.volumes().any(|name| name == key) || volumes.any(|volume| volume.host_path.as_deref() == Some(key))
+/// Lets a user other than root write to the claims, which begin as directories of root. The kubelet adds `fsGroup` to the groups
+/// of each process, so any number serves a user whose own is not known.
+pub(crate) fn give_to_user(draft: &mut Draft<'_>) {
+    let mut volumes = draft.pod["volumes"].as_array().into_iter().flatten();
+    let has_claim = !draft.claim_templates.is_null()
+        || volumes.any(|volume| volume.get("persistentVolumeClaim").is_some());
+    let user = draft.user.as_ref().or_else(|| draft.input.image_users.get(draft.spec.id()));
+    let Some(user) = user.filter(|user| has_claim && !is_root(user)) else { return };
+    let group = user.rsplit(':').find_map(|id| id.parse::<i32>().ok()).unwrap_or(FALLBACK_GROUP);
+    draft.pod["securityContext"]["fsGroup"] = json!(group);
+    draft.pod["securityContext"]["fsGroupChangePolicy"] = json!("OnRootMismatch");
+}
+
+pub(crate) fn is_root(user: &str) -> bool {
+    matches!(user.split(':').next(), Some("" | "0" | "root"))
 }
 
 /// A claim: a template if no other pod uses the data, and else an object of its own.
@@ -168,14 +180,12 @@ fn claim(
     is_per_instance: bool,
     origin: &str,
 ) -> Source {
-    let (spec, input) = (draft.spec, draft.input);
+    let (spec, index) = (draft.spec, draft.index);
     let prefix = spec.definition.labels.get(PROJECT).map(|project| format!("{project}_")).unwrap_or_default();
     let wanted = key.rsplit('/').next().unwrap_or(key);
     let wanted = wanted.strip_prefix(&prefix).unwrap_or(wanted);
-    let pods = |one: &AppSpec| if one.deploy.global { 2 } else { one.instances().max(1) };
-    let users: usize = input.services.iter().filter(|one| uses(one, key)).map(pods).sum();
-    let is_shared = !is_per_instance && users > 1;
-    let has_replicas = Kind::of(spec, input) == Kind::Replicas;
+    let is_shared = !is_per_instance && index.mounting_pods.get(key) > Some(&1);
+    let has_replicas = Kind::of(spec, index) == Kind::Replicas;
     if is_per_instance && !has_replicas {
         draft.note(format!("{origin} becomes a directory that ends with its pod"));
         return volume(draft, key, wanted, "emptyDir", json!({}));
@@ -237,6 +247,14 @@ fn host_path(draft: &mut Draft<'_>, path: &str, is_read_only: bool) -> Source {
             Err(_) => body["binaryData"][&key] = json!(STANDARD.encode(&file.content)),
         }
         items.push(json!({ "key": key, "path": path, "mode": file.is_executable.then_some(0o755) }));
+    }
+    // Escapes can make a text six times as large, and base64 only a third larger.
+    if !fits_annotation(&body)
+        && let Value::Object(texts) = body["data"].take()
+    {
+        for (key, text) in texts {
+            body["binaryData"][key] = json!(text.as_str().map(|text| STANDARD.encode(text)));
+        }
     }
     draft.add("v1", "ConfigMap", &name, body);
     if !is_read_only {

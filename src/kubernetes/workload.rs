@@ -1,16 +1,18 @@
 //! Chooses the controller of a service, and puts its objects together.
 
 use mesita_api::autoscaling::{AutoscalePolicy, DEFAULT_DOWN_COOLDOWN_MS, DEFAULT_UP_COOLDOWN_MS};
+use mesita_api::cron::Timetable;
 use mesita_api::deploy_policy::{DEPLOY_POLICY, UpdateOrder};
 use mesita_api::jobs::{Missed, Overlap, SCHEDULE, Schedule};
 use mesita_api::kept_container::{HOOKS, KEPT_CONTAINER};
 use mesita_api::marathon::UpgradeStrategy;
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART, SERVICE};
-use mesita_definitions::{AppSpec, DependencyCondition, KillSelection, RestartPolicy};
+use mesita_definitions::{AppSpec, KillSelection, RestartPolicy};
 use serde_json::{Value, json};
 
 use crate::draft::Draft;
-use crate::{Input, container, network, scheduling};
+use crate::index::ServiceIndex;
+use crate::{container, network, scheduling, volumes};
 
 /// The labels of mesita that the conversion reads.
 const CONVERTED_LABELS: [&str; 11] = [
@@ -43,16 +45,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) fn of(spec: &AppSpec, input: &Input) -> Self {
-        let mut dependencies = input.services.iter().flat_map(|other| &other.depends_on);
-        let is_awaited = dependencies
-            .any(|one| one.app_id == spec.id() && one.condition == DependencyCondition::Completed);
+    pub(crate) fn of(spec: &AppSpec, index: &ServiceIndex<'_>) -> Self {
         let labels = &spec.definition.labels;
         // `restart: no` is the default of compose files, so most servers have it.
         let ends = spec.restart != RestartPolicy::Always && !labels.contains_key(SERVICE);
         match () {
             () if labels.contains_key(SCHEDULE) => Self::CronJob,
-            () if is_awaited || ends => Self::Job,
+            () if index.awaited.contains(spec.id()) || ends => Self::Job,
             () if spec.deploy.global => Self::DaemonSet,
             () => Self::Replicas,
         }
@@ -61,8 +60,9 @@ impl Kind {
 
 pub(crate) fn add(mut draft: Draft<'_>) {
     let (spec, name) = (draft.spec, draft.name.clone());
-    let kind = Kind::of(spec, draft.input);
+    let kind = Kind::of(spec, draft.index);
     container::add_all(&mut draft);
+    volumes::give_to_user(&mut draft);
     network::add(&mut draft);
     scheduling::place(&mut draft);
     scheduling::await_dependencies(&mut draft);
@@ -171,24 +171,13 @@ fn strategy(draft: &Draft<'_>) -> Value {
 
 fn cron_job(draft: &mut Draft<'_>, template: &Value) -> Value {
     let text = draft.spec.definition.labels.get(SCHEDULE).map_or("", String::as_str);
-    let schedule = Schedule::parse(text).map(|(schedule, _)| schedule).unwrap_or_default();
-    let fields: Vec<&str> = schedule.cron.split_whitespace().collect();
-    let (seconds, fields) = fields.split_at(usize::from(fields.len() == 6));
-    if seconds.iter().any(|seconds| *seconds != "0") {
+    let (schedule, timetable) = Schedule::parse(text).ok().unzip();
+    let (schedule, timetable) = (schedule.unwrap_or_default(), timetable.as_ref());
+    if timetable.is_some_and(Timetable::has_seconds) {
         draft.omit("the seconds of its schedule");
     }
-    let mut fields: Vec<String> = fields.iter().map(|field| field.to_ascii_lowercase()).collect();
-    if let Some(weekdays) = fields.get_mut(4) {
-        // Kubernetes has no day 7.
-        let days = weekdays.split(',').map(|day| match day.strip_suffix("-7") {
-            Some(first) => format!("{first}-6,0"),
-            None => if day == "7" { "0" } else { day }.to_owned(),
-        });
-        *weekdays = days.collect::<Vec<_>>().join(",");
-    }
-    let is_special = |field: &String| field.replace("wed", "").contains(['l', 'w', '#', '+']);
-    let is_unknown = fields.is_empty() || [2, 4].iter().filter_map(|at| fields.get(*at)).any(is_special);
-    if is_unknown {
+    let expression = timetable.and_then(Timetable::portable_expression);
+    if expression.is_none() {
         draft.omit(format!(
             "the schedule {:?}; the CronJob is suspended until you write another one",
             schedule.cron
@@ -206,9 +195,9 @@ fn cron_job(draft: &mut Draft<'_>, template: &Value) -> Value {
     template["spec"]["activeDeadlineSeconds"] =
         json!(schedule.timeout.map(|timeout| timeout.0.as_secs().max(1)));
     json!({
-        "schedule": if is_unknown { "@yearly".to_owned() } else { fields.join(" ") },
-        "suspend": is_unknown.then_some(true),
-        "timeZone": schedule.zone(),
+        "schedule": expression.as_deref().unwrap_or("@yearly"),
+        "suspend": expression.is_none().then_some(true),
+        "timeZone": timetable.map(Timetable::zone_name),
         "concurrencyPolicy": concurrency,
         "startingDeadlineSeconds": (schedule.missed == Missed::Skip).then_some(LATE_START_SECONDS),
         "jobTemplate": { "spec": { "backoffLimit": schedule.retries, "template": template } },
