@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mesita_api::copies::VOLUME_REFUSED;
 use mesita_api::docker::{ENGINE_ABSENT, IMAGE_MISSING, STOPPED_BY_USER};
-use mesita_api::task_exit::{TaskExit, exceeded_memory, was_stopped_in_engine};
+use mesita_api::task_exit::TaskExit;
 use mesita_api::v1::scheduler::call;
 use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState};
@@ -22,6 +22,7 @@ use mesita_definitions::{Command, Instance, InstanceEnd, RestartPolicy};
 use super::io::Effect;
 use super::state::Services;
 use super::updates::counts_as_ended;
+use crate::core::{EndedInstance, describe};
 
 /// An end that the registry has not recorded yet.
 #[derive(Clone, Debug, Default)]
@@ -33,28 +34,6 @@ pub(super) struct UnrecordedEnd {
 impl UnrecordedEnd {
     pub(super) fn take_acknowledgement(&mut self) -> Option<call::Acknowledge> {
         self.acknowledge.take()
-    }
-}
-
-/// An instance whose task ended and is not started again.
-#[derive(Clone, Copy, Debug)]
-pub struct EndedInstance<'a> {
-    /// The recorded instance.
-    pub instance: &'a Instance,
-    /// How its task ended.
-    pub end: &'a InstanceEnd,
-}
-
-/// Describes an end: "completed", or "failed (exit status 3)".
-#[must_use]
-pub fn describe(end: &InstanceEnd) -> String {
-    let cause = if exceeded_memory(&end.message) { "memory limit exceeded, " } else { "" };
-    match (end.succeeded, end.exit_code, end.signal) {
-        (true, ..) => "completed".to_owned(),
-        _ if was_stopped_in_engine(&end.message) => "was stopped outside of mesita".to_owned(),
-        (false, Some(code), _) => format!("failed ({cause}exit status {code})"),
-        (false, None, Some(signal)) => format!("failed ({cause}signal {signal})"),
-        (false, None, None) => format!("failed ({})", end.message),
     }
 }
 

@@ -9,6 +9,7 @@ use mesita_definitions::{AppEntry, AppSpec, AppVersion, Instance, State};
 use super::app_state::AppState;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
+use super::nodes;
 use super::state::Services;
 
 /// A parsed version of an app.
@@ -19,7 +20,7 @@ pub(super) struct Version {
     pub(super) config_ns: i64,
     /// The definition as the user wrote it.
     pub(super) stored: Arc<AppSpec>,
-    /// The definition on the present nodes ([`super::nodes::Nodes::placed`]).
+    /// The definition on the present nodes ([`super::nodes::placed`]).
     pub(super) app: Arc<AppSpec>,
 }
 
@@ -66,7 +67,8 @@ impl Services {
         for (id, _, entry) in old.apps().changes(state.apps()) {
             let before = self.known_apps.apps.get(id).cloned();
             self.app_changed(id, entry);
-            self.note_autoscaling(id);
+            let definitions = self.apps.get(id).and_then(AppState::definitions);
+            self.operations.note_app(id, definitions.map(|all| &*all.current.app));
             self.projects.note_definition(
                 id,
                 before.as_deref(),
@@ -89,8 +91,8 @@ impl Services {
         for (id, before, after) in old.instances().changes(state.instances()) {
             self.instance_changed(id, before, after);
         }
-        self.projects_changed(&old, &state);
-        self.jobs_changed(&old, &state);
+        self.projects.on_state(&old, &state).iter().for_each(|opened| self.begin_release(&opened.order));
+        self.jobs.on_state(&old, &state, &self.known_apps.apps);
         self.volumes_changed(&old, &state);
         self.operations_changed(&old, &state);
         for (_, before, after) in old.reservations().by_instance().changes(state.reservations().by_instance())
@@ -108,7 +110,7 @@ impl Services {
     /// Wakes the apps that can start anywhere now, because a volume is forgotten.
     fn volumes_changed(&mut self, old: &State, new: &State) {
         let changes = old.volumes().changes(new.volumes());
-        changes.iter().for_each(|(name, ..)| self.note_volume(name));
+        changes.iter().for_each(|(name, ..)| self.operations.note_volume(name));
         let forgotten: Vec<&String> =
             changes.into_iter().filter(|(_, _, after)| after.is_none()).map(|(name, _, _)| name).collect();
         if forgotten.is_empty() {
@@ -186,9 +188,10 @@ impl Services {
             let mut parsed = known.into_iter().flat_map(AppDefinitions::versions);
             let parsed = parsed.find(|version| version.version_ns == stored.version_ns).cloned();
             let placed = |read: Version| Version {
-                app: self.nodes.placed(
+                app: nodes::placed(
+                    &self.nodes,
                     &read.stored,
-                    self.operations.scale(read.stored.id()),
+                    self.records.scale(read.stored.id()),
                     self.has_one_node,
                 ),
                 ..read

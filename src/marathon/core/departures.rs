@@ -14,12 +14,13 @@ use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_definitions::{AppSpec, Instance, writes_to_host};
 
-use super::instance_status::{Health, InstanceStatus};
+use super::instance_status::InstanceStatus;
 use super::io::Effect;
-use super::nodes::{AgentAvailability, KnownAgent};
+use super::nodes::violated_constraint;
 use super::placement_failure::PlacementFailure;
 use super::state::Services;
 use super::unreachable::has_data_on_machine;
+use crate::core::{AgentAvailability, Health, KnownAgent};
 
 /// Interval between requests to drain an agent without instances, until the registry has recorded that.
 const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -115,7 +116,7 @@ impl Services {
                     let count = staying.entry(&instance.agent_id).or_default();
                     *count += usize::from(instance.version_ns >= config_ns);
                     let is_wrong = most.is_some_and(|most| *count > most)
-                        || agent.violated_constraint(&app).is_some()
+                        || violated_constraint(agent, &app).is_some()
                         || app.is_global && !agent.is_reachable;
                     if self.evicted_by(instance).is_some() {
                         return self.departure(&app, instance, true).filter(|how| *how == Departure::Moves);
@@ -233,7 +234,7 @@ impl Services {
         };
         let (instance, _) = self.instances_of(id).find(is_misplaced)?;
         let name = self.nodes.name_of(&instance.agent_id, &instance.host);
-        let rule = self.app(id).and_then(|app| self.nodes.get(&instance.agent_id)?.violated_constraint(app));
+        let rule = self.app(id).and_then(|app| violated_constraint(self.nodes.get(&instance.agent_id)?, app));
         let rule = rule.map_or_else(|| "max_replicas_per_node".to_owned(), ToString::to_string);
         Some(PlacementFailure {
             reason: format!("its data is on {name}, which does not fulfil the constraint {rule}"),

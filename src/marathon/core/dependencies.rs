@@ -12,8 +12,9 @@ use std::collections::BTreeSet;
 use mesita_definitions::{Dependency, DependencyCondition, RestartPolicy};
 
 use super::definitions::AppDefinitions;
-use super::instance_status::{Health, InstanceStatus};
+use super::instance_status::InstanceStatus;
 use super::state::Services;
+use crate::core::{Health, describe};
 
 /// Whether a dependency fulfils its condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +73,7 @@ impl Services {
                 DependencyCondition::Completed => !end.succeeded,
             };
             if is_over {
-                return ConditionState::Impossible(format!("{id} {}", super::completion::describe(end)));
+                return ConditionState::Impossible(format!("{id} {}", describe(end)));
             }
         }
         let is_met = |status: &&InstanceStatus| match dependency.condition {

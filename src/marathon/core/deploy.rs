@@ -15,11 +15,12 @@ use mesita_definitions::{AppSpec, Instance, KillSelection};
 use super::app_state::AppState;
 use super::definitions::Version;
 use super::demand::MissingInstances;
-use super::instance_status::{Health, InstanceStatus, LAUNCH_TIMEOUT};
+use super::instance_status::{InstanceStatus, LAUNCH_TIMEOUT};
 use super::io::Effect;
 use super::launch::PlacementCounts;
 use super::spread::GroupCounts;
 use super::state::Services;
+use crate::core::Health;
 
 /// Shortest time until the framework looks at an app again, so that a deadline in the past does not make the loop spin.
 const MIN_TIMER_DELAY: Duration = Duration::from_millis(1);
@@ -249,7 +250,7 @@ impl Services {
         if !stays {
             victims.extend(self.replaced_instances(id));
         }
-        victims.extend(self.held_instances(id));
+        victims.extend(self.view().held_instances(id));
         if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
             let groups = self.group_instances(id, target.replace_before_ns);
             if !groups.has_unconfirmed && self.may_launch(&target.app) {

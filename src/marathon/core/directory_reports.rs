@@ -10,8 +10,9 @@ use mesita_api::v1::TaskState;
 use mesita_base::id::{FrameworkId, TaskId};
 
 use super::app_state::AppState;
-use super::instance_status::{Health, InstanceStatus};
+use super::instance_status::InstanceStatus;
 use super::state::Services;
+use crate::core::Health;
 
 /// What has changed since the last report.
 #[derive(Debug, Default)]

@@ -35,9 +35,9 @@ use mesita_definitions::{
 use super::deploy::TargetVersion;
 use super::instance_status::InstanceStatus;
 use super::matcher::{self, PortUse, Reject, RejectReason};
-use super::nodes::KnownAgent;
 use super::state::Services;
 use super::unreachable::is_bound_by_volumes;
+use crate::core::KnownAgent;
 
 /// How long an upgrade waits for an offer with room beside the old instances before it ends one of them. Another
 /// machine may still offer room, and then the app is never interrupted.

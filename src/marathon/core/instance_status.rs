@@ -13,6 +13,7 @@ use super::pace::UpdatePause;
 use super::pod_tasks::PodTasks;
 use super::readiness::ReadinessStatus;
 use super::unreachable::UnreachableDeadlines;
+use crate::core::Health;
 
 /// Interval between KILL calls for a task that has not ended yet.
 pub(super) const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -31,19 +32,6 @@ pub(super) struct CheckStatus {
     pub(super) cause: Option<String>,
     /// When the check runs next. `None` while it runs, or if it cannot run.
     pub(super) next: Option<Mono>,
-}
-
-/// The health of a task, from worst to best.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Health {
-    /// A health check fails.
-    Unhealthy,
-    /// The task is not running.
-    Pending,
-    /// The task runs, but a health check has no result yet, or the master has not reported the task's state.
-    Unknown,
-    /// The task runs, and every health check succeeds.
-    Healthy,
 }
 
 /// The observed status of an instance and its task.

@@ -370,7 +370,10 @@ impl Services {
         let launches = launch.tasks.into_iter();
         let launches: Vec<InstanceLaunch> = launches
             .map(|(instance, launch)| {
-                self.with_service_names(&instance.app_id, launch.with_claims(&self.launch_claims(&instance)))
+                self.with_service_names(
+                    &instance.app_id,
+                    launch.with_claims(&self.view().launch_claims(&instance)),
+                )
             })
             .collect();
         let role = role_of(&launch.offer);

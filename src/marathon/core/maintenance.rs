@@ -19,8 +19,8 @@ use super::departures::keeps_data_in_one_place;
 use super::io::Effect;
 use super::launch::DECLINE_DURATION;
 use super::matcher::{Reject, RejectReason};
-use super::nodes::{AgentAvailability, KnownAgent};
 use super::state::Services;
+use crate::core::{AgentAvailability, KnownAgent};
 
 /// How long before a window the instances begin to move.
 const LEAD_TIME: Duration = Duration::from_secs(600);

@@ -8,12 +8,16 @@
 mod absent_dependencies;
 #[cfg(test)]
 mod absent_dependencies_tests;
+mod agents;
 mod app_state;
+mod command;
 mod completion;
 #[cfg(test)]
 mod completion_tests;
 #[cfg(test)]
 mod constraints_tests;
+mod containers;
+mod controllers;
 #[cfg(test)]
 mod damage_tests;
 mod definitions;
@@ -34,6 +38,7 @@ mod directory_reports_tests;
 mod events;
 #[cfg(test)]
 mod events_tests;
+mod evictions;
 mod health;
 #[cfg(test)]
 mod health_tests;
@@ -44,6 +49,7 @@ mod in_place;
 #[cfg(test)]
 mod in_place_tests;
 mod instance_status;
+mod instances;
 mod io;
 mod jobs;
 mod known_apps;
@@ -113,25 +119,30 @@ mod unreachable;
 #[cfg(test)]
 mod unreachable_tests;
 mod updates;
+mod view;
 mod views;
 mod volumes;
 #[cfg(test)]
 mod volumes_tests;
 
-pub use completion::{EndedInstance, describe};
+pub use agents::{AgentAvailability, KnownAgent, Nodes};
+pub use command::{Command, Eviction, Turn};
+pub use controllers::after_snapshot_restore;
 pub use health::http_health;
+pub use instances::{EndedInstance, Health, InstanceView, describe};
 pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeTarget};
+pub use jobs::Jobs;
 pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};
 pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};
 pub use matcher::{Reject, RejectReason};
 pub use metrics::ServiceCounters;
-pub use nodes::{AgentAvailability, KnownAgent};
-pub use operations::after_snapshot_restore;
+pub use operations::{Operations, Records, Scale};
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
 pub use plan::plan;
 pub use pod_tasks::ContainerTask;
-pub use projects::PlannedRelease;
+pub use projects::{OpenRelease, PlannedRelease, Releases};
 pub use readiness::ReadinessResult;
 pub use service_metrics::ServiceMetrics;
 pub use state::{Services, UnusedOffer};
+pub use view::{Items, ServicesView, View};
 pub use views::{HealthResult, QueuedApp, TaskCounts, TaskView};

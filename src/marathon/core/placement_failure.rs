@@ -61,8 +61,9 @@ impl Services {
         agents: &[ClusterAgent<'_>],
         now: Now,
     ) -> Option<PlacementFailure> {
-        let target =
-            self.target_version(id).filter(|target| !target.waits && self.transfer_reasons(id).is_empty())?;
+        let target = self
+            .target_version(id)
+            .filter(|target| !target.waits && self.view().transfer_reasons(id).is_empty())?;
         if let Some(failure) =
             self.secret_failure(id).or_else(|| self.misplacement(id)).or_else(|| self.quota_failure(id))
         {

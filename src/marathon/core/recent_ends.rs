@@ -98,14 +98,9 @@ impl Services {
         self.recent_ends(app_id, now).map_or(0, |ends| ends.count)
     }
 
-    /// Whether a task of an app recently ran and ended although the app still needed it.
-    pub(super) fn has_crashed(&self, app_id: &str, now: Mono) -> bool {
-        self.recent_ends(app_id, now).is_some_and(|ends| ends.last.has_run)
-    }
-
-    /// When a task of an app last ended although the app still needed it.
-    pub(super) fn last_end_time(&self, app_id: &str, now: Mono) -> Option<Timestamp> {
-        self.recent_ends(app_id, now).map(|ends| ends.last.time)
+    /// When a task of an app last ended although the app still needed it, and whether that task had run.
+    pub(super) fn last_end(&self, app_id: &str, now: Mono) -> Option<(Timestamp, bool)> {
+        self.recent_ends(app_id, now).map(|ends| (ends.last.time, ends.last.has_run))
     }
 
     /// The task of an app that ended last although the app still needed it, and the agent of that task.

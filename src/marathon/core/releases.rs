@@ -61,7 +61,11 @@ impl Services {
     ) {
         let Some(reservation) = after.or(before) else { return };
         let id = &reservation.instance_id;
-        reservation.local_volumes.volumes.iter().for_each(|volume| self.note_volume(&volume.persistence_id));
+        reservation
+            .local_volumes
+            .volumes
+            .iter()
+            .for_each(|volume| self.operations.note_volume(&volume.persistence_id));
         if after.is_some_and(|after| after.is_released) {
             let role = Role::new(&reservation.local_volumes.role);
             if self.releases.roles.insert(id.clone(), role.clone()).is_none() {

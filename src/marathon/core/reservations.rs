@@ -188,7 +188,7 @@ impl Services {
         let persistent =
             reservation.local_volumes.volumes.iter().map(|volume| volume.persistence_id.as_str());
         if let Some(problem) =
-            persistent.chain(target.app.named_volumes()).find_map(|name| self.volume_hold(name))
+            persistent.chain(target.app.named_volumes()).find_map(|name| self.view().volume_hold(name))
         {
             return Err(RejectReason::MissingReservation.because(problem));
         }
@@ -296,7 +296,7 @@ impl Services {
             let volume = local_volumes.volumes.first().map_or("", |volume| volume.persistence_id.as_str());
             format!(
                 "{instance_id} starts only on {host}, where its volumes are; if that machine is lost, {}",
-                self.loss_advice(volume)
+                self.view().loss_advice(volume)
             )
         };
         vacant.iter().map(shown).collect()

@@ -68,7 +68,7 @@ impl Services {
             service
         };
         let (mut schedules, mut undecided) = (Vec::new(), Vec::new());
-        for (name, record) in self.operations.volume_records() {
+        for (name, record) in self.records.volume_records() {
             schedules.extend(record.schedules.iter().map(|schedule| ScheduleState {
                 volume: name.clone(),
                 number: schedule.number.to_string(),

@@ -19,18 +19,15 @@ use super::events::EventOutbox;
 use super::host_ports::{OfferedPorts, PortIndex};
 use super::instance_status::InstanceStatus;
 use super::io::{Effect, Input};
-use super::jobs::JobProgress;
 use super::known_apps::KnownApps;
 use super::link::MasterLink;
 use super::maintenance::MaintenanceWindows;
-use super::nodes::Nodes;
-use super::operations::OperationProgress;
 use super::pending_launches::PendingLaunches;
-use super::projects::ProjectProgress;
 use super::references::References;
 use super::releases::ReleasedReservations;
 use super::roles::RolesInUse;
 use super::steps::DeploymentProgress;
+use crate::core::{Eviction, Jobs, Nodes, Operations, Records, Releases, Turn};
 
 /// An offer that no app could use.
 #[derive(Clone, Debug)]
@@ -66,9 +63,13 @@ pub struct Services {
     pub(super) demand: OfferDemand,
     pub(super) roles_in_use: RolesInUse,
     pub(super) progress: DeploymentProgress,
-    pub(super) projects: ProjectProgress,
-    pub(super) jobs: JobProgress,
-    pub(super) operations: OperationProgress,
+    pub(super) projects: Releases,
+    pub(crate) jobs: Jobs,
+    pub(crate) operations: Operations,
+    /// The records of operations in `state`, parsed.
+    pub(super) records: Records,
+    /// The instances that a migration or a rebalancing replaces now.
+    pub(super) eviction: Option<Eviction>,
     pub(super) launches: PendingLaunches,
     /// Tasks of this framework that run although the registry has no record of them, with their agent ids. The
     /// framework kills them.
@@ -85,13 +86,15 @@ pub struct Services {
     pub(super) has_extended_records: bool,
     /// Whether every master understands groups, pods, secrets and reserved resources.
     pub(super) has_complete_records: bool,
+    /// Whether every master understands the records of copies.
+    pub(super) has_copy_records: bool,
     /// Whether all agents belong to one node. Then containers reach each other by their own addresses.
     pub(super) has_one_node: bool,
     /// The cluster stops, so all tasks end.
     pub(super) ends_all: bool,
     next_seq: u64,
     /// The number of the last proposal that the registry has answered.
-    committed_seq: u64,
+    pub(super) committed_seq: u64,
 }
 
 impl Services {
@@ -115,9 +118,11 @@ impl Services {
             demand: OfferDemand::default(),
             roles_in_use: RolesInUse::default(),
             progress: DeploymentProgress::default(),
-            projects: ProjectProgress::default(),
-            jobs: JobProgress::default(),
-            operations: OperationProgress::default(),
+            projects: Releases::default(),
+            jobs: Jobs::default(),
+            operations: Operations::default(),
+            records: Records::default(),
+            eviction: None,
             launches: PendingLaunches::default(),
             unknown_tasks: BTreeMap::new(),
             references: References::default(),
@@ -129,6 +134,7 @@ impl Services {
             events: EventOutbox::default(),
             has_extended_records: false,
             has_complete_records: false,
+            has_copy_records: false,
             has_one_node: false,
             ends_all: false,
             next_seq: 0,
@@ -155,13 +161,17 @@ impl Services {
             }
             Input::Kill { tasks } => self.kill_tasks(&tasks, now, effects),
             Input::ResetDelay { app_id } => self.end_delay(&app_id),
-            Input::RenewLease { app_id } => self.renew_lease(&app_id, now.mono),
+            Input::RenewLease { app_id } => self.projects.renew_lease(&app_id, now.mono),
             Input::Pruned { round, agent_id, result } => {
-                self.on_pruned(round, &agent_id, result, now, effects)
+                let note =
+                    |own: &mut Releases, turn: &mut Turn<'_>| own.on_pruned(turn, round, &agent_id, result);
+                self.turn(|all| &mut all.projects, note, now, effects);
             }
-            Input::OrderAnswered { round, state } => self.on_order_answered(round, state, now),
-            Input::HandedOver { revision } => self.on_handed_over(revision),
-            Input::Load(sample) => self.on_load(sample, now),
+            Input::OrderAnswered { round, state } => self.operations.on_order_answered(round, state, now),
+            Input::HandedOver { revision } => self.operations.on_handed_over(&self.state, revision),
+            Input::Load(sample) => {
+                self.turn(|all| &mut all.operations, |own, turn| own.on_load(turn, sample), now, effects)
+            }
             Input::EndAll => {
                 self.ends_all = true;
                 self.mark_all_dirty();
@@ -193,7 +203,7 @@ impl Services {
             self.advance_deployments(effects);
         }
         self.advance_projects(now, effects);
-        self.advance_jobs(now, effects);
+        self.turn(|all| &mut all.jobs, Jobs::advance, now, effects);
         self.release_events(effects);
     }
 
@@ -258,11 +268,6 @@ impl Services {
     /// Whether a proposal waits for the registry.
     pub(super) const fn has_open_proposal(&self) -> bool {
         self.committed_seq < self.next_seq
-    }
-
-    /// Whether the proposal with this number waits for the registry.
-    pub(super) const fn is_uncommitted(&self, seq: u64) -> bool {
-        self.committed_seq < seq
     }
 
     fn on_committed(&mut self, seq: u64, reply: &Reply, now: Now, effects: &mut Vec<Effect>) {

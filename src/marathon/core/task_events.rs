@@ -7,7 +7,8 @@ use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{AppSpec, Instance};
 
-use super::instance_status::{Health, InstanceStatus};
+use super::instance_status::InstanceStatus;
+use crate::core::Health;
 
 /// What events say about a task.
 pub(super) struct ObservedTask {

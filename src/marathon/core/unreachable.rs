@@ -125,7 +125,7 @@ impl Services {
             let end = match volume.filter(|_| has_data_on_machine(&self.state, instance)) {
                 Some(volume) if unreachable.expunge_at.is_none() => format!(
                     ", and waits for it, because its data is there; if that machine is lost, {}",
-                    self.loss_advice(volume)
+                    self.view().loss_advice(volume)
                 ),
                 Some(_) => ", and soon starts elsewhere without its data".to_owned(),
                 None => String::new(),

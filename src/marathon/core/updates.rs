@@ -143,7 +143,7 @@ impl Services {
 
     fn on_running(&mut self, instance: &Instance, now: Now, effects: &mut Vec<Effect>) {
         self.forget_failed_launches(&instance.app_id);
-        self.note_launch_result(instance, false);
+        self.operations.note_launch_result(&self.records, instance, false);
         if instance.started_ns.is_none() {
             // Record the start time, so that a new leader knows it.
             let started = Instance { started_ns: Some(now.wall.nanos()), ..instance.clone() };
@@ -173,7 +173,7 @@ impl Services {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        self.note_launch_result(instance, has_label(update, VOLUME_REFUSED));
+        self.operations.note_launch_result(&self.records, instance, has_label(update, VOLUME_REFUSED));
         let killed = self.status_of(instance).is_some_and(|status| status.killing);
         let is_attempt = !killed && (state == TaskState::TaskFinished || failed_by_itself(state, update));
         let is_counted = self.has_extended_records && is_attempt && self.max_restarts(instance).is_some();

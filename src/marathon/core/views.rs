@@ -6,12 +6,12 @@ use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::{AppSpec, HealthCheckSpec, Instance, overlap_warning};
 
-use super::completion;
 use super::instance_status::{CheckStatus, InstanceStatus};
 use super::matcher::Reject;
 use super::placement_failure::PlacementFailure;
 use super::pod_tasks::ContainerTask;
 use super::state::{Services, UnusedOffer};
+use crate::core::describe;
 
 /// Counts of an app's tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -235,7 +235,7 @@ impl Services {
         if let Some(other) = self.awaits_completion_of(id).filter(|_| self.progress.is_deployed(id)) {
             reasons.push(format!("its deployment waits until it has completed, because {other} needs that"));
         }
-        reasons.extend(self.transfer_reasons(id));
+        reasons.extend(self.view().transfer_reasons(id));
         reasons.extend(self.dependency_reasons(id));
         reasons.extend(self.ends_after(id).map(|other| format!("it ends after {other}, which needs it")));
         reasons.extend(self.ending_reason(id));
@@ -253,7 +253,7 @@ impl Services {
         reasons.extend(self.unreachable_reasons(id));
         reasons.extend(self.queue_reasons(id, now));
         reasons.extend(self.launch_reasons(id));
-        reasons.extend(self.copy_reasons(id, false));
+        reasons.extend(self.view().copy_reasons(id, false));
         reasons.extend(self.volume_reasons(id));
         reasons.extend(self.reservation_reasons(id));
         if self.ended(id).next().is_none() {
@@ -358,10 +358,10 @@ impl Services {
         let failed =
             self.ended(id).find(|ended| !ended.end.succeeded && ended.instance.version_ns >= config_ns);
         failed
-            .map(|ended| format!("its task {}", completion::describe(ended.end)))
+            .map(|ended| format!("its task {}", describe(ended.end)))
             .or_else(|| self.failed_dependency(id))
             .or_else(|| self.missing_image(id, now).map(str::to_owned))
-            .or_else(|| self.copy_reasons(id, true).pop())
+            .or_else(|| self.view().copy_reasons(id, true).pop())
     }
 
     /// The parsed definition of this version of an app, if it is the current one.

@@ -45,7 +45,7 @@ impl Services {
             let held = app
                 .volumes_of_instance(number)
                 .filter(|_| !app.is_global)
-                .find_map(|volume| self.volume_hold(&volume));
+                .find_map(|volume| self.view().volume_hold(&volume));
             // The instance returns to these volumes soon, and must not start with others.
             if let Some(problem) =
                 held.filter(|_| app.own_volumes_of_instance(number).all(|volume| used(volume).is_none()))
@@ -84,7 +84,7 @@ impl Services {
             let recorded = self.state.volumes().get(&volume).map(|location| location.host.as_str());
             let uses = |instance: &&Instance| instance.volumes.contains(&volume);
             let home = recorded.or_else(|| new.clone().find(uses).map(|instance| instance.host.as_str()));
-            let Some(home) = home else { return self.creation_refusal(&volume, host) };
+            let Some(home) = home else { return self.operations.creation_refusal(self, &volume, host) };
             (home != host).then(|| format!("its volume {volume} is on {}", self.nodes.name(home)))
         })
     }
@@ -93,7 +93,8 @@ impl Services {
     pub(super) fn only_volume_elsewhere(&self, app: &AppSpec, host: &str) -> Option<String> {
         // A volume without a place waits at most for the next report of a node.
         let is_placed = app.volumes().all(|volume| {
-            self.state.volumes().contains_key(volume) || self.creation_refusal(volume, host).is_none()
+            self.state.volumes().contains_key(volume)
+                || self.operations.creation_refusal(self, volume, host).is_none()
         });
         self.volume_elsewhere(app, 1, host, std::iter::empty()).filter(|_| app.instances() == 1 && is_placed)
     }
@@ -138,7 +139,7 @@ impl Services {
                 );
                 // While an instance waits there, its own reason has the advice.
                 match self.is_host_lost(&location.host) && self.unreachable_reasons(id).is_empty() {
-                    true => format!("{reason}; if that machine is lost, {}", self.loss_advice(volume)),
+                    true => format!("{reason}; if that machine is lost, {}", self.view().loss_advice(volume)),
                     false => reason,
                 }
             })

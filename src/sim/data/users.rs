@@ -139,7 +139,7 @@ impl DataWorld {
             }
             13 => self.begin(TransferRequest::RemoveCopy { volume: name, node: copy }, Vec::new()),
             14 => {
-                let open = self.services.transfer_of(volume).map_or(0, |transfer| transfer.number);
+                let open = self.services.view().transfer_of(volume).map_or(0, |transfer| transfer.number);
                 self.request(&OperationRequest::Cancel(open));
             }
             15 => self.give_up(volume),
@@ -187,7 +187,8 @@ impl DataWorld {
 
     /// `mesita volume rm`: the machine removes the volume if it answers, and the cluster forgets its place.
     fn give_up(&mut self, name: &'static str) {
-        if self.services.transfer_of(name).is_some() || self.services.volume_users().contains_key(name) {
+        if self.services.view().transfer_of(name).is_some() || self.services.volume_users().contains_key(name)
+        {
             return;
         }
         let command = match self.registry.service().volumes().get(name).cloned() {
@@ -202,7 +203,7 @@ impl DataWorld {
                     .for_each(|files| files.mounted = None);
                 Command::ForgetVolume { name: name.to_owned() }
             }
-            None => match self.services.give_up_unplaced(name) {
+            None => match self.services.view().give_up_unplaced(name) {
                 Some(update) => Command::Operations(Box::new(update)),
                 None => return,
             },
@@ -278,7 +279,7 @@ impl DataWorld {
         let running = self.machines.iter().map(|machine| machine.tasks.len()).sum::<usize>();
         running == self.services().len()
             && !self.lacks_instances()
-            && VOLUMES.iter().all(|name| self.services.transfer_of(name).is_none())
+            && VOLUMES.iter().all(|name| self.services.view().transfer_of(name).is_none())
     }
 
     /// Chooses the newest copy of a volume that waits for that, and brings it to the machine of the database.

@@ -16,10 +16,9 @@ use mesita_definitions::jobs::{JobRecord, JobUpdate, read_run, run_record};
 use mesita_definitions::{AppSpec, AppVersion, State};
 use serde_json::json;
 
-use super::progress::JobDefinition;
-use crate::core::instance_status::InstanceStatus;
-use crate::core::projects::exit_code;
-use crate::core::{Services, describe};
+use super::progress::{JobDefinition, Jobs};
+use crate::core::instances::exit_code;
+use crate::core::{InstanceView, View, describe};
 
 /// Delay up to which a run counts as due, and not as missed. It covers an election and the restart of a single master.
 const MAX_DELAY: Duration = Duration::from_secs(60);
@@ -32,7 +31,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Collects the parts of an update.
 pub(super) struct JobDraft<'a> {
-    core: &'a Services,
+    view: &'a View,
     state: &'a State,
     /// `None` if the app was removed, or is no job any more.
     definition: Option<&'a JobDefinition>,
@@ -45,7 +44,7 @@ pub(super) struct JobDraft<'a> {
 }
 
 impl<'a> JobDraft<'a> {
-    pub(super) fn new(core: &'a Services, state: &'a State, id: &str, now: Timestamp) -> Self {
+    pub(super) fn new(jobs: &'a Jobs, view: &'a View, state: &'a State, id: &str, now: Timestamp) -> Self {
         let record = state.jobs().by_id().get(id).map(AsRef::as_ref);
         let open = record.iter().flat_map(|record| &record.runs).filter(|run| run.is_open);
         let mut runs: Vec<Run> = open.map(read_run).collect();
@@ -53,9 +52,9 @@ impl<'a> JobDraft<'a> {
         let revision = Some(state.jobs().revision(id));
         let update = JobUpdate { job_id: id.to_owned(), revision, ..JobUpdate::default() };
         Self {
-            core,
+            view,
             state,
-            definition: core.jobs.definition(id),
+            definition: jobs.definition(id),
             record,
             now,
             runs,
@@ -68,10 +67,10 @@ impl<'a> JobDraft<'a> {
     pub(super) fn advance(&mut self) {
         // A new leader does not know yet whether an earlier run has ended.
         let attempts = self.runs.iter().filter_map(|run| run.attempts.last());
-        let mut statuses = attempts.flat_map(|attempt| self.core.instances_of(&attempt.app_id));
-        let is_unsure = statuses.any(|(_, status)| !status.confirmed && !status.is_over());
+        let mut statuses = attempts.flat_map(|attempt| self.view.statuses(&attempt.app_id));
+        let is_unsure = statuses.any(|status| !status.confirmed && !status.is_over);
         drop(statuses);
-        if is_unsure || self.core.damage(&self.update.job_id).is_some() {
+        if is_unsure || self.view.is_damaged(&self.update.job_id) {
             return;
         }
         if self.definition.is_none() && self.runs.is_empty() {
@@ -79,7 +78,7 @@ impl<'a> JobDraft<'a> {
             return;
         }
         self.advance_runs();
-        if !self.core.ends_all {
+        if !self.view.ends_all() {
             self.add_due_run();
             self.advance_runs();
         }
@@ -207,14 +206,13 @@ impl<'a> JobDraft<'a> {
             self.overlap() == Overlap::Allow || self.runs[..index].iter().all(|one| one.outcome.is_some());
         // An end in the future means that the clock was set back.
         let has_paused = end.is_none_or(|end| self.now.since(end.time.0) >= delay || end.time.0 > self.now);
-        if has_turn && has_paused && !self.core.ends_all {
+        if has_turn && has_paused && !self.view.ends_all() {
             self.begin_attempt(index);
         }
     }
 
     fn has_task(&self, app_id: &str) -> bool {
-        self.core.instances_of(app_id).any(|(_, status)| !status.is_over())
-            || self.core.unrecorded(app_id).next().is_some()
+        self.view.statuses(app_id).any(|status| !status.is_over) || self.view.has_unrecorded(app_id)
     }
 
     fn end(&self, outcome: Outcome, message: String) -> AttemptEnd {
@@ -227,7 +225,7 @@ impl<'a> JobDraft<'a> {
         if self.update.started.iter().any(|version| version.id == id) {
             return None;
         }
-        let status = status_of_attempt(self.core, id);
+        let status = status_of_attempt(self.view, id);
         if let Some(end) = status.and_then(|status| status.instance.end.as_ref()) {
             let outcome = if end.succeeded { Outcome::Succeeded } else { Outcome::Failed };
             let exit_code = (end.succeeded || end.exit_code.or(end.signal).is_some()).then(|| exit_code(end));
@@ -236,17 +234,17 @@ impl<'a> JobDraft<'a> {
                 ..self.end(outcome, format!("its task {}", describe(end)))
             });
         }
-        if status.is_some_and(InstanceStatus::has_ended) {
+        if status.is_some_and(|status| status.has_ended) {
             // The registry is about to record the end.
             return None;
         }
         if !self.state.apps().contains_key(id) {
             return Some(self.end(Outcome::Cancelled, "its task was removed".to_owned()));
         }
-        if let Some(status) = status.filter(|status| status.unreachable.is_some()) {
+        if let Some(status) = status.filter(|status| status.is_unreachable) {
             return Some(self.end(Outcome::Lost, format!("{} cannot be reached", status.instance.host)));
         }
-        if let Some(problem) = self.core.failed_dependency(id) {
+        if let Some(problem) = self.view.failed_dependency(id) {
             return Some(self.end(Outcome::Failed, format!("it cannot start, because {problem}")));
         }
         let timeout = self.definition.and_then(|definition| definition.schedule.timeout).map(|one| one.0);
@@ -269,7 +267,7 @@ impl<'a> JobDraft<'a> {
     fn end_attempt(&mut self, index: usize, end: AttemptEnd) {
         let run = &mut self.runs[index];
         let Some(attempt) = run.attempts.last_mut() else { return };
-        (attempt.task, attempt.end) = (task_of_attempt(self.core, &attempt.app_id), Some(end));
+        (attempt.task, attempt.end) = (task_of_attempt(self.view, &attempt.app_id), Some(end));
         self.update.started.retain(|version| version.id != attempt.app_id);
         self.update.removed.push(attempt.app_id.clone());
         self.changed.insert(run.number);
@@ -295,14 +293,13 @@ impl<'a> JobDraft<'a> {
     }
 }
 
-fn status_of_attempt<'a>(core: &'a Services, app_id: &str) -> Option<&'a InstanceStatus> {
-    let statuses = core.instances_of(app_id).map(|(_, status)| status);
-    statuses.max_by_key(|status| (status.instance.end.is_some(), !status.removal_proposed))
+fn status_of_attempt<'a>(view: &'a View, app_id: &str) -> Option<InstanceView<'a>> {
+    view.statuses(app_id).max_by_key(|status| (status.instance.end.is_some(), !status.removal_proposed))
 }
 
 /// The task that the app of an attempt has now.
-pub(super) fn task_of_attempt(core: &Services, app_id: &str) -> Option<AttemptTask> {
-    status_of_attempt(core, app_id).map(|status| AttemptTask {
+pub(super) fn task_of_attempt(view: &View, app_id: &str) -> Option<AttemptTask> {
+    status_of_attempt(view, app_id).map(|status| AttemptTask {
         id: status.instance.task_id.clone(),
         agent_id: status.instance.agent_id.clone(),
         host: status.instance.host.clone(),

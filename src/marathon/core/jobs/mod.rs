@@ -5,8 +5,8 @@
 //!    that is due, and creates the app of the next attempt.
 //! 3. The registry applies an update only to the revision of the record that it was decided on. So a time becomes one run,
 //!    whichever masters propose it.
-//! 4. The rest of the core launches the app of an attempt as any other. If its task may have run and would be replaced,
-//!    [`Services::note_run_removal`](super::Services::note_run_removal) ends the attempt first.
+//! 4. The service framework launches the app of an attempt as any other. If its task may have run and would be replaced,
+//!    [`Jobs::interrupt`] ends the attempt first.
 
 mod decide;
 mod progress;
@@ -14,4 +14,4 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-pub(super) use progress::JobProgress;
+pub use progress::Jobs;

@@ -7,12 +7,13 @@ use std::time::Duration;
 use mesita_api::cron::Timetable;
 use mesita_api::jobs::{JOB, Outcome, SCHEDULE, Schedule};
 use mesita_api::v1::TaskState;
-use mesita_base::time::{Mono, Now, Timestamp};
-use mesita_definitions::{AppSpec, Command, Instance, State};
+use mesita_base::time::{Mono, Timestamp};
+use mesita_definitions::jobs::JobUpdate;
+use mesita_definitions::{AppSpec, Apps, State};
 
 use super::decide::JobDraft;
-use crate::core::instance_status::InstanceStatus;
-use crate::core::{Effect, Services};
+use crate::core::command::Proposal;
+use crate::core::{InstanceView, Turn, View};
 
 /// Interval at which the framework looks at a job with open runs even if nothing happens.
 const OPEN_RUN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,23 +50,29 @@ struct KnownJob {
 
 /// The jobs of the cluster, by the ids of their apps.
 #[derive(Debug, Default)]
-pub(in crate::core) struct JobProgress {
+pub struct Jobs {
     jobs: BTreeMap<String, KnownJob>,
     next_check: Option<Mono>,
     /// Whether every master understands the records of jobs.
     is_supported: bool,
-    /// The time of the last [`Services::advance_jobs`].
+    /// The time of the last [`Jobs::advance`].
     last_time: Timestamp,
 }
 
-impl JobProgress {
-    pub(in crate::core) fn next_deadline(&self) -> Option<Mono> {
+impl Jobs {
+    /// When the next check is due even if nothing happens.
+    pub fn next_deadline(&self) -> Option<Mono> {
         self.next_check.filter(|_| self.is_supported)
     }
 
     /// Whether every master understands the records of jobs, which came together with those of operations.
-    pub(in crate::core) fn is_supported(&self) -> bool {
+    pub fn is_supported(&self) -> bool {
         self.is_supported
+    }
+
+    /// Sets that. Until they do, no job runs.
+    pub fn set_supported(&mut self, is_supported: bool) {
+        self.is_supported = is_supported;
     }
 
     pub(super) fn definition(&self, id: &str) -> Option<&JobDefinition> {
@@ -83,50 +90,43 @@ impl JobProgress {
         job.wake = at_once;
         job
     }
-}
-
-impl Services {
-    /// Tells the framework whether every master understands the records of jobs. Until then, no job runs.
-    pub fn set_job_records(&mut self, is_supported: bool) {
-        self.jobs.is_supported = is_supported;
-    }
 
     /// Takes over the changes of jobs, of their records, and of the instances of their runs.
-    pub(in crate::core) fn jobs_changed(&mut self, old: &State, new: &State) {
+    pub fn on_state(&mut self, old: &State, new: &State, apps: &Apps) {
         for (id, ..) in old.apps().changes(new.apps()) {
-            let definition = self.known_apps.apps.get(id).and_then(JobDefinition::of);
-            if definition.is_some() || self.jobs.jobs.contains_key(id) {
-                self.jobs.wake(id).definition = definition;
+            let definition = apps.get(id).and_then(JobDefinition::of);
+            if definition.is_some() || self.jobs.contains_key(id) {
+                self.wake(id).definition = definition;
             }
         }
         for (id, ..) in old.jobs().by_id().changes(new.jobs().by_id()) {
-            self.jobs.wake(id);
+            self.wake(id);
         }
-        if self.jobs.jobs.is_empty() {
+        if self.jobs.is_empty() {
             return;
         }
         for (_, _, after) in old.instances().changes(new.instances()) {
-            let app =
-                after.filter(|one| one.end.is_some()).and_then(|one| self.known_apps.apps.get(&one.app_id));
+            let app = after.filter(|one| one.end.is_some()).and_then(|one| apps.get(&one.app_id));
             if let Some(id) = app.and_then(|app| app.definition.labels.get(JOB)) {
-                self.jobs.wake(id);
+                self.wake(id);
             }
         }
     }
 
     /// Proposes an update for each job that needs one.
-    pub(in crate::core) fn advance_jobs(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.jobs.last_time = now.wall;
-        if self.jobs.next_deadline().is_none_or(|at| at > now.mono) {
+    pub fn advance(&mut self, turn: &mut Turn<'_>) {
+        let (view, now) = (turn.view, turn.now);
+        self.last_time = now.wall;
+        if self.next_deadline().is_none_or(|at| at > now.mono) {
             return;
         }
-        let due = self.jobs.jobs.iter().filter(|(_, job)| job.wake.is_some_and(|at| at <= now.mono));
+        let due = self.jobs.iter().filter(|(_, job)| job.wake.is_some_and(|at| at <= now.mono));
         for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            if self.jobs.definition(&id).is_none() && !self.state.jobs().by_id().contains_key(&id) {
-                self.jobs.jobs.remove(&id);
+            if self.definition(&id).is_none() && !view.state().jobs().by_id().contains_key(&id) {
+                self.jobs.remove(&id);
                 continue;
             }
-            let mut draft = JobDraft::new(self, &self.state, &id, now.wall);
+            let mut draft = JobDraft::new(self, view, view.state(), &id, now.wall);
             draft.advance();
             let longest = if draft.has_open_runs() { OPEN_RUN_CHECK_INTERVAL } else { MAX_SLEEP };
             let next = draft.next_due().filter(|due| *due > now.wall);
@@ -134,35 +134,33 @@ impl Services {
             let update = draft.finish();
             // The registry applies the update or has applied another one. Either change wakes the job.
             let wake = update.is_none().then(|| now.mono.after(sleep));
-            self.jobs.jobs.entry(id).or_default().wake = wake;
+            self.jobs.entry(id).or_default().wake = wake;
             if let Some(update) = update {
-                self.propose(Command::Job(Box::new(update)), effects);
+                turn.propose(Proposal::Job(Box::new(update)));
             }
         }
-        self.jobs.next_check = self.jobs.jobs.values().filter_map(|job| job.wake).min();
+        self.next_check = self.jobs.values().filter_map(|job| job.wake).min();
     }
 
     /// Ends the attempt of an instance that is about to be removed, unless its task cannot have run. This removes the app of the
     /// attempt before its instance, so that no leader launches it a second time.
-    pub(in crate::core) fn note_run_removal(&mut self, instance: &Instance, effects: &mut Vec<Effect>) {
-        let app = self.known_apps.apps.get(&instance.app_id);
-        let Some(id) = app.and_then(|app| app.definition.labels.get(JOB)) else { return };
-        let Some(status) = self.status_of(instance).filter(|status| !status.is_over()) else { return };
-        let Some((outcome, message)) = self.interruption(status) else { return };
-        let mut draft = JobDraft::new(self, &self.state, id, self.jobs.last_time);
-        draft.interrupt(&instance.app_id, outcome, message);
-        if let Some(mut update) = draft.finish() {
-            update.revision = None;
-            self.propose(Command::Job(Box::new(update)), effects);
-        }
+    pub fn interrupt(&self, view: &View, status: InstanceView<'_>) -> Option<JobUpdate> {
+        let app_id = &status.instance.app_id;
+        let id = view.stored_apps().get(app_id)?.definition.labels.get(JOB).filter(|_| !status.is_over)?;
+        let (outcome, message) = view.interruption(&status)?;
+        let mut draft = JobDraft::new(self, view, view.state(), id, self.last_time);
+        draft.interrupt(app_id, outcome, message);
+        Some(JobUpdate { revision: None, ..draft.finish()? })
     }
+}
 
+impl View {
     /// What has become of a task that has no exit code. `None` if it has never reached its agent.
-    fn interruption(&self, status: &InstanceStatus) -> Option<(Outcome, String)> {
+    fn interruption(&self, status: &InstanceView<'_>) -> Option<(Outcome, String)> {
         let (instance, has_run) = (&status.instance, status.started.is_some());
         let (host, state) = (&instance.host, status.state.as_str_name());
         Some(match status.state {
-            _ if status.killing && has_run && !self.ends_all => {
+            _ if status.killing && has_run && !self.ends_all() => {
                 (Outcome::Cancelled, "its task was killed".to_owned())
             }
             TaskState::TaskFailed | TaskState::TaskError if !has_run => {
@@ -182,12 +180,5 @@ impl Services {
             }
             _ => (Outcome::Lost, format!("its task on {host} is {state}, and has no exit code")),
         })
-    }
-
-    /// Why the agent of an instance could not get its image.
-    fn image_problem(&self, instance: &Instance) -> Option<String> {
-        let reject =
-            self.lacks_image(&instance.app_id, &instance.agent_id, Mono::from_start(Duration::ZERO))?;
-        Some(reject.details)
     }
 }

@@ -8,29 +8,29 @@ use mesita_definitions::State;
 use mesita_definitions::jobs::{JobUpdate, read_run};
 
 use super::decide::{JobDraft, task_of_attempt};
-use super::progress::JobDefinition;
-use crate::core::Services;
+use super::progress::{JobDefinition, Jobs};
+use crate::core::View;
 
-impl Services {
+impl Jobs {
     /// All jobs, each with its open runs and the last one that has started and ended.
     #[must_use]
-    pub fn job_summaries(&self, now: Now) -> Vec<JobStatus> {
+    pub fn job_summaries(&self, view: &View, now: Now) -> Vec<JobStatus> {
         let summary = |mut job: JobStatus| {
             let ended = job.runs.iter().rfind(|run| run.outcome.is_some() && !run.attempts.is_empty());
             let last = ended.map(|run| run.number);
             job.runs.retain(|run| run.outcome.is_none() || Some(run.number) == last);
             job
         };
-        self.jobs.ids().filter_map(|id| self.job_status(id, now).ok()).map(summary).collect()
+        self.ids().filter_map(|id| self.job_status(view, id, now).ok()).map(summary).collect()
     }
 
     /// A job with all runs that the cluster remembers.
     ///
     /// # Errors
     /// There is no such job.
-    pub fn job_status(&self, id: &str, now: Now) -> Result<JobStatus, MarathonError> {
+    pub fn job_status(&self, view: &View, id: &str, now: Now) -> Result<JobStatus, MarathonError> {
         let definition = self.job(id)?;
-        let records = self.state.jobs().by_id().get(id).into_iter().flat_map(|record| &record.runs);
+        let records = view.state().jobs().by_id().get(id).into_iter().flat_map(|record| &record.runs);
         let mut runs: Vec<Run> = records.map(read_run).collect();
         runs.sort_by_key(|run| run.number);
         for run in runs.iter_mut().filter(|run| run.outcome.is_none()) {
@@ -39,8 +39,8 @@ impl Services {
                 Some(Attempt { end: Some(end), .. }) if end.outcome.is_failure() => vec![end.message.clone()],
                 Some(Attempt { end: Some(_), .. }) => vec!["its task is being killed".to_owned()],
                 Some(attempt) => {
-                    attempt.task = task_of_attempt(self, &attempt.app_id);
-                    self.reasons(&attempt.app_id, now.mono)
+                    attempt.task = task_of_attempt(view, &attempt.app_id);
+                    view.reasons(&attempt.app_id, now.mono)
                 }
             };
         }
@@ -50,8 +50,8 @@ impl Services {
             project: label(PROJECT),
             service: label(SERVICE),
             schedule: definition.schedule.clone(),
-            next: JobDraft::new(self, &self.state, id, now.wall).next_due().map(Time),
-            framework_id: self.state.framework_id().unwrap_or_default().to_owned(),
+            next: JobDraft::new(self, view, view.state(), id, now.wall).next_due().map(Time),
+            framework_id: view.state().framework_id().unwrap_or_default().to_owned(),
             runs,
         })
     }
@@ -62,13 +62,14 @@ impl Services {
     /// There is no such job, or its rule for overlaps would skip the run.
     pub fn plan_run(
         &self,
+        view: &View,
         state: &State,
         id: &str,
         author: &str,
         now: Timestamp,
     ) -> Result<(JobUpdate, Run), MarathonError> {
         self.job(id)?;
-        let mut draft = JobDraft::new(self, state, id, now);
+        let mut draft = JobDraft::new(self, view, state, id, now);
         let run = draft.add_run(now, Some(author.to_owned())).clone();
         let update = draft.finish().filter(|_| run.outcome.is_none());
         update.map(|update| (update, run)).ok_or_else(|| {
@@ -78,8 +79,6 @@ impl Services {
     }
 
     fn job(&self, id: &str) -> Result<&JobDefinition, MarathonError> {
-        self.jobs
-            .definition(id)
-            .ok_or_else(|| MarathonError::NotFound(format!("the cluster has no job {id}")))
+        self.definition(id).ok_or_else(|| MarathonError::NotFound(format!("the cluster has no job {id}")))
     }
 }

@@ -30,7 +30,7 @@ impl Script {
     }
 
     fn runs(&self) -> Vec<Run> {
-        self.core.job_status("/report", self.now).expect("a job").runs
+        self.core.jobs.job_status(&self.core, "/report", self.now).expect("a job").runs
     }
 
     fn outcomes(&self) -> Vec<Option<Outcome>> {
@@ -193,7 +193,9 @@ fn a_clock_that_is_set_back_or_a_new_schedule_repeats_nothing() {
 #[test]
 fn a_user_runs_a_job_unless_that_would_be_skipped_and_its_removal_ends_the_run() {
     let mut script = Script::with_job(json!({}));
-    let plan = |script: &Script| script.core.plan_run(&script.state, "/report", "ada", script.now.wall);
+    let plan = |script: &Script| {
+        script.core.jobs.plan_run(&script.core, &script.state, "/report", "ada", script.now.wall)
+    };
     assert!(matches!(plan(&script), Err(MarathonError::Exists(_))));
     let task = script.start_runs();
     script.end_task(&task[0], 0);

@@ -17,8 +17,9 @@ use mesita_base::time::{Mono, Now};
 use mesita_definitions::AppSpec;
 use serde::{Deserialize, Serialize};
 
+use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
-use crate::core::{Effect, Services};
+use crate::core::{Command, Turn, View};
 
 /// Interval between samples of the load.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
@@ -31,7 +32,7 @@ const MAX_STEPS: usize = 10;
 
 /// The number of instances that the autoscaler has chosen for an app.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::core) struct Scale {
+pub struct Scale {
     /// The number in the app's definition. If a user changes that, the autoscaler goes on from there.
     defined: u32,
     instances: u32,
@@ -69,7 +70,7 @@ fn policy_of(app: &AppSpec) -> Option<AutoscalePolicy> {
 
 impl Scale {
     /// The definition with the number of instances that should run.
-    pub(in crate::core) fn apply(scale: Option<&Self>, app: Arc<AppSpec>) -> Arc<AppSpec> {
+    pub fn apply(scale: Option<&Self>, app: Arc<AppSpec>) -> Arc<AppSpec> {
         let Some(policy) = policy_of(&app) else { return app };
         let (mut app, defined) = (AppSpec::clone(&app), app.definition.instances);
         app.definition.instances = policy
@@ -78,29 +79,26 @@ impl Scale {
     }
 }
 
-impl Services {
-    /// Notes whether an app has a policy.
-    pub(in crate::core) fn note_autoscaling(&mut self, id: &str) {
-        let (has_policy, apps) =
-            (self.app(id).and_then(policy_of).is_some(), &mut self.operations.autoscaler.apps);
-        if has_policy != apps.contains_key(id) {
-            apps.remove(id);
-            apps.extend(has_policy.then(|| (id.to_owned(), Recommendations::new())));
-            self.operations.is_due = true;
+impl Autoscaler {
+    /// Notes whether an app has a policy. Returns whether that has changed.
+    pub(super) fn note_app(&mut self, id: &str, app: Option<&AppSpec>) -> bool {
+        let is_changed = app.and_then(policy_of).is_some() != self.apps.contains_key(id);
+        if is_changed && self.apps.remove(id).is_none() {
+            self.apps.insert(id.to_owned(), Recommendations::new());
         }
+        is_changed
     }
 
-    /// Handles the answer to [`Effect::MeasureLoad`].
-    pub(in crate::core) fn on_load(&mut self, sample: LoadSample, now: Now) {
-        (self.operations.autoscaler.is_measuring, self.operations.is_due) = (false, true);
-        if let Some((since, before)) = self.operations.autoscaler.last.take() {
-            for id in self.operations.autoscaler.apps.keys().cloned().collect::<Vec<_>>() {
-                let Some((app, policy)) = self.app(&id).and_then(|app| Some((app, policy_of(app)?))) else {
+    /// Handles the answer to [`Command::MeasureLoad`].
+    pub(super) fn on_load(&mut self, view: &View, sample: LoadSample, now: Now) {
+        self.is_measuring = false;
+        if let Some((since, before)) = self.last.take() {
+            for (id, demands) in &mut self.apps {
+                let Some((app, policy)) = view.app(id).and_then(|app| Some((app, policy_of(app)?))) else {
                     continue;
                 };
-                let (demand, is_complete) = self.demand_of(app, policy, (&before, &sample), since, now.mono);
+                let (demand, is_complete) = view.demand_of(app, policy, (&before, &sample), since, now.mono);
                 let is_rising = demand.instances > app.definition.instances;
-                let demands = self.operations.autoscaler.apps.entry(id).or_default();
                 // A part of the load can only show that more is needed.
                 if is_complete || is_rising {
                     demands.push_back(demand);
@@ -116,9 +114,137 @@ impl Services {
                 }
             }
         }
-        self.operations.autoscaler.last = Some((now.mono, sample));
+        self.last = Some((now.mono, sample));
     }
 
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        self.measure_load(turn, agenda);
+        let mut draft = RecordsDraft::new(view.state());
+        let (scales, apps) = (&view.records().scales, &self.apps);
+        scales
+            .keys()
+            .filter(|id| !apps.contains_key(*id) && !view.is_damaged(id))
+            .for_each(|id| draft.set_scale(id, None));
+        for id in apps.keys() {
+            let (Some(Ok((instances, reason))), Some(app), Some(stored)) =
+                (self.scaling_step(view, id, now), view.app(id), view.stored_apps().get(id))
+            else {
+                continue;
+            };
+            let mut steps = scales.get(id).map(|scale| scale.steps.clone()).unwrap_or_default();
+            steps.push((
+                Time(now.wall),
+                format!("from {} to {instances} instances, because {reason}", app.instances()),
+            ));
+            steps.drain(..steps.len().saturating_sub(MAX_STEPS));
+            draft.set_scale(id, Some(&Scale { defined: stored.definition.instances, instances, steps }));
+        }
+        (!draft.update.records.is_empty()).then_some(draft)
+    }
+
+    fn measure_load(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) {
+        let (view, now) = (turn.view, turn.now.mono);
+        if self.apps.is_empty() {
+            self.last = None;
+            return;
+        }
+        if self.is_measuring {
+            return;
+        }
+        if let Some(at) = self.next_sample.filter(|at| *at > now) {
+            return agenda.wake_at(at);
+        }
+        (self.is_measuring, self.next_sample) = (true, Some(now.after(SAMPLE_INTERVAL)));
+        let policies = || self.apps.keys().filter_map(|id| Some((id, policy_of(view.app(id)?)?)));
+        let by_cpu = policies()
+            .filter(|(_, policy)| policy.milli_cpus.is_some())
+            .flat_map(|(id, _)| view.statuses(id));
+        let cpu_agents: BTreeSet<String> = by_cpu.map(|status| status.instance.agent_id.clone()).collect();
+        let needs_requests = policies().any(|(_, policy)| policy.requests.is_some());
+        let ingress_agents = view
+            .nodes()
+            .iter()
+            .filter(|(_, agent)| needs_requests && agent.is_reachable)
+            .map(|(id, _)| id.clone())
+            .collect();
+        turn.commands.push(Command::MeasureLoad { cpu_agents, ingress_agents });
+    }
+
+    /// The next number of an app's instances with its reason, or why the number stays. `None` without a policy.
+    fn scaling_step(&self, view: &View, id: &str, now: Now) -> Option<Result<(u32, String), String>> {
+        let (app, demands) = (view.app(id)?, self.apps.get(id)?);
+        let (policy, present) = (policy_of(app)?, app.definition.instances);
+        let Some((oldest, newest)) = demands.front().zip(demands.back()) else {
+            return Some(Err("its load is not known yet".to_owned()));
+        };
+        let stays = |why: &str| Some(Err(format!("{}{why}", newest.load)));
+        let is_up = newest.instances > present;
+        match policy.limit(newest.instances) == present {
+            true if is_up => return stays(", but it has its maximum"),
+            true => return stays(""),
+            false if view.is_deployed(id) => return stays(", but a deployment goes on"),
+            false => {}
+        }
+        let cooldown = if is_up {
+            policy.up_cooldown_ms.unwrap_or(DEFAULT_UP_COOLDOWN_MS)
+        } else {
+            policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS)
+        };
+        let (cooldown, last) = (
+            Duration::from_millis(cooldown),
+            view.records().scales.get(id).and_then(|scale| scale.steps.last()),
+        );
+        let left = last.map_or(Duration::ZERO, |(time, _)| cooldown.saturating_sub(now.wall.since(time.0)));
+        if !left.is_zero() {
+            return stays(&format!(
+                ", but the cool-down lasts another {} s",
+                left.as_millis().div_ceil(1_000)
+            ));
+        }
+        let decisive = if is_up {
+            demands
+                .iter()
+                .rev()
+                .take(RISING_SAMPLES)
+                .min_by_key(|demand| demand.instances)
+                .filter(|one| demands.len() >= RISING_SAMPLES && one.instances > present)
+        } else {
+            demands
+                .iter()
+                .max_by_key(|demand| demand.instances)
+                .filter(|one| now.mono.since(oldest.since) >= cooldown && one.instances < present)
+        };
+        match decisive {
+            Some(demand) => Some(Ok((policy.limit(demand.instances), demand.load.clone()))),
+            None if is_up => stays(", and it grows if that lasts"),
+            None => stays(&format!(", and it shrinks when that has lasted {} s", cooldown.as_secs())),
+        }
+    }
+}
+
+impl Operations {
+    /// Explains the number of instances of an app with autoscaling: the present, and then the last steps.
+    #[must_use]
+    pub fn autoscaling_notes(&self, view: &View, id: &str, now: Now) -> Vec<String> {
+        let Some(((app, policy), step)) = view
+            .app(id)
+            .and_then(|app| Some((app, policy_of(app)?)))
+            .zip(self.autoscaler.scaling_step(view, id, now))
+        else {
+            return Vec::new();
+        };
+        let reason = step.map_or_else(|why| why, |(_, load)| load);
+        let first =
+            format!("{} instances, between {} and {}: {reason}", app.instances(), policy.min, policy.max);
+        let steps = view.records().scales.get(id).into_iter().flat_map(|scale| scale.steps.iter().rev());
+        std::iter::once(first)
+            .chain(steps.map(|(time, step)| format!("{}: {step}", time.0.rfc3339_millis())))
+            .collect()
+    }
+}
+
+impl View {
     /// What the load between two samples asks for, and whether all of it is known.
     fn demand_of(
         &self,
@@ -139,8 +265,8 @@ impl Services {
         let (mut instances, mut load, mut is_complete) = (0, Vec::new(), true);
         if let Some(target) = policy.milli_cpus.map(u64::from) {
             // Programs use much more while they start.
-            let ready = self.instances_of(app.id()).filter(|(_, status)| status.is_ready());
-            let used = ready.map(|(one, _)| {
+            let ready = self.statuses(app.id()).filter(|status| status.is_ready);
+            let used = ready.map(|status| status.instance).map(|one| {
                 after.cpu_micros.get(&one.task_id)?.checked_sub(*before.cpu_micros.get(&one.task_id)?)
             });
             let used: Vec<Option<u64>> = used.collect();
@@ -176,138 +302,5 @@ impl Services {
             },
             is_complete,
         )
-    }
-
-    pub(super) fn advance_autoscaling(
-        &mut self,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> Option<RecordsDraft> {
-        self.measure_load(now.mono, effects);
-        let mut draft = RecordsDraft::new(&self.state);
-        let (scales, apps) = (&self.operations.records.scales, &self.operations.autoscaler.apps);
-        scales
-            .keys()
-            .filter(|id| !apps.contains_key(*id) && self.damage(id).is_none())
-            .for_each(|id| draft.set_scale(id, None));
-        for id in apps.keys() {
-            let Some((Ok((instances, reason)), definitions)) =
-                self.scaling_step(id, now).zip(self.definitions(id))
-            else {
-                continue;
-            };
-            let mut steps = scales.get(id).map(|scale| scale.steps.clone()).unwrap_or_default();
-            steps.push((
-                Time(now.wall),
-                format!(
-                    "from {} to {instances} instances, because {reason}",
-                    definitions.current.app.instances()
-                ),
-            ));
-            steps.drain(..steps.len().saturating_sub(MAX_STEPS));
-            draft.set_scale(
-                id,
-                Some(&Scale { defined: definitions.current.stored.definition.instances, instances, steps }),
-            );
-        }
-        (!draft.update.records.is_empty()).then_some(draft)
-    }
-
-    fn measure_load(&mut self, now: Mono, effects: &mut Vec<Effect>) {
-        let autoscaler = &mut self.operations.autoscaler;
-        if autoscaler.apps.is_empty() {
-            autoscaler.last = None;
-            return;
-        }
-        if autoscaler.is_measuring {
-            return;
-        }
-        if let Some(at) = autoscaler.next_sample.filter(|at| *at > now) {
-            return self.operations.wake_at(at);
-        }
-        (autoscaler.is_measuring, autoscaler.next_sample) = (true, Some(now.after(SAMPLE_INTERVAL)));
-        let policies =
-            || self.operations.autoscaler.apps.keys().filter_map(|id| Some((id, policy_of(self.app(id)?)?)));
-        let by_cpu = policies()
-            .filter(|(_, policy)| policy.milli_cpus.is_some())
-            .flat_map(|(id, _)| self.instances_of(id));
-        let cpu_agents: BTreeSet<String> = by_cpu.map(|(instance, _)| instance.agent_id.clone()).collect();
-        let needs_requests = policies().any(|(_, policy)| policy.requests.is_some());
-        let ingress_agents = self
-            .nodes
-            .iter()
-            .filter(|(_, agent)| needs_requests && agent.is_reachable)
-            .map(|(id, _)| id.clone())
-            .collect();
-        effects.push(Effect::MeasureLoad { cpu_agents, ingress_agents });
-    }
-
-    /// The next number of an app's instances with its reason, or why the number stays. `None` without a policy.
-    fn scaling_step(&self, id: &str, now: Now) -> Option<Result<(u32, String), String>> {
-        let (app, demands) = (self.app(id)?, self.operations.autoscaler.apps.get(id)?);
-        let (policy, present) = (policy_of(app)?, app.definition.instances);
-        let Some((oldest, newest)) = demands.front().zip(demands.back()) else {
-            return Some(Err("its load is not known yet".to_owned()));
-        };
-        let stays = |why: &str| Some(Err(format!("{}{why}", newest.load)));
-        let is_up = newest.instances > present;
-        match policy.limit(newest.instances) == present {
-            true if is_up => return stays(", but it has its maximum"),
-            true => return stays(""),
-            false if self.progress.is_deployed(id) => return stays(", but a deployment goes on"),
-            false => {}
-        }
-        let cooldown = if is_up {
-            policy.up_cooldown_ms.unwrap_or(DEFAULT_UP_COOLDOWN_MS)
-        } else {
-            policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS)
-        };
-        let (cooldown, last) = (
-            Duration::from_millis(cooldown),
-            self.operations.records.scales.get(id).and_then(|scale| scale.steps.last()),
-        );
-        let left = last.map_or(Duration::ZERO, |(time, _)| cooldown.saturating_sub(now.wall.since(time.0)));
-        if !left.is_zero() {
-            return stays(&format!(
-                ", but the cool-down lasts another {} s",
-                left.as_millis().div_ceil(1_000)
-            ));
-        }
-        let decisive = if is_up {
-            demands
-                .iter()
-                .rev()
-                .take(RISING_SAMPLES)
-                .min_by_key(|demand| demand.instances)
-                .filter(|one| demands.len() >= RISING_SAMPLES && one.instances > present)
-        } else {
-            demands
-                .iter()
-                .max_by_key(|demand| demand.instances)
-                .filter(|one| now.mono.since(oldest.since) >= cooldown && one.instances < present)
-        };
-        match decisive {
-            Some(demand) => Some(Ok((policy.limit(demand.instances), demand.load.clone()))),
-            None if is_up => stays(", and it grows if that lasts"),
-            None => stays(&format!(", and it shrinks when that has lasted {} s", cooldown.as_secs())),
-        }
-    }
-
-    /// Explains the number of instances of an app with autoscaling: the present, and then the last steps.
-    #[must_use]
-    pub fn autoscaling_notes(&self, id: &str, now: Now) -> Vec<String> {
-        let Some(((app, policy), step)) =
-            self.app(id).and_then(|app| Some((app, policy_of(app)?))).zip(self.scaling_step(id, now))
-        else {
-            return Vec::new();
-        };
-        let reason = step.map_or_else(|why| why, |(_, load)| load);
-        let first =
-            format!("{} instances, between {} and {}: {reason}", app.instances(), policy.min, policy.max);
-        let steps =
-            self.operations.records.scales.get(id).into_iter().flat_map(|scale| scale.steps.iter().rev());
-        std::iter::once(first)
-            .chain(steps.map(|(time, step)| format!("{}: {step}", time.0.rfc3339_millis())))
-            .collect()
     }
 }

@@ -43,7 +43,12 @@ impl LoadedCluster {
     }
 
     fn notes(&self) -> String {
-        self.nodes.script.core.autoscaling_notes("/web", self.nodes.script.now).join("\n")
+        self.nodes
+            .script
+            .core
+            .operations
+            .autoscaling_notes(&self.nodes.script.core, "/web", self.nodes.script.now)
+            .join("\n")
     }
 }
 

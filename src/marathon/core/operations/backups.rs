@@ -7,12 +7,13 @@ use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Backup, BackupFile, BackupStore, Phase, Purpose, Transfer};
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_api::volume_record::FIRST_SCHEDULE;
-use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_base::time::{Mono, Timestamp};
 use serde_json::{Value, json};
 
+use super::progress::Agenda;
 use super::records::{Cleanup, RecordsDraft};
 use super::schedules::expired;
-use crate::core::{Effect, Services};
+use crate::core::{Command, Turn, View};
 
 /// Time from a failed clean-up until its next attempt.
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(20);
@@ -43,6 +44,44 @@ impl CleanupProgress {
             OrderState::Failed(error) => self.0.insert(name, CleanupAttempt::Failed(error, now)),
         };
     }
+
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let cleanups = view.records().cleanups.clone();
+        self.0.retain(|name, _| cleanups.contains_key(name));
+        let mut draft = RecordsDraft::new(view.state());
+        for (name, cleanup) in cleanups {
+            let (attempt, agent_id) = (self.0.get(&name).cloned(), view.cleaning_agent(&cleanup.order));
+            let is_over = attempt == Some(CleanupAttempt::Done)
+                || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
+            let Some(agent_id) = agent_id.filter(|_| !is_over) else {
+                draft.remove_cleanup(&name);
+                continue;
+            };
+            if let Some(backup) = view.unremoved(&cleanup, attempt.as_ref(), &agent_id, now.wall) {
+                draft.remove_cleanup(&name);
+                let backups = &mut draft.volume(view.records(), owner(&backup)).backups;
+                backups.insert(backups.partition_point(|other| other.number < backup.number), backup);
+                continue;
+            }
+            let delay = if cleanup.backup.is_some() { REMOVAL_RETRY_DELAY } else { CLEANUP_RETRY_DELAY };
+            match attempt {
+                Some(CleanupAttempt::Failed(_, at)) if at.after(delay) > now.mono => {
+                    agenda.wake_at(at.after(delay))
+                }
+                Some(CleanupAttempt::Failed(..)) | None if view.is_reachable(&agent_id) => {
+                    let round = agenda.next_round();
+                    self.0.insert(name, CleanupAttempt::Ordered(round));
+                    turn.commands.push(Command::OrderVolumes(
+                        round,
+                        Box::new(VolumeOrder { agent_id, ..cleanup.order }),
+                    ));
+                }
+                _ => {}
+            }
+        }
+        draft.has_changes().then_some(draft)
+    }
 }
 
 fn deletion(file: &BackupFile) -> VolumeOrder {
@@ -54,17 +93,17 @@ fn owner(backup: &Backup) -> &str {
     backup.volumes.first().map_or("", String::as_str)
 }
 
-impl Services {
+impl View {
     /// All backups, the oldest first. Each is in the record of the volume that the user has named.
-    pub(super) fn backups(&self) -> Vec<&Backup> {
+    pub fn backups(&self) -> Vec<&Backup> {
         let mut all: Vec<&Backup> =
-            self.operations.records.volumes.values().flat_map(|record| &record.backups).collect();
+            self.records().volumes.values().flat_map(|record| &record.backups).collect();
         all.sort_by_key(|backup| backup.number);
         all
     }
 
     /// The backup with a number, or else the last one that was made of a volume while it was current.
-    pub(super) fn find_backup(&self, volume: &str, number: Option<u64>) -> Result<&Backup, MarathonError> {
+    pub fn find_backup(&self, volume: &str, number: Option<u64>) -> Result<&Backup, MarathonError> {
         let is_meant = |backup: &&Backup| {
             number.map_or_else(
                 || !backup.is_of_old_copy && backup.volumes.iter().any(|name| name == volume),
@@ -87,7 +126,7 @@ impl Services {
         else {
             return;
         };
-        let record = draft.volume(&self.operations.records, &volume.name);
+        let record = draft.volume(self.records(), &volume.name);
         let number = is_scheduled.then(|| schedule.unwrap_or(FIRST_SCHEDULE));
         let own = record.schedules.iter().position(|one| Some(one.number) == number);
         if let Some(at) = own.filter(|_| transfer.phase != Phase::Cancelled) {
@@ -127,7 +166,7 @@ impl Services {
         let is_due = |backup: &Backup| {
             !backup.is_of_earlier_volume && backup.volumes.iter().any(|name| name == volume)
         };
-        let records = &self.operations.records;
+        let records = self.records();
         for (name, _) in records.volumes.iter().filter(|(_, record)| record.backups.iter().any(is_due)) {
             let backups = draft.volume(records, name).backups.iter_mut();
             backups.filter(|backup| is_due(backup)).for_each(|backup| backup.is_of_earlier_volume = true);
@@ -135,7 +174,7 @@ impl Services {
     }
 
     fn is_restored(&self, backup: &Backup) -> bool {
-        let mut open = self.operations.records.open_transfers();
+        let mut open = self.records().open_transfers();
         open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } if file.name == backup.file.name))
     }
 
@@ -144,10 +183,7 @@ impl Services {
     }
 
     fn delete_backup(&self, backup: Backup, draft: &mut RecordsDraft, now: Timestamp) {
-        draft
-            .volume(&self.operations.records, owner(&backup))
-            .backups
-            .retain(|other| other.number != backup.number);
+        draft.volume(self.records(), owner(&backup)).backups.retain(|other| other.number != backup.number);
         draft.add_cleanup(deletion(&backup.file), Some(backup), now);
     }
 
@@ -157,7 +193,7 @@ impl Services {
         number: u64,
         now: Timestamp,
     ) -> Result<(Value, RecordsDraft), MarathonError> {
-        let (backup, mut draft) = (self.find_backup("", Some(number))?, RecordsDraft::new(&self.state));
+        let (backup, mut draft) = (self.find_backup("", Some(number))?, RecordsDraft::new(self.state()));
         if self.is_restored(backup) {
             return Err(MarathonError::Exists(format!(
                 "a restore reads the backup {number}; wait for its end"
@@ -175,50 +211,7 @@ impl Services {
 
     /// The numbers of the backups whose archives are being removed.
     pub(super) fn open_removals(&self) -> Vec<u64> {
-        self.operations
-            .records
-            .cleanups
-            .values()
-            .filter_map(|cleanup| Some(cleanup.backup.as_ref()?.number))
-            .collect()
-    }
-
-    pub(super) fn advance_cleanups(&mut self, now: Now, effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        let cleanups = self.operations.records.cleanups.clone();
-        self.operations.cleanups.0.retain(|name, _| cleanups.contains_key(name));
-        let mut draft = RecordsDraft::new(&self.state);
-        for (name, cleanup) in cleanups {
-            let (attempt, agent_id) =
-                (self.operations.cleanups.0.get(&name).cloned(), self.cleaning_agent(&cleanup.order));
-            let is_over = attempt == Some(CleanupAttempt::Done)
-                || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
-            let Some(agent_id) = agent_id.filter(|_| !is_over) else {
-                draft.remove_cleanup(&name);
-                continue;
-            };
-            if let Some(backup) = self.unremoved(&cleanup, attempt.as_ref(), &agent_id, now.wall) {
-                draft.remove_cleanup(&name);
-                let backups = &mut draft.volume(&self.operations.records, owner(&backup)).backups;
-                backups.insert(backups.partition_point(|other| other.number < backup.number), backup);
-                continue;
-            }
-            let delay = if cleanup.backup.is_some() { REMOVAL_RETRY_DELAY } else { CLEANUP_RETRY_DELAY };
-            match attempt {
-                Some(CleanupAttempt::Failed(_, at)) if at.after(delay) > now.mono => {
-                    self.operations.wake_at(at.after(delay))
-                }
-                Some(CleanupAttempt::Failed(..)) | None if self.is_reachable(&agent_id) => {
-                    let round = self.operations.next_round();
-                    self.operations.cleanups.0.insert(name, CleanupAttempt::Ordered(round));
-                    effects.push(Effect::OrderVolumes {
-                        round,
-                        order: Box::new(VolumeOrder { agent_id, ..cleanup.order }),
-                    });
-                }
-                _ => {}
-            }
-        }
-        draft.has_changes().then_some(draft)
+        self.records().cleanups.values().filter_map(|cleanup| Some(cleanup.backup.as_ref()?.number)).collect()
     }
 
     /// The backup of a clean-up with the reason, if its archive stays.
@@ -236,7 +229,7 @@ impl Services {
                 error.reason.clone()
             }
             Some(CleanupAttempt::Failed(..)) | None if !self.is_reachable(agent_id) => {
-                format!("{} is down", self.nodes.name_of(agent_id, agent_id))
+                format!("{} is down", self.nodes().name_of(agent_id, agent_id))
             }
             _ => return None,
         };
@@ -246,13 +239,11 @@ impl Services {
     /// The agent that can carry out a clean-up. `None` if it has left the cluster.
     fn cleaning_agent(&self, order: &VolumeOrder) -> Option<String> {
         let agent = match order.file().map(|file| &file.store) {
-            Some(BackupStore::S3(_)) => {
-                self.nodes.iter().map(|(_, agent)| agent).max_by_key(|agent| agent.is_reachable)
-            }
+            Some(BackupStore::S3(_)) => self.nodes().agents().max_by_key(|agent| agent.is_reachable),
             Some(BackupStore::Node { node, agent_id, .. }) => {
-                self.nodes.get(agent_id).or_else(|| self.agent_named(node).ok())
+                self.nodes().get(agent_id).or_else(|| self.agent_named(node).ok())
             }
-            None => self.nodes.get(&order.agent_id),
+            None => self.nodes().get(&order.agent_id),
         };
         agent.map(|agent| agent.id().to_owned())
     }

@@ -24,7 +24,14 @@ impl Disks {
 
     /// The number of backups in a directory.
     fn kept_in(&self, directory: &str) -> usize {
-        self.nodes.script.core.backups().iter().filter(|one| one.file.to_string().contains(directory)).count()
+        self.nodes
+            .script
+            .core
+            .view()
+            .backups()
+            .iter()
+            .filter(|one| one.file.to_string().contains(directory))
+            .count()
     }
 
     fn metric(&self, name: &str) -> Option<f64> {
@@ -71,14 +78,14 @@ fn backups_without_a_volume_do_not_push_out_the_last_one_with_it() {
     disks.nodes.script.put(&[mounting("/db", &["data:/data"])]);
     disks.run(45);
     let kept: Vec<String> =
-        disks.nodes.script.core.backups().iter().map(|one| one.volumes.join(" ")).collect();
+        disks.nodes.script.core.view().backups().iter().map(|one| one.volumes.join(" ")).collect();
     assert_eq!(kept, ["data wal", "data"]);
 }
 
 #[test]
 fn masters_of_version_11_get_no_second_schedule() {
     let mut disks = Disks::with_database();
-    disks.nodes.script.core.operations.copies.is_supported = false;
+    disks.nodes.script.core.has_copy_records = false;
     disks.schedule("/far", OFTEN, 3).expect("set");
     assert!(disks.schedule("/near", OFTEN, 1).expect_err("it would be lost").contains("upgrade all masters"));
 }
@@ -88,11 +95,11 @@ fn backups_of_an_empty_volume_do_not_push_out_those_of_the_lost_one() {
     let mut disks = Disks::with_database();
     disks.schedule("/far", OFTEN, 2).expect("set");
     disks.run(35);
-    let good: Vec<u64> = disks.nodes.script.core.backups().iter().map(|one| one.number).collect();
+    let good: Vec<u64> = disks.nodes.script.core.view().backups().iter().map(|one| one.number).collect();
     disks.set_reachable("a", false);
     disks.give_up("data");
     disks.run(60);
-    let backups = disks.nodes.script.core.backups();
+    let backups = disks.nodes.script.core.view().backups();
     let retained: Vec<u64> =
         backups.iter().filter(|one| one.is_of_earlier_volume).map(|one| one.number).collect();
     assert_eq!((retained, backups.len()), (good, 4));
@@ -164,7 +171,7 @@ fn an_old_copy_is_backed_up_without_a_stop_and_is_not_the_last_backup() {
     assert_eq!(disks.transfer(of_copy)["phase"], "done");
     let stored = disks.orders.iter().rfind(|order| matches!(order.step, Step::Store(_))).expect("an order");
     assert_eq!((stored.agent_id.as_str(), disks.nodes.script.tasks_of("/db")), ("agent-a", task));
-    assert_eq!(disks.nodes.script.core.find_backup("data", None).map(|last| last.number), Ok(1));
+    assert_eq!(disks.nodes.script.core.view().find_backup("data", None).map(|last| last.number), Ok(1));
 }
 
 #[test]

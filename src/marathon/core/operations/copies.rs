@@ -5,7 +5,6 @@
 //! transfers or backups, and never refuses a launch.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use mesita_api::copies::{CopyState, Disposal, Expected, KnownCopy, VolumeClaim, VolumeCopies};
 use mesita_api::jobs::Time;
@@ -13,22 +12,19 @@ use mesita_api::transfers::{Machine, Phase};
 use mesita_api::volume_record::VolumeRecord;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
-use mesita_base::time::{Now, Timestamp};
+use mesita_base::time::Timestamp;
 use mesita_definitions::{Instance, OperationsUpdate};
-use mesita_registry::core::State as RegistryState;
 
+use super::progress::Operations;
 use super::records::RecordsDraft;
-use crate::core::{Effect, Services};
+use super::surveys::Surveys;
+use crate::core::{Command, Turn, View};
 
 /// What only this leader knows of its work on the records of copies.
 #[derive(Debug, Default)]
 pub(super) struct CopyProgress {
-    /// Whether every master understands these records.
-    pub(super) is_supported: bool,
-    /// Whether the cluster had named nodes at the last look.
-    was_enforced: bool,
     /// The volumes whose records may differ from their places.
-    unchecked: BTreeSet<String>,
+    pub(super) unchecked: BTreeSet<String>,
     /// The warnings of each volume that are in the log.
     logged: BTreeMap<String, Vec<String>>,
 }
@@ -59,46 +55,78 @@ pub(super) fn break_history(record: &mut VolumeRecord, rivals: CopyState) {
     }
 }
 
-impl Services {
-    /// Tells the framework whether every master understands the records of copies. Until then, copies get no stamps.
-    pub fn set_copy_records(&mut self, is_supported: bool) {
-        if is_supported && !std::mem::replace(&mut self.operations.copies.is_supported, true) {
-            self.note_all_volumes();
-        }
-    }
+impl CopyProgress {
+    /// Brings the records of changed volumes in line with their places. Logs their new warnings, and has them surveyed.
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, surveys: &mut Surveys) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
 
+        let mut draft = RecordsDraft::new(view.state());
+        for name in self.unchecked.clone() {
+            let is_recorded = view.records().volumes.contains_key(&name) || view.transfer_of(&name).is_some();
+            if view.enforces_copies() || view.has_copy_records() && is_recorded {
+                view.follow_place(&name, &mut draft, now.wall);
+            }
+        }
+        if draft.has_changes() {
+            return Some(draft);
+        }
+        for name in std::mem::take(&mut self.unchecked) {
+            let record = view.records().volume(&name);
+            let (warnings, logged) = (record.warnings(&name, None), self.logged.remove(&name));
+            let new =
+                warnings.iter().filter(|text| logged.as_ref().is_none_or(|logged| !logged.contains(text)));
+            turn.commands.extend(new.map(|text| Command::WarnOperator(text.clone())));
+            self.logged.extend((!warnings.is_empty()).then_some((name, warnings)));
+            for copy in record.all_copies() {
+                surveys.request(&view.keeper(&copy.machine, record.role.as_ref()).agent_id);
+            }
+        }
+        None
+    }
+}
+
+impl Operations {
+    /// Why a volume that the cluster has no place for must not be created on a host.
+    pub fn creation_refusal(&self, view: &View, name: &str, host: &str) -> Option<String> {
+        let copies = view.records().volumes.get(name).into_iter().flat_map(|record| &record.copies);
+        let mut unreported = copies.filter(|copy| copy.stamp.is_none() && copy.machine.host == host);
+        if let Some(copy) = unreported.next().filter(|_| view.nodes().have_names()) {
+            let node = &copy.machine.name;
+            return Some(format!(
+                "{node} has not set its old copy of {name} aside; `mesita volume rm {name} --node {node}` removes it"
+            ));
+        }
+        let hosts = self.surveys.unclaimed_hosts(view, name);
+        let first = view.nodes().name(hosts.first().filter(|_| !hosts.contains(&host))?);
+        Some(format!(
+            "{first} has the volume {name} from an earlier cluster; to start without that data, remove it there"
+        ))
+    }
+}
+
+impl View {
     /// Whether services start only on the current copies of their volumes.
     pub(super) fn enforces_copies(&self) -> bool {
-        self.operations.copies.is_supported && self.nodes.have_names()
+        self.has_copy_records() && self.nodes().have_names()
     }
 
-    /// Notes that the place or the record of a volume has changed.
-    pub(in crate::core) fn note_volume(&mut self, name: &str) {
-        self.operations.surveys.note_change(name, self.operations.round);
-        self.operations.copies.unchecked.insert(name.to_owned());
-        self.operations.is_due = true;
-    }
-
-    fn note_all_volumes(&mut self) {
-        let recorded = self.operations.records.volumes.keys().cloned();
-        self.placed_volumes()
-            .into_iter()
-            .chain(recorded.collect::<Vec<_>>())
-            .for_each(|name| self.note_volume(&name));
+    /// The names of all volumes that have a place or a record.
+    pub fn volume_names(&self) -> BTreeSet<String> {
+        self.placed_volumes().into_iter().chain(self.records().volumes.keys().cloned()).collect()
     }
 
     fn placed_volumes(&self) -> Vec<String> {
         let persistent = self.reservations_by_volume().into_keys().map(str::to_owned);
-        self.state.volumes().keys().cloned().chain(persistent).collect()
+        self.state().volumes().keys().cloned().chain(persistent).collect()
     }
 
     pub(super) fn home(&self, name: &str) -> Option<Home> {
         let machine = |agent_id: &str, host: &str| Machine {
             agent_id: agent_id.to_owned(),
             host: host.to_owned(),
-            name: self.nodes.name_of(agent_id, host).to_owned(),
+            name: self.nodes().name_of(agent_id, host).to_owned(),
         };
-        if let Some(place) = self.state.volumes().get(name) {
+        if let Some(place) = self.state().volumes().get(name) {
             return Some(Home {
                 machine: machine(&place.agent_id, &place.host),
                 role: None,
@@ -113,42 +141,11 @@ impl Services {
     /// The machine of a copy with the agent that answers for it now.
     pub(super) fn keeper(&self, machine: &Machine, role: Option<&String>) -> Machine {
         let found = self.machine_at(&machine.agent_id, &machine.host, role.is_none());
-        if self.nodes.get(&found.agent_id).is_some() { found } else { machine.clone() }
-    }
-
-    /// Brings the records of changed volumes in line with their places. Logs their new warnings, and has them surveyed.
-    pub(super) fn advance_copies(&mut self, now: Now, effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        if self.enforces_copies() && !std::mem::replace(&mut self.operations.copies.was_enforced, true) {
-            self.note_all_volumes();
-        }
-        let mut draft = RecordsDraft::new(&self.state);
-        for name in self.operations.copies.unchecked.clone() {
-            let is_recorded =
-                self.operations.records.volumes.contains_key(&name) || self.transfer_of(&name).is_some();
-            if self.enforces_copies() || self.operations.copies.is_supported && is_recorded {
-                self.follow_place(&name, &mut draft, now.wall);
-            }
-        }
-        if draft.has_changes() {
-            return Some(draft);
-        }
-        for name in std::mem::take(&mut self.operations.copies.unchecked) {
-            let record = self.operations.records.volume(&name);
-            let (warnings, logged) =
-                (record.warnings(&name, None), self.operations.copies.logged.remove(&name));
-            let new =
-                warnings.iter().filter(|text| logged.as_ref().is_none_or(|logged| !logged.contains(text)));
-            effects.extend(new.map(|text| Effect::WarnOperator { text: text.clone() }));
-            self.operations.copies.logged.extend((!warnings.is_empty()).then_some((name, warnings)));
-            for copy in record.all_copies() {
-                self.operations.surveys.request(&self.keeper(&copy.machine, record.role.as_ref()).agent_id);
-            }
-        }
-        None
+        if self.nodes().get(&found.agent_id).is_some() { found } else { machine.clone() }
     }
 
     fn follow_place(&self, name: &str, draft: &mut RecordsDraft, now: Timestamp) {
-        let (home, records) = (self.home(name), &self.operations.records);
+        let (home, records) = (self.home(name), self.records());
         let record = draft.volume(records, name);
         let role = home.as_ref().map_or_else(|| record.role.clone(), |home| home.role.clone());
         let is_home = |copy: &KnownCopy| {
@@ -160,8 +157,7 @@ impl Services {
             break_history(record, CopyState::Diverged);
             let is_reachable = self.is_reachable(&self.keeper(&copy.machine, None).agent_id);
             let is_named = self
-                .references
-                .volume_users(name)
+                .apps_with_volume(name)
                 .filter_map(|id| self.app(id))
                 .any(|app| app.named_volumes().any(|one| one == name));
             let state = if is_named && !is_reachable { CopyState::Diverged } else { CopyState::GivenUp };
@@ -178,7 +174,7 @@ impl Services {
         }
         if role.is_some() {
             record.copies.retain(|copy| {
-                self.nodes.get(&copy.machine.agent_id).is_some()
+                self.nodes().get(&copy.machine.agent_id).is_some()
                     && (copy.is_set_aside || !self.is_released_on(name, &copy.machine.agent_id))
             });
         }
@@ -212,7 +208,7 @@ impl Services {
     /// What the cluster expects of a volume on a machine.
     pub(super) fn claim(&self, name: &str, machine: &Machine) -> VolumeClaim {
         let (home, unrecorded) = (self.home(name), VolumeRecord::default());
-        let record = self.operations.records.volumes.get(name).unwrap_or(&unrecorded);
+        let record = self.records().volumes.get(name).unwrap_or(&unrecorded);
         let role = home.as_ref().map_or_else(|| record.role.clone(), |home| home.role.clone());
         let is_here = |other: &Machine| is_same_place(other, machine, role.as_ref());
         let home =
@@ -246,32 +242,18 @@ impl Services {
     }
 
     /// The claims for the launch of an instance.
-    pub(in crate::core) fn launch_claims(&self, instance: &Instance) -> Vec<VolumeClaim> {
+    pub fn launch_claims(&self, instance: &Instance) -> Vec<VolumeClaim> {
         let machine =
             Machine { agent_id: instance.agent_id.clone(), host: instance.host.clone(), name: String::new() };
         let is_checked = |name: &&String| {
-            self.enforces_copies()
-                || self.operations.records.volumes.get(*name).is_some_and(|record| record.fence > 0)
+            self.enforces_copies() || self.records().volumes.get(*name).is_some_and(|record| record.fence > 0)
         };
         instance_volumes(instance).filter(is_checked).map(|name| self.claim(name, &machine)).collect()
     }
 
-    /// Has the agent of an instance surveyed after a launch, if that has created a volume or was refused.
-    pub(in crate::core) fn note_launch_result(&mut self, instance: &Instance, is_refused: bool) {
-        let lacks_stamp = |name: &String| {
-            let current =
-                self.operations.records.volumes.get(name).and_then(|record| record.current.as_ref());
-            current.is_some_and(|current| current.stamp.is_none())
-        };
-        if is_refused || instance_volumes(instance).any(lacks_stamp) {
-            self.operations.surveys.request(&instance.agent_id);
-            self.operations.is_due = true;
-        }
-    }
-
     /// Why no instance may start with a volume until the cluster knows its current copy.
     pub(super) fn copy_hold(&self, name: &str) -> Option<String> {
-        let record = self.operations.records.volumes.get(name).filter(|_| self.enforces_copies())?;
+        let record = self.records().volumes.get(name).filter(|_| self.enforces_copies())?;
         if record.current.is_some() && self.home(name).is_none() {
             return Some(format!("the masters still record that the volume {name} was given up"));
         }
@@ -284,26 +266,9 @@ impl Services {
     }
 
     /// What in the record of a volume decides whether and where instances may start with it.
-    pub(super) fn launch_conditions(&self, name: &str) -> (Option<String>, usize) {
-        let copies = self.operations.records.volumes.get(name).into_iter().flat_map(|record| &record.copies);
+    pub fn launch_conditions(&self, name: &str) -> (Option<String>, usize) {
+        let copies = self.records().volumes.get(name).into_iter().flat_map(|record| &record.copies);
         (self.copy_hold(name), copies.filter(|copy| copy.stamp.is_none()).count())
-    }
-
-    /// Why a volume that the cluster has no place for must not be created on a host.
-    pub(in crate::core) fn creation_refusal(&self, name: &str, host: &str) -> Option<String> {
-        let copies = self.operations.records.volumes.get(name).into_iter().flat_map(|record| &record.copies);
-        let mut unreported = copies.filter(|copy| copy.stamp.is_none() && copy.machine.host == host);
-        if let Some(copy) = unreported.next().filter(|_| self.nodes.have_names()) {
-            let node = &copy.machine.name;
-            return Some(format!(
-                "{node} has not set its old copy of {name} aside; `mesita volume rm {name} --node {node}` removes it"
-            ));
-        }
-        let hosts = self.unclaimed_hosts(name);
-        let first = self.nodes.name(hosts.first().filter(|_| !hosts.contains(&host))?);
-        Some(format!(
-            "{first} has the volume {name} from an earlier cluster; to start without that data, remove it there"
-        ))
     }
 
     /// The volumes of an app's instances, also of those that do not run.
@@ -311,7 +276,7 @@ impl Services {
         let Some(app) = self.app(id).filter(|app| !app.is_global) else { return BTreeSet::new() };
         let of_engine =
             (1..=self.highest_volume_number(app)).flat_map(|number| app.volumes_of_instance(number));
-        let vacant = self.vacant_reservations(id, self.missing_ignoring_delay(id));
+        let vacant = self.awaited_reservations(id);
         let persistent =
             vacant.iter().flat_map(|one| &one.local_volumes.volumes).map(|one| one.persistence_id.clone());
         of_engine.chain(persistent).collect()
@@ -319,13 +284,12 @@ impl Services {
 
     /// Why the missing instances of an app have no copy to start on, and how the operator decides that. With
     /// `only_conflicts`, it leaves out what may end by itself.
-    pub(in crate::core) fn copy_reasons(&self, id: &str, only_conflicts: bool) -> Vec<String> {
-        if self.operations.records.volumes.is_empty() || self.missing_ignoring_delay(id) == 0 {
+    pub fn copy_reasons(&self, id: &str, only_conflicts: bool) -> Vec<String> {
+        if self.records().volumes.is_empty() || self.missing_ignoring_delay(id) == 0 {
             return Vec::new();
         }
         let reason = |name: String| {
-            let record =
-                self.operations.records.volumes.get(&name).filter(|_| self.transfer_of(&name).is_none())?;
+            let record = self.records().volumes.get(&name).filter(|_| self.transfer_of(&name).is_none())?;
             let problem =
                 self.copy_hold(&name).filter(|_| !only_conflicts || record.conflict(&name).is_some())?;
             let present: Vec<String> =
@@ -343,7 +307,7 @@ impl Services {
     }
 
     /// What the operator can do if the machine of a volume does not return.
-    pub(in crate::core) fn loss_advice(&self, name: &str) -> String {
+    pub fn loss_advice(&self, name: &str) -> String {
         let (role, copies) = (self.home(name).and_then(|home| home.role), self.old_copies(name));
         let usable = copies
             .iter()
@@ -366,22 +330,22 @@ impl Services {
     /// The update that lets services start with an empty volume, if that has no place and waits for a decision.
     #[must_use]
     pub fn give_up_unplaced(&self, name: &str) -> Option<OperationsUpdate> {
-        let mut draft = RecordsDraft::new(&self.state);
-        break_history(draft.volume(&self.operations.records, name), CopyState::Diverged);
+        let mut draft = RecordsDraft::new(self.state());
+        break_history(draft.volume(self.records(), name), CopyState::Diverged);
         (self.home(name).is_none() && draft.has_changes()).then(|| draft.finish())
     }
 
     /// The copies of a volume beside the current one.
     #[must_use]
     pub fn old_copies(&self, volume: &str) -> Vec<KnownCopy> {
-        let record = self.operations.records.volumes.get(volume);
+        let record = self.records().volumes.get(volume);
         let (home, filled) =
-            (self.state.volumes().get(volume), self.transfer_of(volume).map(|transfer| &transfer.to));
+            (self.state().volumes().get(volume), self.transfer_of(volume).map(|transfer| &transfer.to));
         // Version 11 lists the target of a move from its last step on.
         let is_listed = |copy: &&KnownCopy| {
             copy.stamp.is_some()
                 || home.is_none_or(|home| home.host != copy.machine.host)
-                    && (self.operations.copies.is_supported || filled != Some(&copy.machine))
+                    && (self.has_copy_records() || filled != Some(&copy.machine))
         };
         let mut copies: Vec<KnownCopy> =
             record.into_iter().flat_map(|record| &record.copies).filter(is_listed).cloned().collect();
@@ -402,7 +366,7 @@ impl Services {
 
     /// The current copy of a volume, also if only its place is recorded.
     pub(super) fn current_copy(&self, name: &str) -> Option<KnownCopy> {
-        let recorded = self.operations.records.volumes.get(name).and_then(|record| record.current.clone());
+        let recorded = self.records().volumes.get(name).and_then(|record| record.current.clone());
         let home = self.home(name).filter(|home| recorded.is_some() || !home.is_abandoned)?;
         recorded.or_else(|| {
             Some(KnownCopy { machine: home.machine, state: CopyState::Current, ..KnownCopy::default() })
@@ -411,9 +375,7 @@ impl Services {
 
     /// All volumes that have a copy.
     pub(super) fn all_copies(&self) -> Vec<VolumeCopies> {
-        let recorded = self.operations.records.volumes.keys().cloned();
-        let names: BTreeSet<String> = self.placed_volumes().into_iter().chain(recorded).collect();
-        let listed = names.into_iter().map(|name| VolumeCopies {
+        let listed = self.volume_names().into_iter().map(|name| VolumeCopies {
             copies: self.current_copy(&name).into_iter().chain(self.old_copies(&name)).collect(),
             name,
         });
@@ -422,22 +384,23 @@ impl Services {
 
     /// The volumes whose mounted copies on an agent no removal of a project may take along: they have writes of their own,
     /// and the agent has not set them aside yet.
-    pub(in crate::core) fn spared_volumes(&self, agent_id: &str) -> Vec<&String> {
-        let host = self.nodes.get(agent_id).map(|agent| &agent.info.hostname);
+    pub fn spared_volumes(&self, agent_id: &str) -> Vec<&String> {
+        let host = self.nodes().get(agent_id).map(|agent| &agent.info.hostname);
         let is_spared = |copy: &KnownCopy| {
             Some(&copy.machine.host) == host && !copy.is_set_aside && copy.state.is_undecided()
         };
-        let records = self.operations.records.volumes.iter();
+        let records = self.records().volumes.iter();
         records.filter(|(_, record)| record.copies.iter().any(is_spared)).map(|(name, _)| name).collect()
     }
 
-    pub(super) fn distrust_records(&self, now: Timestamp) -> Option<OperationsUpdate> {
-        let (mut draft, records) = (RecordsDraft::new(&self.state), &self.operations.records);
-        let nodes = self.nodes.iter().map(|(_, agent)| agent).filter(|agent| agent.has_node_name());
+    /// The update that lets each volume wait for the reports of all nodes, and ends the open transfers.
+    pub fn distrust_records(&self, now: Timestamp) -> Option<OperationsUpdate> {
+        let (mut draft, records) = (RecordsDraft::new(self.state()), self.records());
+        let nodes = self.nodes().agents().filter(|agent| agent.has_node_name());
         let machines: BTreeMap<&String, Machine> =
             nodes.map(|agent| (&agent.info.hostname, agent.machine())).collect();
         // A service may have created its volume after the snapshot.
-        let apps = self.apps.keys().filter_map(|id| self.app(id)).filter(|app| !app.is_global);
+        let apps = self.apps().filter(|app| !app.is_global);
         for name in apps.flat_map(|app| app.named_volumes().map(str::to_owned)).chain(self.placed_volumes()) {
             #[cfg(planted)]
             if planted::has(Bug::TrustSnapshot) {
@@ -452,15 +415,6 @@ impl Services {
         }
         draft.has_changes().then(|| draft.finish())
     }
-}
-
-/// The update for the state of a snapshot from which a cluster begins again. Its volumes may have moved since, so each waits
-/// for the reports of all nodes. Its open transfers end: they may be long over.
-#[must_use]
-pub fn after_snapshot_restore(snapshot: &RegistryState, now: Timestamp) -> Option<OperationsUpdate> {
-    let mut services = Services::new(Arc::clone(snapshot.service()), 0);
-    services.refresh_agents(&RegistryState::default(), snapshot);
-    services.distrust_records(now)
 }
 
 /// Whether a machine has a copy, as far as the cluster knows.

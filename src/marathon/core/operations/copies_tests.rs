@@ -155,7 +155,7 @@ impl Disks {
 
     /// The copies of `data`, such as `b current, a moved`.
     fn states(&self) -> String {
-        let record = self.nodes.script.core.operations.records.volume("data");
+        let record = self.nodes.script.core.records.volume("data");
         let states: Vec<String> =
             record.all_copies().map(|copy| format!("{} {}", copy.machine.host, copy.state)).collect();
         states.join(", ")
@@ -298,12 +298,17 @@ fn the_copy_of_a_machine_that_was_cut_off_has_diverged_until_the_operator_decide
     );
     let warnings = disks.transfer(restore("data", false))["warnings"].to_string();
     assert!(warnings.contains("the backup 1 is 2m old") && warnings.contains("only cut off"), "{warnings}");
-    assert_eq!(disks.nodes.script.core.spared_volumes("agent-a"), ["data"], "`down --volumes` leaves it");
+    assert_eq!(
+        disks.nodes.script.core.view().spared_volumes("agent-a"),
+        ["data"],
+        "`down --volumes` leaves it"
+    );
     disks.set_reachable("a", true);
     disks.run(3);
     assert!(disks.take_warnings()[0].contains("the copy of data on node-a has diverged"));
     assert!(
-        disks.copies["a"][0].is_set_aside && disks.nodes.script.core.spared_volumes("agent-a").is_empty()
+        disks.copies["a"][0].is_set_aside
+            && disks.nodes.script.core.view().spared_volumes("agent-a").is_empty()
     );
 
     disks.transfer(move_to("node-a"));
@@ -347,7 +352,8 @@ fn an_unreachable_task_does_not_outlive_one_of_its_volumes() {
 #[test]
 fn a_cluster_from_a_snapshot_waits_for_its_nodes_and_then_for_the_choice_of_a_copy() {
     let mut disks = Disks::with_database();
-    let update = disks.nodes.script.core.distrust_records(disks.nodes.script.now.wall).expect("an update");
+    let update =
+        disks.nodes.script.core.view().distrust_records(disks.nodes.script.now.wall).expect("an update");
     // A restore took place after the snapshot, while `a` was lost.
     disks.copies.insert("b".to_owned(), vec![stamped("data", "newer", 2)]);
     disks.set_reachable("b", false);
@@ -459,7 +465,7 @@ fn a_restore_takes_only_the_volumes_along_to_which_one_service_writes() {
     assert_eq!(concerned(restore("data", false)), json!([["data", "wal"], ["/db", "/report"]]));
     assert_eq!(concerned(move_to("node-c")), json!([["data", "uploads", "wal"], ["/db", "/report", "/web"]]));
 
-    let copies = disks.nodes.script.core.old_copies("data");
+    let copies = disks.nodes.script.core.view().old_copies("data");
     let undone = disks.transfer(choose(copies[0].id().expect("an id")));
     assert_eq!(
         undone["volumes"].as_array().map(Vec::len),

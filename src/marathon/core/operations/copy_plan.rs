@@ -8,9 +8,9 @@ use mesita_base::time::Timestamp;
 use super::copies::{exists, is_same_place};
 use super::transfer_plan::refused;
 use super::volume_groups::VolumeGroup;
-use crate::core::Services;
+use crate::core::View;
 
-impl Services {
+impl View {
     /// Finds a copy by its id, or by its node if that has only one. `has_current` lets the current one count, too.
     fn copy_named(&self, volume: &str, typed: &str, has_current: bool) -> Result<KnownCopy, MarathonError> {
         let current = self.current_copy(volume).filter(exists);
@@ -42,7 +42,7 @@ impl Services {
     fn with_source(&self, volume: Volume, copy: &KnownCopy) -> (Volume, Machine) {
         let role = self
             .home(&volume.name)
-            .map_or_else(|| self.operations.records.volume(&volume.name).role, |home| home.role);
+            .map_or_else(|| self.records().volume(&volume.name).role, |home| home.role);
         let machine = self.keeper(&copy.machine, role.as_ref());
         (Volume { role, source: copy.stamp.clone(), is_old_copy: true, ..volume }, machine)
     }
@@ -50,7 +50,7 @@ impl Services {
     /// Checks that the machine of a copy can work on it.
     fn check_readable(&self, volume: &Volume, machine: &Machine) -> Result<(), MarathonError> {
         let (name, node) = (&volume.name, &machine.name);
-        if !self.operations.copies.is_supported {
+        if !self.has_copy_records() {
             let problem = "not every master can work with old copies yet; upgrade all masters first";
             return Err(MarathonError::NotImplemented(problem.to_owned()));
         }
@@ -59,8 +59,7 @@ impl Services {
         }
         // The survey may set the copy aside, and only a stamp leads to it then.
         let is_recorded = self
-            .operations
-            .records
+            .records()
             .volume(name)
             .copies
             .iter()
@@ -95,7 +94,7 @@ impl Services {
             self.with_source(Volume { name: name.to_owned(), ..Volume::default() }, &copy);
         let group = VolumeGroup { volumes: vec![volume], ..VolumeGroup::default() };
         let mut transfer = self.new_transfer(Purpose::RemoveCopy, group, machine.clone(), machine, now);
-        if self.nodes.get(&transfer.to.agent_id).is_none() {
+        if self.nodes().get(&transfer.to.agent_id).is_none() {
             transfer
                 .warnings
                 .push(format!("{} has left the cluster, so its disk keeps the files", transfer.to.name));

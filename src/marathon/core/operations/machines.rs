@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use mesita_api::agent_names::{machine_name, node_name};
+use mesita_api::agent_names::machine_name;
 use mesita_api::marathon::MarathonError;
 use mesita_api::resources::Resources;
 use mesita_api::transfers::Machine;
 use mesita_base::nearest::similar;
 use mesita_definitions::{AppSpec, Instance};
 
-use crate::core::placement_failure::{offer_of, refusal};
-use crate::core::{KnownAgent, Services, matcher};
+use crate::core::{KnownAgent, View};
 
 /// The resources that decide how full a machine is.
 const COUNTED: [&str; 2] = ["cpus", "mem"];
@@ -51,40 +50,10 @@ impl Load {
     }
 }
 
-impl KnownAgent {
-    pub(super) fn machine(&self) -> Machine {
-        Machine {
-            agent_id: self.id().to_owned(),
-            host: self.info.hostname.clone(),
-            name: machine_name(&self.info).to_owned(),
-        }
-    }
-
-    /// Whether it belongs to a `mesita node`.
-    pub(in crate::core) fn has_node_name(&self) -> bool {
-        node_name(&self.info.attributes).is_some()
-    }
-
-    pub(super) fn id(&self) -> &str {
-        self.info.id.as_ref().map_or("", |id| &id.value)
-    }
-
-    /// An instance of an app here, as far as constraints look at it.
-    pub(super) fn planned_instance(&self, app: &AppSpec) -> Instance {
-        let attributes = matcher::constrained(app, &offer_of(&self.info));
-        Instance {
-            agent_id: self.id().to_owned(),
-            host: self.info.hostname.clone(),
-            attributes,
-            ..Instance::default()
-        }
-    }
-}
-
-impl Services {
+impl View {
     /// Finds an agent by its id, or by the name or the address of its node.
     pub(super) fn agent_named(&self, typed: &str) -> Result<&KnownAgent, MarathonError> {
-        let all = || self.nodes.iter().map(|(_, agent)| agent);
+        let all = || self.nodes().agents();
         let is_named = |agent: &&KnownAgent| {
             agent.id() == typed
                 || machine_name(&agent.info).eq_ignore_ascii_case(typed)
@@ -118,20 +87,20 @@ impl Services {
     /// The machine that the registry has recorded for a volume. That of the engine outlives its agent, so there a later
     /// agent on the same host counts, too.
     pub(super) fn machine_at(&self, agent_id: &str, host: &str, is_of_engine: bool) -> Machine {
-        let recorded = self.nodes.get(agent_id);
+        let recorded = self.nodes().get(agent_id);
         let successor = || {
-            self.nodes
-                .iter()
-                .map(|(_, agent)| agent)
+            self.nodes()
+                .agents()
                 .find(|agent| is_of_engine && agent.is_reachable && agent.info.hostname == host)
         };
         let found = recorded.filter(|agent| agent.is_reachable).or_else(successor).or(recorded);
-        let name = found.map_or_else(|| self.nodes.name(host), |agent| machine_name(&agent.info)).to_owned();
+        let name =
+            found.map_or_else(|| self.nodes().name(host), |agent| machine_name(&agent.info)).to_owned();
         Machine { agent_id: found.map_or(agent_id, KnownAgent::id).to_owned(), host: host.to_owned(), name }
     }
 
     pub(super) fn is_reachable(&self, agent_id: &str) -> bool {
-        self.nodes.get(agent_id).is_some_and(|agent| agent.is_reachable)
+        self.nodes().get(agent_id).is_some_and(|agent| agent.is_reachable)
     }
 
     pub(super) fn loads(&self) -> Loads {
@@ -139,9 +108,10 @@ impl Services {
             let resources = Resources::from_wire(&agent.info.resources).unwrap_or_default();
             Load { total: COUNTED.map(|name| resources.milli(name)), ..Load::default() }
         };
-        let mut loads: Loads = self.nodes.iter().map(|(id, agent)| (id.clone(), empty(agent))).collect();
-        for status in self.all_statuses().filter(|status| !status.is_over()) {
-            if let (Some(load), Some(app)) = (loads.get_mut(&status.instance.agent_id), &status.app) {
+        let mut loads: Loads = self.nodes().iter().map(|(id, agent)| (id.clone(), empty(agent))).collect();
+        for status in self.app_ids_from("").flat_map(|id| self.statuses(id)).filter(|status| !status.is_over)
+        {
+            if let (Some(load), Some(app)) = (loads.get_mut(&status.instance.agent_id), status.app) {
                 *load = load.with(app, 1);
             }
         }
@@ -158,8 +128,8 @@ impl Services {
         load: Load,
     ) -> Option<String> {
         let name = machine_name(&agent.info);
-        if let Some(failure) = refusal(app, &agent.info, others, &self.lasting_port_users(app)) {
-            return Some(format!("{} ({})", failure.reason, failure.remedy));
+        if let Some(problem) = self.placement_refusal(app, agent, others) {
+            return Some(problem);
         }
         let has_other = others.iter().any(|other| other.host == agent.info.hostname);
         let port = app.fixed_ports().next().filter(|_| has_other);

@@ -10,12 +10,10 @@ use mesita_api::migration::{
 };
 use mesita_api::transfers::{Phase, TransferRequest};
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::AppSpec;
 
-use super::holds::Eviction;
+use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
-use crate::core::departures::keeps_data_in_one_place;
-use crate::core::{AgentAvailability, Effect, Services};
+use crate::core::{AgentAvailability, Command, Eviction, Turn, View};
 
 /// Interval between looks at a migration. Each goes through all apps.
 const STEP_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,99 +30,153 @@ pub(super) struct MigrationProgress {
 }
 
 impl MigrationProgress {
-    /// Notes that a record has changed.
-    pub(super) fn look_again(&mut self) {
-        *self = Self::default();
-    }
-}
-
-impl Services {
-    /// Whether a new instance of an app should stay away from an agent, because it would have to move again.
-    pub(super) fn migration_avoids(&self, app: &AppSpec, agent_id: &str) -> bool {
-        let Some(Migration { route, .. }) = self.operations.records.open_migration() else { return false };
-        let is_bound = app.is_global
-            || app.has_persistent_volumes()
-            || app.volumes().next().is_some()
-            || keeps_data_in_one_place(app);
-        // An app that the new machines have refused may stay where it can run.
-        let is_refused =
-            |host: &String| self.apps.get(app.id()).is_some_and(|state| state.rejects().contains_key(host));
-        !is_bound
-            && self.nodes.get(agent_id).is_some_and(|agent| agent.is_in(&route.from, &route.to))
-            && self
-                .nodes
-                .active()
-                .any(|agent| agent.is_in(&route.to, &route.from) && !is_refused(&agent.info.hostname))
+    pub(super) fn handed_over() -> Self {
+        Self { has_handed_over: true, ..Self::default() }
     }
 
-    /// Notes that the masters on standby do not vote, as of this revision of the records.
-    pub(in crate::core) fn on_handed_over(&mut self, revision: u64) {
-        if revision == self.state.operations().revision() {
-            self.operations.migration =
-                MigrationProgress { has_handed_over: true, ..MigrationProgress::default() };
-            self.operations.is_due = true;
-        }
-    }
-
-    pub(super) fn advance_migration(&mut self, now: Now, effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        let migration = self.operations.records.open_migration().cloned();
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let migration = view.records().open_migration().cloned();
         let is_over = |eviction: &Eviction| {
             let is_wanted = migration.as_ref().is_some_and(|migration| !migration.reactivates);
             eviction.cause == CAUSE
-                && (!is_wanted || eviction.task_ids.iter().all(|task| self.instance_of(task).is_none()))
+                && (!is_wanted || eviction.task_ids.iter().all(|task| view.status_of_task(task).is_none()))
         };
-        if self.operations.eviction.as_ref().is_some_and(is_over) {
-            self.evict(None);
+        if view.eviction().is_some_and(is_over) {
+            turn.commands.push(Command::Evict(None));
         }
-        let Some(migration) = migration else { return self.forget_standby() };
-        if let Some(at) = self.operations.migration.next_look.filter(|at| *at > now.mono) {
-            self.operations.wake_at(at);
+        let Some(migration) = migration else { return view.forget_standby() };
+        if let Some(at) = self.next_look.filter(|at| *at > now.mono) {
+            agenda.wake_at(at);
             return None;
         }
-        self.operations.migration.next_look = Some(now.mono.after(STEP_INTERVAL));
-        self.operations.wake_at(now.mono.after(STEP_INTERVAL));
-        if self.demand.is_any_missing() {
+        self.next_look = Some(now.mono.after(STEP_INTERVAL));
+        agenda.wake_at(now.mono.after(STEP_INTERVAL));
+        if view.is_any_missing() {
             // The refusals of the new machines may have opened the old ones.
-            self.demand.on_relaxed_requirements();
+            turn.commands.push(Command::ReviveOffers);
         }
         if let Some(number) = migration.transfer {
-            return self.follow_transfer(migration, number);
+            return view.follow_transfer(migration, number);
         }
-        if migration.state == MigrationState::Paused || !self.is_confirmed() {
+        if migration.state == MigrationState::Paused || !view.is_confirmed() {
             return None;
         }
         if migration.reactivates {
-            let (_, to) = self.agents_of_route(&migration.route);
+            let (_, to) = view.agents_of_route(&migration.route);
             let drained: Vec<String> = to
                 .iter()
                 .filter(|agent| agent.availability != AgentAvailability::Active)
                 .map(|agent| agent.id().to_owned())
                 .collect();
-            let is_done = drained.iter().all(|id| self.windows.vacates(id));
-            effects.extend(
-                drained.into_iter().map(|agent_id| Effect::SetAvailability { agent_id, drains: false }),
-            );
-            return is_done.then(|| self.with_migration(&Migration { reactivates: false, ..migration }));
+            let is_done = drained.iter().all(|id| view.has_maintenance(id));
+            turn.commands.extend(drained.into_iter().map(Command::Reactivate));
+            return is_done.then(|| view.with_migration(&Migration { reactivates: false, ..migration }));
         }
-        match self.migration_steps(&migration.route, true).into_iter().next() {
-            Some(step)
-                if step.action == StepAction::HandOver && self.operations.migration.has_handed_over => {}
+        match view.migration_steps(&migration.route, true).into_iter().next() {
+            Some(step) if step.action == StepAction::HandOver && self.has_handed_over => {}
             Some(step) if step.problem.is_some() => return None,
-            Some(step) => return self.take_step(migration, step, now, effects),
+            Some(step) => return self.take_step(turn, migration, step),
             None => {}
         }
-        Some(self.with_migration(&Migration { state: MigrationState::Done, ..migration }))
+        Some(view.with_migration(&Migration { state: MigrationState::Done, ..migration }))
     }
 
+    fn take_step(
+        &mut self,
+        turn: &mut Turn<'_>,
+        migration: Migration,
+        step: MigrationStep,
+    ) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let old = || step.from.iter().map(|machine| machine.agent_id.clone());
+        match step.action {
+            StepAction::Replace => {
+                let app_id = step.services.first()?.clone();
+                let leaving = view.live_instances(&app_id).filter(|one| old().any(|id| id == one.agent_id));
+                let task_ids = leaving.map(|instance| instance.task_id.clone()).collect();
+                let to = view
+                    .agents_of_route(&migration.route)
+                    .1
+                    .iter()
+                    .map(|agent| agent.id().to_owned())
+                    .collect();
+                turn.commands.push(Command::Evict(Some(Eviction { app_id, task_ids, to, cause: CAUSE })));
+            }
+            StepAction::Move => {
+                let (volume, to) = (step.volumes.first()?.name.clone(), step.to.first()?.agent_id.clone());
+                match view
+                    .plan_transfer(&TransferRequest::Move { volume, to, leaves_host_paths: true }, now.wall)
+                {
+                    Ok(transfer) => {
+                        let mut draft = view.begin_transfer(&transfer);
+                        draft.put_migration(&Migration { transfer: Some(transfer.number), ..migration });
+                        return Some(draft);
+                    }
+                    Err(refusal) => self.refusal = Some(refusal.to_string()),
+                }
+            }
+            StepAction::Drain => {
+                let is_in_use = |id: &String| {
+                    view.nodes().get(id).is_some_and(|agent| {
+                        matches!(agent.availability, AgentAvailability::Active | AgentAvailability::Paused)
+                    })
+                };
+                turn.commands.extend(old().filter(is_in_use).map(Command::Drain));
+            }
+            StepAction::HandOver => {
+                let mut draft = RecordsDraft::new(view.state());
+                let new: Vec<String> =
+                    old().filter(|id| !draft.update.standby_agent_ids.contains(id)).collect();
+                if !new.is_empty() {
+                    draft.update.standby_agent_ids.extend(new);
+                    return Some(draft);
+                }
+                turn.commands.push(Command::CheckVotes(draft.update.revision));
+            }
+        }
+        None
+    }
+}
+
+impl Operations {
+    /// A migration with its remaining steps.
+    pub(super) fn migration_status(&self, view: &View, migration: Migration, now: Mono) -> MigrationStatus {
+        let has_steps = (migration.state.is_open() || migration.state == MigrationState::Planned)
+            && !migration.reactivates;
+        let steps = if has_steps { view.migration_steps(&migration.route, false) } else { Vec::new() };
+        let transfer = migration.transfer.and_then(|number| view.records().transfers.get(&number));
+        let first = steps.first().filter(|step| {
+            migration.state == MigrationState::Running
+                && step.action != StepAction::Move
+                && transfer.is_none()
+        });
+        let of_services =
+            first.into_iter().flat_map(|step| &step.services).flat_map(|id| view.reasons(id, now));
+        let of_masters = first.filter(|step| step.action == StepAction::HandOver).map(|_| {
+            "it waits until the new masters have all votes, and copies of the cluster's images and files"
+                .to_owned()
+        });
+        MigrationStatus {
+            current: transfer.map(|transfer| self.shown_transfer(view, transfer, now)),
+            reasons: self.migration.refusal.iter().cloned().chain(of_services).chain(of_masters).collect(),
+            warnings: view.migration_warnings(&migration.route),
+            steps,
+            migration,
+        }
+    }
+}
+
+impl View {
     fn with_migration(&self, migration: &Migration) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(&self.state);
+        let mut draft = RecordsDraft::new(self.state());
         draft.put_migration(migration);
         draft
     }
 
     /// Goes on after the transfer of a step, or pauses if that has not succeeded.
     fn follow_transfer(&self, mut migration: Migration, number: u64) -> Option<RecordsDraft> {
-        match self.operations.records.transfers.get(&number) {
+        match self.records().transfers.get(&number) {
             Some(transfer) if transfer.phase.is_open() => return None,
             Some(transfer) if transfer.phase != Phase::Done => {
                 let outcome = transfer
@@ -139,110 +191,14 @@ impl Services {
         Some(self.with_migration(&Migration { transfer: None, ..migration }))
     }
 
-    fn take_step(
-        &mut self,
-        migration: Migration,
-        step: MigrationStep,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> Option<RecordsDraft> {
-        let old = || step.from.iter().map(|machine| machine.agent_id.clone());
-        match step.action {
-            StepAction::Replace => {
-                let app_id = step.services.first()?.clone();
-                let leaving = self
-                    .instances_of(&app_id)
-                    .filter(|(one, status)| !status.is_over() && old().any(|id| id == one.agent_id));
-                let task_ids = leaving.map(|(instance, _)| instance.task_id.clone()).collect();
-                let to = self
-                    .agents_of_route(&migration.route)
-                    .1
-                    .iter()
-                    .map(|agent| agent.id().to_owned())
-                    .collect();
-                self.evict(Some(Eviction { app_id, task_ids, to, cause: CAUSE }));
-            }
-            StepAction::Move => {
-                let (volume, to) = (step.volumes.first()?.name.clone(), step.to.first()?.agent_id.clone());
-                match self
-                    .plan_transfer(&TransferRequest::Move { volume, to, leaves_host_paths: true }, now.wall)
-                {
-                    Ok(transfer) => {
-                        let mut draft = self.begin_transfer(&transfer);
-                        draft.put_migration(&Migration { transfer: Some(transfer.number), ..migration });
-                        return Some(draft);
-                    }
-                    Err(refusal) => self.operations.migration.refusal = Some(refusal.to_string()),
-                }
-            }
-            StepAction::Drain => {
-                let is_in_use = |id: &String| {
-                    self.nodes.get(id).is_some_and(|agent| {
-                        matches!(agent.availability, AgentAvailability::Active | AgentAvailability::Paused)
-                    })
-                };
-                effects.extend(
-                    old()
-                        .filter(is_in_use)
-                        .map(|agent_id| Effect::SetAvailability { agent_id, drains: true }),
-                );
-            }
-            StepAction::HandOver => {
-                let mut draft = RecordsDraft::new(&self.state);
-                let new: Vec<String> =
-                    old().filter(|id| !draft.update.standby_agent_ids.contains(id)).collect();
-                if !new.is_empty() {
-                    draft.update.standby_agent_ids.extend(new);
-                    return Some(draft);
-                }
-                effects.push(Effect::CheckVotes { revision: draft.update.revision });
-            }
-        }
-        None
-    }
-
     /// Forgets the standby of nodes that take tasks again, so that their next drain leaves them their votes.
     fn forget_standby(&self) -> Option<RecordsDraft> {
-        let mut draft = RecordsDraft::new(&self.state);
+        let mut draft = RecordsDraft::new(self.state());
         let is_out_of_use = |id: &String| {
-            self.nodes.get(id).is_some_and(|agent| agent.availability != AgentAvailability::Active)
+            self.nodes().get(id).is_some_and(|agent| agent.availability != AgentAvailability::Active)
         };
         draft.update.standby_agent_ids.retain(is_out_of_use);
-        (draft.update.standby_agent_ids != self.state.operations().standby_agent_ids()).then_some(draft)
-    }
-
-    /// A migration with its remaining steps.
-    pub(super) fn migration_status(&self, migration: Migration, now: Mono) -> MigrationStatus {
-        let has_steps = (migration.state.is_open() || migration.state == MigrationState::Planned)
-            && !migration.reactivates;
-        let steps = if has_steps { self.migration_steps(&migration.route, false) } else { Vec::new() };
-        let transfer = migration.transfer.and_then(|number| self.operations.records.transfers.get(&number));
-        let first = steps.first().filter(|step| {
-            migration.state == MigrationState::Running
-                && step.action != StepAction::Move
-                && transfer.is_none()
-        });
-        let of_services =
-            first.into_iter().flat_map(|step| &step.services).flat_map(|id| self.reasons(id, now));
-        let of_masters = first.filter(|step| step.action == StepAction::HandOver).map(|_| {
-            "it waits until the new masters have all votes, and copies of the cluster's images and files"
-                .to_owned()
-        });
-        MigrationStatus {
-            current: transfer.map(|transfer| self.shown_transfer(transfer, now)),
-            reasons: self
-                .operations
-                .migration
-                .refusal
-                .iter()
-                .cloned()
-                .chain(of_services)
-                .chain(of_masters)
-                .collect(),
-            warnings: self.migration_warnings(&migration.route),
-            steps,
-            migration,
-        }
+        (draft.update.standby_agent_ids != self.state().operations().standby_agent_ids()).then_some(draft)
     }
 
     /// The migration after a request, and the update that records it.
@@ -251,7 +207,7 @@ impl Services {
         request: &MigrationRequest,
         now: Now,
     ) -> Result<(Migration, Option<RecordsDraft>), MarathonError> {
-        let (records, mut draft) = (&self.operations.records, RecordsDraft::new(&self.state));
+        let (records, mut draft) = (self.records(), RecordsDraft::new(self.state()));
         let missing = || {
             MarathonError::NotFound(
                 "no migration goes on; `mesita cluster migrate --help` says how to begin one".to_owned(),
@@ -323,7 +279,7 @@ impl Services {
 
     fn begin_migration(&self, route: &Route, now: Now) -> Result<Migration, MarathonError> {
         let new = self.new_migration(route, MigrationState::Running, now)?;
-        match self.operations.records.open_migration() {
+        match self.records().open_migration() {
             // A client that has lost its connection may ask again.
             Some(open) if open.route == new.route => {
                 return Ok(Migration { state: new.state, problem: None, ..open.clone() });

@@ -13,9 +13,7 @@ use mesita_definitions::{AppSpec, Instance};
 
 use super::machines::Loads;
 use super::volume_groups::{VolumeGroup, uses_any};
-use crate::core::departures::Departure;
-use crate::core::unreachable::has_data_on_machine;
-use crate::core::{AgentAvailability, KnownAgent, Services};
+use crate::core::{AgentAvailability, KnownAgent, View};
 
 /// The label of a node that names its zone.
 const ZONE: &str = "zone";
@@ -42,7 +40,7 @@ impl KnownAgent {
     }
 
     /// Whether it belongs to a set. A recorded set names a node by the id of its agent.
-    pub(super) fn is_in(&self, set: &MachineSet, other: &MachineSet) -> bool {
+    pub fn is_in(&self, set: &MachineSet, other: &MachineSet) -> bool {
         match set {
             MachineSet::Zone(zone) => self.zone().is_some_and(|own| own.eq_ignore_ascii_case(zone)),
             MachineSet::Node(name) => self.id() == name || self.machine().name.eq_ignore_ascii_case(name),
@@ -51,11 +49,11 @@ impl KnownAgent {
     }
 }
 
-impl Services {
+impl View {
     /// The old and the new agents of a route.
     pub(super) fn agents_of_route(&self, route: &Route) -> (Vec<&KnownAgent>, Vec<&KnownAgent>) {
         let of = |set: &MachineSet, other: &MachineSet| {
-            self.nodes.iter().map(|(_, agent)| agent).filter(|agent| agent.is_in(set, other)).collect()
+            self.nodes().agents().filter(|agent| agent.is_in(set, other)).collect()
         };
         (of(&route.from, &route.to), of(&route.to, &route.from))
     }
@@ -74,7 +72,7 @@ impl Services {
         if let Some((set, _)) =
             [(&route.from, &from), (&route.to, &to)].into_iter().find(|(_, agents)| agents.is_empty())
         {
-            let zones: BTreeSet<String> = self.nodes.iter().filter_map(|(_, agent)| agent.zone()).collect();
+            let zones: BTreeSet<String> = self.nodes().iter().filter_map(|(_, agent)| agent.zone()).collect();
             let zones = if zones.is_empty() {
                 "no node has a zone".to_owned()
             } else {
@@ -103,22 +101,21 @@ impl Services {
         to.retain(|agent| agent.takes_tasks());
         let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
         let (mut steps, mut loads, mut drained) = (Vec::new(), self.loads(), Vec::new());
-        for app in self.apps.keys().filter_map(|id| self.app(id)) {
-            let present = self.instances_of(app.id()).filter(|(one, status)| {
-                old.contains(one.agent_id.as_str()) && !status.is_over() && status.unreachable.is_none()
+        for app in self.apps() {
+            let present = self.statuses(app.id()).filter(|status| {
+                old.contains(status.instance.agent_id.as_str()) && !status.is_over && !status.is_unreachable
             });
             let (leaving, others): (Vec<&Instance>, Vec<&Instance>) = present
-                .map(|(instance, _)| &**instance)
-                .partition(|one| !app.is_global && self.departure(app, one, true) == Some(Departure::Moves));
+                .map(|status| &**status.instance)
+                .partition(|one| !app.is_global && self.can_move(app, one));
             if !leaving.is_empty() {
                 steps.push(self.replacement_step(app, &leaving, &to, &mut loads));
                 if only_first {
                     return steps;
                 }
             }
-            drained.extend(
-                others.iter().any(|one| !has_data_on_machine(&self.state, one)).then(|| app.id().to_owned()),
-            );
+            drained
+                .extend(others.iter().any(|one| !self.has_data_on_machine(one)).then(|| app.id().to_owned()));
         }
         for group in self.volume_groups(true) {
             if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
@@ -157,10 +154,10 @@ impl Services {
         loads: &mut Loads,
     ) -> MigrationStep {
         let mut step = MigrationStep { services: vec![app.id().to_owned()], ..MigrationStep::default() };
-        let staying = self.instances_of(app.id()).filter(|(one, status)| {
-            !status.is_over() && leaving.iter().all(|left| left.task_id != one.task_id)
-        });
-        let mut placed: Vec<Instance> = staying.map(|(instance, _)| Instance::clone(instance)).collect();
+        let staying = self
+            .live_instances(app.id())
+            .filter(|one| leaving.iter().all(|left| left.task_id != one.task_id));
+        let mut placed: Vec<Instance> = staying.cloned().collect();
         // Successors may run already.
         for _ in 0..leaving.len().min(app.instances().saturating_sub(placed.len())) {
             let load = |agent: &KnownAgent| loads.get(agent.id()).copied().unwrap_or_default().with(app, 1);
@@ -178,7 +175,7 @@ impl Services {
                 break;
             };
             loads.insert(agent.id().to_owned(), load(agent));
-            placed.push(agent.planned_instance(app));
+            placed.push(self.planned_instance(app, agent));
             step.to.push(agent.machine());
         }
         step.from = leaving.iter().map(|one| self.machine_at(&one.agent_id, &one.host, false)).collect();
@@ -202,10 +199,10 @@ impl Services {
             .or_else(|| self.readable_machine(&group).err().map(|error| error.to_string()))
             .or_else(|| self.host_path_problem(&group.services).filter(|_| !route.leaves_host_paths));
         let target = problem.map_or_else(|| self.place_group_among(&group, to, loads), Err);
-        let instances = group.services.iter().flat_map(|id| self.instances_of(id));
-        let users = instances.filter(|(one, status)| !status.is_over() && uses_any(one, &group.volumes));
+        let instances = group.services.iter().flat_map(|id| self.live_instances(id));
+        let users = instances.filter(|one| uses_any(one, &group.volumes));
         let start_ms = users
-            .map(|(one, _)| {
+            .map(|one| {
                 one.started_ns.map_or(0, |started| {
                     started.saturating_sub(one.staged_ns).max(0).unsigned_abs() / 1_000_000
                 })
@@ -228,7 +225,7 @@ impl Services {
     pub(super) fn migration_warnings(&self, route: &Route) -> Vec<String> {
         let (from, _) = self.agents_of_route(route);
         let leaving = from.iter().filter(|agent| agent.has_master()).count();
-        let staying = self.nodes.iter().filter(|(_, agent)| agent.has_master()).count() - leaving;
+        let staying = self.nodes().iter().filter(|(_, agent)| agent.has_master()).count() - leaving;
         let is_weaker = matches!(route.from, MachineSet::Zone(_)) && staying > 0 && staying < leaving.min(3);
         Vec::from_iter(is_weaker.then(|| {
             format!("only {staying} master(s) will vote, so the cluster will not survive the loss of one")

@@ -9,16 +9,13 @@ use std::time::Duration;
 
 use mesita_api::marathon::MarathonError;
 use mesita_api::migration::{InstanceMove, RebalanceRequest, Rebalancing, RebalancingStatus};
-use mesita_base::time::{Mono, Now};
+use mesita_base::time::Mono;
 use mesita_definitions::{AppSpec, Instance};
 
-use super::holds::Eviction;
 use super::machines::Loads;
+use super::progress::Agenda;
 use super::records::RecordsDraft;
-use crate::core::departures::Departure;
-use crate::core::placement_failure::offer_of;
-use crate::core::spread::GroupCounts;
-use crate::core::{Effect, KnownAgent, Services};
+use crate::core::{Command, Eviction, InstanceView, KnownAgent, Turn, View};
 
 /// Interval between looks at a move that has begun.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -52,117 +49,103 @@ struct Movable<'a> {
     instances: Vec<Instance>,
 }
 
-impl Services {
-    pub(super) fn advance_rebalancing(
-        &mut self,
-        now: Now,
-        _effects: &mut Vec<Effect>,
-    ) -> Option<RecordsDraft> {
-        let record = self.operations.records.rebalancing.clone();
-        let interval =
-            record.interval_seconds.map(Duration::from_secs).filter(|_| self.operations.rebalancer.is_wanted);
-        let is_on =
-            (record.is_running || interval.is_some()) && self.operations.records.open_migration().is_none();
-        let rebalancer = &mut self.operations.rebalancer;
-        if !std::mem::replace(&mut rebalancer.was_running, is_on) && is_on {
-            rebalancer.problems.clear();
+impl Rebalancer {
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let record = view.records().rebalancing.clone();
+        let interval = record.interval_seconds.map(Duration::from_secs).filter(|_| self.is_wanted);
+        let is_on = (record.is_running || interval.is_some()) && view.records().open_migration().is_none();
+        if !std::mem::replace(&mut self.was_running, is_on) && is_on {
+            self.problems.clear();
         }
-        if self.follow_move(is_on, now) || !is_on {
+        if self.follow_move(turn, agenda, is_on) || !is_on {
             return None;
         }
         if let Some(interval) = interval.filter(|_| !record.is_running) {
-            let at = *self.operations.rebalancer.next_move.get_or_insert_with(|| now.mono.after(interval));
+            let at = *self.next_move.get_or_insert_with(|| now.mono.after(interval));
             if at > now.mono {
-                self.operations.wake_at(at);
+                agenda.wake_at(at);
                 return None;
             }
         }
-        self.operations.wake_at(now.mono.after(CHECK_INTERVAL));
-        if !self.is_confirmed() {
+        agenda.wake_at(now.mono.after(CHECK_INTERVAL));
+        if !view.is_confirmed() {
             return None;
         }
-        self.operations.rebalancer.next_move = None;
-        if let Some(next) = self.planned_moves(1).pop() {
+        self.next_move = None;
+        if let Some(next) = self.planned_moves(view, 1).pop() {
             let (task_ids, to) = ([next.task.clone()].into(), [next.to.agent_id.clone()].into());
-            self.evict(Some(Eviction { app_id: next.service.clone(), task_ids, to, cause: CAUSE }));
-            self.operations.rebalancer.current = Some((next, now.mono));
+            turn.commands.push(Command::Evict(Some(Eviction {
+                app_id: next.service.clone(),
+                task_ids,
+                to,
+                cause: CAUSE,
+            })));
+            self.current = Some((next, now.mono));
             return None;
         }
         // Services that are busy now may need moves later.
-        self.operations.rebalancer.is_wanted &= !self.state.deployments().is_empty();
-        record.is_running.then(|| self.with_rebalancing(&Rebalancing { is_running: false, ..record }))
+        self.is_wanted &= !view.state().deployments().is_empty();
+        record.is_running.then(|| view.with_rebalancing(&Rebalancing { is_running: false, ..record }))
     }
 
     /// Returns whether the move that has begun goes on.
-    fn follow_move(&mut self, is_on: bool, now: Now) -> bool {
-        let Some((current, since)) = self.operations.rebalancer.current.clone() else { return false };
-        let is_ending = self
-            .instance_of(&current.task)
-            .and_then(|instance| self.status_of(&instance).map(|status| status.killing));
-        let has_target = self.nodes.get(&current.to.agent_id).is_some_and(KnownAgent::takes_tasks);
+    fn follow_move(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda, is_on: bool) -> bool {
+        let (view, now) = (turn.view, turn.now);
+        let Some((current, since)) = self.current.clone() else { return false };
+        let is_ending = view.status_of_task(&current.task).map(|status| status.killing);
+        let has_target = view.nodes().get(&current.to.agent_id).is_some_and(KnownAgent::takes_tasks);
         let is_late = now.mono.since(since) >= MOVE_TIMEOUT;
         if is_on && is_ending.is_some_and(|is_ending| is_ending || has_target && !is_late) {
-            self.operations.wake_at(now.mono.after(CHECK_INTERVAL));
+            agenda.wake_at(now.mono.after(CHECK_INTERVAL));
             return true;
         }
         if is_on && is_late && is_ending.is_some() {
-            let reason = self.reasons(&current.service, now.mono).pop().unwrap_or_default();
+            let reason = view.reasons(&current.service, now.mono).pop().unwrap_or_default();
             let problem = format!(
                 "{} stays on {}, because no instance became healthy on {}: {reason}",
                 current.service, current.from.name, current.to.name
             );
-            self.operations.rebalancer.problems.insert(current.service, problem);
+            self.problems.insert(current.service, problem);
         }
-        self.operations.rebalancer.current = None;
-        if self.operations.eviction.as_ref().is_some_and(|eviction| eviction.cause == CAUSE) {
-            self.evict(None);
+        self.current = None;
+        if view.eviction().is_some_and(|eviction| eviction.cause == CAUSE) {
+            turn.commands.push(Command::Evict(None));
         }
         false
     }
 
-    fn with_rebalancing(&self, record: &Rebalancing) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(&self.state);
-        draft.put_rebalancing(record);
-        draft
-    }
-
     /// The apps that are at rest, healthy and without data. The move that has begun counts as done.
-    fn movable_apps(&self, loads: &mut Loads) -> Vec<Movable<'_>> {
-        let rebalancer = &self.operations.rebalancer;
+    fn movable_apps<'a>(&self, view: &'a View, loads: &mut Loads) -> Vec<Movable<'a>> {
         let mut movable = Vec::new();
-        for app in
-            self.apps.keys().filter_map(|id| self.app(id)).filter(|app| !app.is_global && app.instances() > 0)
-        {
+        for app in view.apps().filter(|app| !app.is_global && app.instances() > 0) {
             let (id, current) = (
                 app.id(),
-                rebalancer
-                    .current
+                self.current
                     .as_ref()
                     .map(|(current, _)| current)
                     .filter(|current| current.service == app.id()),
             );
-            let is_at_rest = current.is_some() || !self.progress.is_deployed(id) && self.is_done(id);
-            let can_move = |(instance, status): (_, &crate::core::instance_status::InstanceStatus)| {
-                !status.has_ended()
-                    && self.departure(app, std::sync::Arc::as_ref(instance), true) == Some(Departure::Moves)
-            };
+            let is_at_rest = current.is_some() || !view.is_deployed(id) && view.is_done(id);
+            let can_move =
+                |status: InstanceView<'_>| !status.has_ended && view.can_move(app, status.instance);
             if !is_at_rest
-                || rebalancer.was_running && rebalancer.problems.contains_key(id)
-                || !self.instances_of(id).all(can_move)
+                || self.was_running && self.problems.contains_key(id)
+                || !view.statuses(id).all(can_move)
             {
                 continue;
             }
             let mut instances: Vec<Instance> =
-                self.instances_of(id).map(|(instance, _)| Instance::clone(instance)).collect();
+                view.statuses(id).map(|status| Instance::clone(status.instance)).collect();
             if let Some(current) =
                 current.filter(|current| instances.iter().any(|one| one.task_id == current.task))
             {
                 instances.retain(|instance| instance.task_id != current.task);
                 loads.entry(current.from.agent_id.clone()).and_modify(|load| *load = load.with(app, -1));
                 if let Some(target) =
-                    self.nodes.get(&current.to.agent_id).filter(|_| instances.len() < app.instances())
+                    view.nodes().get(&current.to.agent_id).filter(|_| instances.len() < app.instances())
                 {
-                    instances.push(target.planned_instance(app));
+                    instances.push(view.planned_instance(app, target));
                     loads.entry(current.to.agent_id.clone()).and_modify(|load| *load = load.with(app, 1));
                 }
             }
@@ -172,17 +155,17 @@ impl Services {
     }
 
     /// The next moves, each of which expects those before it.
-    fn planned_moves(&self, most: usize) -> Vec<InstanceMove> {
-        let mut loads = self.loads();
-        let (mut apps, mut moves) = (self.movable_apps(&mut loads), Vec::new());
+    fn planned_moves(&self, view: &View, most: usize) -> Vec<InstanceMove> {
+        let mut loads = view.loads();
+        let (mut apps, mut moves) = (self.movable_apps(view, &mut loads), Vec::new());
         while moves.len() < most {
-            let mut targets: Vec<&KnownAgent> = self.nodes.active().collect();
+            let mut targets: Vec<&KnownAgent> = view.nodes().active().collect();
             targets.sort_by_key(|agent| loads.get(agent.id()).map(|load| load.rank()));
             targets.truncate(MAX_TARGETS);
             // The spread of a service matters for its availability, so it comes first.
             let next = [true, false].into_iter().find_map(|spreads| {
                 let found = apps.iter().enumerate().filter_map(|(at, movable)| {
-                    Some((at, self.best_move(movable, spreads, &targets, &loads)?))
+                    Some((at, view.best_move(movable, spreads, &targets, &loads)?))
                 });
                 found.max_by_key(|(at, (_, _, one))| {
                     (loads.get(&one.from.agent_id).map(|load| load.rank()), std::cmp::Reverse(*at))
@@ -190,12 +173,29 @@ impl Services {
             });
             let Some((at, (index, target, found))) = next else { break };
             let Movable { app, instances } = &mut apps[at];
-            instances[index] = target.planned_instance(app);
+            instances[index] = view.planned_instance(app, target);
             loads.entry(found.from.agent_id.clone()).and_modify(|load| *load = load.with(app, -1));
             loads.entry(found.to.agent_id.clone()).and_modify(|load| *load = load.with(app, 1));
             moves.push(found);
         }
         moves
+    }
+
+    pub(super) fn status(&self, view: &View, rebalancing: Rebalancing) -> RebalancingStatus {
+        RebalancingStatus {
+            rebalancing,
+            current: self.current.as_ref().map(|(current, _)| current.clone()),
+            moves: self.planned_moves(view, MAX_PLANNED_MOVES),
+            problems: self.problems.values().cloned().collect(),
+        }
+    }
+}
+
+impl View {
+    fn with_rebalancing(&self, record: &Rebalancing) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
+        draft.put_rebalancing(record);
+        draft
     }
 
     /// A move of an app that improves its spread, or else the load: the position of the instance, the target, and the move.
@@ -232,10 +232,9 @@ impl Services {
                 if !(if spreads { count(from) > count(target.id()) + 1 } else { relieves }) {
                     return false;
                 }
-                let (mut others, mut groups) = (instances.clone(), GroupCounts::new(app));
+                let mut others = instances.clone();
                 let moved = others.swap_remove(*at);
-                others.iter().for_each(|other| groups.add(other));
-                groups.at(&offer_of(&target.info)) <= groups.beside(&moved)
+                self.keeps_spread(app, &moved, target, &others)
                     && self.room_refusal(app, target, &others, after).is_none()
             })?;
         let (source, to) = (self.machine_at(from, &instances[at].host, false), target.machine());
@@ -262,24 +261,14 @@ impl Services {
         Some((at, target, InstanceMove { service, task, from: source, to, reason }))
     }
 
-    pub(super) fn rebalancing_status(&self, rebalancing: Rebalancing) -> RebalancingStatus {
-        let rebalancer = &self.operations.rebalancer;
-        RebalancingStatus {
-            rebalancing,
-            current: rebalancer.current.as_ref().map(|(current, _)| current.clone()),
-            moves: self.planned_moves(MAX_PLANNED_MOVES),
-            problems: rebalancer.problems.values().cloned().collect(),
-        }
-    }
-
     /// The record after a request, and its update.
     pub(super) fn change_rebalancing(
         &self,
         request: &RebalanceRequest,
     ) -> Result<(Rebalancing, RecordsDraft), MarathonError> {
-        let mut record = self.operations.records.rebalancing.clone();
+        let mut record = self.records().rebalancing.clone();
         match request {
-            RebalanceRequest::Begin if self.operations.records.open_migration().is_some() => {
+            RebalanceRequest::Begin if self.records().open_migration().is_some() => {
                 return Err(MarathonError::Exists("a migration goes on; rebalance after its end".to_owned()));
             }
             RebalanceRequest::Automatic(Some(seconds)) if !(1..=MAX_INTERVAL_SECONDS).contains(seconds) => {

@@ -31,8 +31,9 @@ pub(super) struct Cleanup {
     pub(super) backup: Option<Backup>,
 }
 
+/// The records of operations in the replicated state, parsed.
 #[derive(Debug, Default)]
-pub(super) struct Records {
+pub struct Records {
     pub(super) transfers: BTreeMap<u64, Transfer>,
     pub(super) volumes: BTreeMap<String, VolumeRecord>,
     pub(super) cleanups: BTreeMap<String, Cleanup>,
@@ -44,7 +45,7 @@ pub(super) struct Records {
 
 impl Records {
     /// Takes over a record, or its removal. One that only a later version can read counts as missing.
-    pub(super) fn take_over(&mut self, key: &str, text: Option<&str>) {
+    pub fn take_over(&mut self, key: &str, text: Option<&str>) {
         fn parse<T: DeserializeOwned>(text: Option<&str>) -> Option<T> {
             serde_json::from_str(text?).ok()
         }
@@ -69,12 +70,12 @@ impl Records {
     }
 
     /// Whether a key is that of a record of the autoscaler.
-    pub(super) fn is_scale(key: &str) -> bool {
+    pub fn is_scale(key: &str) -> bool {
         key.split_once('/').is_some_and(|(kind, _)| kind == SCALE)
     }
 
     /// The volumes that the record with this key concerns.
-    pub(super) fn volumes_of(&self, key: &str) -> Vec<String> {
+    pub fn volumes_of(&self, key: &str) -> Vec<String> {
         let number = key
             .split_once('/')
             .filter(|(kind, _)| *kind == TRANSFER)
@@ -88,11 +89,12 @@ impl Records {
     }
 
     /// The record of a volume, which may be empty.
-    pub(super) fn volume(&self, name: &str) -> VolumeRecord {
+    pub fn volume(&self, name: &str) -> VolumeRecord {
         self.volumes.get(name).cloned().unwrap_or_default()
     }
 
-    pub(super) fn open_migration(&self) -> Option<&Migration> {
+    /// The migration that goes on.
+    pub fn open_migration(&self) -> Option<&Migration> {
         self.migration.as_ref().filter(|migration| migration.state.is_open())
     }
 
@@ -101,6 +103,16 @@ impl Records {
     pub(super) fn next_epoch(&self, now: Timestamp) -> u64 {
         let highest = self.transfers.values().map(|transfer| transfer.epoch).max().unwrap_or(0);
         (highest + 1).max(now.nanos().unsigned_abs() / 1_000_000)
+    }
+
+    /// What the autoscaler has chosen for an app.
+    pub fn scale(&self, app_id: &str) -> Option<&Scale> {
+        self.scales.get(app_id)
+    }
+
+    /// The records of all volumes that have one.
+    pub fn volume_records(&self) -> &BTreeMap<String, VolumeRecord> {
+        &self.volumes
     }
 }
 

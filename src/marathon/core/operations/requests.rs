@@ -6,78 +6,82 @@ use mesita_base::time::Now;
 use mesita_definitions::OperationsUpdate;
 use serde_json::{Value, json};
 
+use super::progress::Operations;
 use super::records::RecordsDraft;
-use crate::core::Services;
+use crate::core::View;
 
-impl Services {
+impl Operations {
     /// The document that answers a request, and the update that the registry must record first.
     ///
     /// # Errors
     /// The request names something that does not exist, or cannot be carried out now.
-    pub fn answer_operation(
+    pub fn answer(
         &self,
+        view: &View,
         request: &OperationRequest,
         now: Now,
     ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
-        let records = &self.operations.records;
+        let records = view.records();
         let (document, draft) = match request {
             OperationRequest::Transfers => {
                 let all: Vec<Transfer> = records
                     .transfers
                     .values()
-                    .map(|transfer| self.shown_transfer(transfer, now.mono))
+                    .map(|transfer| self.shown_transfer(view, transfer, now.mono))
                     .collect();
                 (json!({ "transfers": all }), None)
             }
             OperationRequest::Transfer(number) => {
-                (json!(self.shown_transfer(self.transfer(*number)?, now.mono)), None)
+                (json!(self.shown_transfer(view, view.transfer(*number)?, now.mono)), None)
             }
-            OperationRequest::Begin { request, is_dry_run } => match self.open_move(request) {
-                Some(open) => (json!(self.shown_transfer(open, now.mono)), None),
+            OperationRequest::Begin { request, is_dry_run } => match view.open_move(request) {
+                Some(open) => (json!(self.shown_transfer(view, open, now.mono)), None),
                 None => {
-                    let transfer = self.plan_transfer(request, now.wall)?;
-                    (json!(transfer), (!is_dry_run).then(|| self.begin_transfer(&transfer)))
+                    let transfer = view.plan_transfer(request, now.wall)?;
+                    (json!(transfer), (!is_dry_run).then(|| view.begin_transfer(&transfer)))
                 }
             },
             OperationRequest::Cancel(number) => {
-                (json!({}), Some(self.cancel_transfer(self.transfer(*number)?, now.wall)?))
+                (json!({}), Some(view.cancel_transfer(view.transfer(*number)?, now.wall)?))
             }
             OperationRequest::Backups => (
-                json!({ "backups": self.backups(), "schedules": self.shown_schedules(), "removals": self.open_removals() }),
+                json!({ "backups": view.backups(), "schedules": view.shown_schedules(), "removals": view.open_removals() }),
                 None,
             ),
-            OperationRequest::Copies => (json!({ "volumes": self.all_copies() }), None),
+            OperationRequest::Copies => (json!({ "volumes": view.all_copies() }), None),
             OperationRequest::RemoveBackup(number) => {
-                self.remove_backup(*number, now.wall).map(|(document, draft)| (document, Some(draft)))?
+                view.remove_backup(*number, now.wall).map(|(document, draft)| (document, Some(draft)))?
             }
             OperationRequest::Schedule(volume, schedule) => {
-                (json!({}), Some(self.set_schedule(volume, schedule, now.wall)?))
+                (json!({}), Some(view.set_schedule(volume, schedule, now.wall)?))
             }
             OperationRequest::RemoveSchedule(volume, number) => {
-                (json!({}), Some(self.remove_schedule(volume, *number)?))
+                (json!({}), Some(view.remove_schedule(volume, *number)?))
             }
             OperationRequest::Migration => {
                 let migration = records
                     .migration
                     .clone()
                     .ok_or_else(|| MarathonError::NotFound("the cluster has had no migration".to_owned()))?;
-                (json!(self.migration_status(migration, now.mono)), None)
+                (json!(self.migration_status(view, migration, now.mono)), None)
             }
             OperationRequest::Migrate(request) => {
-                let (migration, draft) = self.change_migration(request, now)?;
-                (json!(self.migration_status(migration, now.mono)), draft)
+                let (migration, draft) = view.change_migration(request, now)?;
+                (json!(self.migration_status(view, migration, now.mono)), draft)
             }
             OperationRequest::Rebalancing => {
-                (json!(self.rebalancing_status(records.rebalancing.clone())), None)
+                (json!(self.rebalancer.status(view, records.rebalancing.clone())), None)
             }
             OperationRequest::Rebalance(request) => {
-                let (record, draft) = self.change_rebalancing(request)?;
-                (json!(self.rebalancing_status(record)), Some(draft))
+                let (record, draft) = view.change_rebalancing(request)?;
+                (json!(self.rebalancer.status(view, record)), Some(draft))
             }
         };
         Ok((document, draft.map(RecordsDraft::finish)))
     }
+}
 
+impl View {
     /// The move that a client asks for again, because it has lost its connection.
     fn open_move(&self, request: &TransferRequest) -> Option<&Transfer> {
         let TransferRequest::Move { volume, to, .. } = request else { return None };
@@ -91,6 +95,6 @@ impl Services {
                 "there is no transfer {number}; `mesita volume transfers` lists them"
             ))
         };
-        self.operations.records.transfers.get(&number).ok_or_else(missing)
+        self.records().transfers.get(&number).ok_or_else(missing)
     }
 }

@@ -13,9 +13,10 @@ use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
 use serde_json::{Value, json};
 
+use super::progress::Agenda;
 use super::records::RecordsDraft;
 use super::transfer_plan::refused;
-use crate::core::{Effect, Services};
+use crate::core::View;
 
 /// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
 const MAX_SLEEP: Duration = Duration::from_secs(15);
@@ -53,7 +54,7 @@ pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<
     .collect()
 }
 
-impl Services {
+impl View {
     /// Adds a schedule, or changes the one with the same times and the same store.
     pub(super) fn set_schedule(
         &self,
@@ -71,8 +72,8 @@ impl Services {
             return refused(format!("a schedule keeps from 1 to {MAX_BACKUPS} backups"));
         }
         let request = ScheduleRequest { store: self.checked_store(&request.store)?, ..request.clone() };
-        let mut draft = RecordsDraft::new(&self.state);
-        let record = draft.volume(&self.operations.records, volume);
+        let mut draft = RecordsDraft::new(self.state());
+        let record = draft.volume(self.records(), volume);
         let is_same = |known: &Schedule| {
             known.schedule.cron == request.cron && known.schedule.store.is_same(&request.store)
         };
@@ -92,7 +93,7 @@ impl Services {
                 "{volume} has {MAX_SCHEDULES} schedules, which is the limit; remove one with `mesita volume backup {volume} --no-schedule=NUMBER`"
             ));
         }
-        if !self.operations.copies.is_supported {
+        if !self.has_copy_records() {
             let problem = format!(
                 "{volume} has a schedule; upgrade all masters for a second one, or remove it with --no-schedule"
             );
@@ -117,8 +118,8 @@ impl Services {
         volume: &str,
         number: Option<u32>,
     ) -> Result<RecordsDraft, MarathonError> {
-        let mut draft = RecordsDraft::new(&self.state);
-        let schedules = &mut draft.volume(&self.operations.records, volume).schedules;
+        let mut draft = RecordsDraft::new(self.state());
+        let schedules = &mut draft.volume(self.records(), volume).schedules;
         let removed =
             schedules.extract_if(.., |schedule| number.is_none_or(|number| number == schedule.number));
         if removed.count() == 0 {
@@ -132,7 +133,7 @@ impl Services {
 
     /// All schedules, each with its volume and the record of that.
     fn schedules(&self) -> impl Iterator<Item = (&String, &VolumeRecord, &Schedule)> {
-        let records = self.operations.records.volumes.iter();
+        let records = self.records().volumes.iter();
         records
             .flat_map(|(name, record)| record.schedules.iter().map(move |schedule| (name, record, schedule)))
     }
@@ -148,7 +149,7 @@ impl Services {
     }
 
     /// Begins the backup that is due the longest. All its times that have passed meanwhile lead to this one.
-    pub(super) fn advance_schedules(&mut self, now: Now, _effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
+    pub(super) fn advance_schedules(&self, agenda: &mut Agenda, now: Now) -> Option<RecordsDraft> {
         let times = self
             .schedules()
             .filter_map(|(name, _, one)| Some((next_backup(one)?, name.clone(), one.clone())));
@@ -156,7 +157,7 @@ impl Services {
         times.sort_by_key(|(due, ..)| *due);
         for (due, name, mut schedule) in times {
             if due > now.wall {
-                self.operations.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
+                agenda.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
                 break;
             }
             let planned = self.free_group(&name, false).and_then(|group| {
@@ -169,11 +170,11 @@ impl Services {
                 Err(MarathonError::Exists(_)) => continue,
                 Err(refusal) => {
                     schedule.failure = Some(refusal.to_string());
-                    RecordsDraft::new(&self.state)
+                    RecordsDraft::new(self.state())
                 }
             };
             schedule.done_until = Time(now.wall);
-            let schedules = &mut draft.volume(&self.operations.records, &name).schedules;
+            let schedules = &mut draft.volume(self.records(), &name).schedules;
             schedules
                 .iter_mut()
                 .filter(|one| one.number == schedule.number)

@@ -11,11 +11,12 @@ use mesita_api::jobs::Time;
 use mesita_api::transfers::{Machine, Phase, Purpose, Transfer};
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
 use mesita_api::volume_record::VolumeRecord;
-use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_base::time::{Mono, Timestamp};
 use mesita_definitions::VolumeLocation;
 
+use super::progress::Agenda;
 use super::records::RecordsDraft;
-use crate::core::{Effect, Services};
+use crate::core::{Command, Turn, View};
 
 /// Interval between the surveys of a node with volumes. It is also the longest pause after failures.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(60);
@@ -89,32 +90,30 @@ impl Surveys {
         };
         true
     }
-}
 
-impl Services {
     /// Begins the surveys that are due, and repeats the orders of those that go on.
-    pub(super) fn order_surveys(&mut self, now: Now, effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        if !self.operations.copies.is_supported {
+    pub(super) fn order_surveys(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        if !view.has_copy_records() {
             return None;
         }
-        let mut agents = std::mem::take(&mut self.operations.surveys.agents);
-        agents.retain(|id, _| self.is_reachable(id));
-        let mut open_count = agents.values().filter(|agent| agent.open.is_some()).count();
+        self.agents.retain(|id, _| view.is_reachable(id));
+        let mut open_count = self.agents.values().filter(|agent| agent.open.is_some()).count();
         if open_count == 0 {
-            self.operations.surveys.changed_after.clear();
+            self.changed_after.clear();
         }
-        for (id, agent) in &mut agents {
+        for (id, agent) in &mut self.agents {
             match agent.due.filter(|_| agent.open.is_none()) {
-                Some(due) if due > now.mono => self.operations.wake_at(due),
+                Some(due) if due > now.mono => agenda.wake_at(due),
                 Some(_) if open_count < MAX_OPEN_SURVEYS => {
                     // The epoch only tells the order from those of earlier leaders.
                     let order = VolumeOrder {
-                        epoch: self.rng.bits() >> 32,
+                        epoch: turn.rng.bits() >> 32,
                         agent_id: id.clone(),
                         volumes: Vec::new(),
-                        step: self.survey_step(id),
+                        step: view.survey_step(id),
                     };
-                    let first_round = self.operations.round + 1;
+                    let first_round = agenda.round + 1;
                     (agent.due, agent.open) =
                         (None, Some(OpenSurvey { order, first_round, round: None, answer: None }));
                     open_count += 1;
@@ -124,17 +123,150 @@ impl Services {
             if let Some(open) =
                 agent.open.as_mut().filter(|open| open.round.is_none() && open.answer.is_none())
             {
-                let round = *open.round.insert(self.operations.next_round());
-                effects.push(Effect::OrderVolumes { round, order: Box::new(open.order.clone()) });
+                let round = *open.round.insert(agenda.next_round());
+                turn.commands.push(Command::OrderVolumes(round, Box::new(open.order.clone())));
             }
         }
-        self.operations.surveys.agents = agents;
         None
     }
 
+    /// Records the first answer that changes anything.
+    pub(super) fn apply_surveys(&mut self, turn: &mut Turn<'_>) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let is_answered = |agent: &AgentSurvey| agent.open.as_ref().is_some_and(|open| open.answer.is_some());
+        while let Some(id) = self.agents.iter().find(|(_, one)| is_answered(one)).map(|(id, _)| id.clone()) {
+            let mut agent = self.agents.remove(&id)?;
+            let (open, mut draft) = (agent.open.take()?, RecordsDraft::new(view.state()));
+            let Some(machine) = view.nodes().get(&id).map(|known| known.machine()) else { continue };
+            let mut result = SurveyResult { first_round: open.first_round, ..SurveyResult::default() };
+            let pause = match open.answer? {
+                Ok(survey) => {
+                    agent.failures = 0;
+                    agent.note_unclaimed(turn, &survey);
+                    self.apply_survey(view, &machine, &survey, &mut result, &mut draft, now.wall)
+                }
+                Err(error) => {
+                    (result.failure, agent.failures) = (Some(error), agent.failures.saturating_add(1));
+                    Some((FIRST_RETRY_DELAY * 2_u32.pow(agent.failures.min(10) - 1)).min(SURVEY_INTERVAL))
+                }
+            };
+            agent.due = agent.due.or_else(|| pause.map(|pause| now.mono.after(pause)));
+            agent.last = Some(result);
+            self.agents.insert(id, agent);
+            if draft.has_changes() {
+                return Some(draft);
+            }
+        }
+        None
+    }
+
+    /// The hosts with the newest copy of a volume that the cluster does not know.
+    pub(super) fn unclaimed_hosts<'a>(&self, view: &'a View, name: &str) -> Vec<&'a str> {
+        if !view.enforces_copies() || view.knows_volume(name) {
+            return Vec::new();
+        }
+        let agents = self.agents.iter();
+        let found = agents.filter_map(|(id, agent)| {
+            Some((*agent.unclaimed.get(name)?, &view.nodes().get(id)?.info.hostname))
+        });
+        let newest = found.clone().map(|(generation, _)| generation).max();
+        found.filter(|(generation, _)| Some(*generation) == newest).map(|(_, host)| host.as_str()).collect()
+    }
+
+    /// Returns the pause until the next survey of the machine, if it needs one.
+    fn apply_survey(
+        &self,
+        view: &View,
+        machine: &Machine,
+        survey: &Survey,
+        result: &mut SurveyResult,
+        draft: &mut RecordsDraft,
+        now: Timestamp,
+    ) -> Option<Duration> {
+        let (records, mut reported) = (view.records(), BTreeMap::<&String, Vec<&ReportedCopy>>::new());
+        survey.copies.iter().for_each(|copy| reported.entry(&copy.metadata.volume).or_default().push(copy));
+        let mut pause = reported.keys().next().map(|_| SURVEY_INTERVAL);
+        let mut shorten = |to: Duration| pause = Some(pause.map_or(to, |pause| pause.min(to)));
+        for (name, record) in &records.volumes {
+            let found = reported.remove(name).unwrap_or_default();
+            if !view.concerns(record, machine) && (found.is_empty() || !view.knows_volume(name)) {
+                continue;
+            }
+            let is_newer = self.changed_after.get(name).is_some_and(|round| *round >= result.first_round);
+            if is_newer || view.is_being_switched(name, machine) {
+                result.unsettled.insert(name.clone());
+                shorten(if is_newer { Duration::ZERO } else { UNFINISHED_DELAY });
+            } else if survey.unreadable.contains(name) {
+                result.unreadable.push(name.clone());
+                shorten(UNFINISHED_DELAY);
+            } else {
+                let report =
+                    VolumeReport { name, machine, found, is_unmanaged: survey.unmanaged.contains(name), now };
+                view.merge_report(&report, draft);
+                let merged = draft.volume(records, name);
+                let is_unfinished =
+                    |copy: &KnownCopy| copy.contents.is_none() && view.keeps(machine, copy, record);
+                if merged != record {
+                    result.unsettled.insert(name.clone());
+                    shorten(Duration::ZERO);
+                } else {
+                    let is_urgent = !report.is_unmanaged && merged.copies.iter().any(is_unfinished)
+                        || merged.has(CopyState::Missing);
+                    shorten(if is_urgent { UNFINISHED_DELAY } else { SURVEY_INTERVAL });
+                }
+            }
+        }
+        pause
+    }
+
+    /// Whether the records have all copies that the machines of a transfer had after a round.
+    ///
+    /// # Errors
+    /// A machine cannot report them. A backup changes no copy, so it goes on without that.
+    pub(super) fn is_surveyed(
+        &self,
+        view: &View,
+        transfer: &Transfer,
+        round: u64,
+    ) -> Result<bool, TransferError> {
+        let machines =
+            [&transfer.from, &transfer.to].into_iter().filter(|machine| view.is_reachable(&machine.agent_id));
+        for machine in machines {
+            let last = self.agents.get(&machine.agent_id).and_then(|agent| agent.last.as_ref());
+            let Some(last) = last.filter(|last| last.first_round > round) else { return Ok(false) };
+            let unreadable = last.unreadable.iter().find(|name| transfer.has_volume(name)).map(|name| {
+                TransferError::passing(format!(
+                    "{} cannot check its copies of {name}; its log says why",
+                    machine.name
+                ))
+            });
+            match last.failure.clone().or(unreadable) {
+                Some(_) if matches!(transfer.purpose, Purpose::Backup { .. }) => {}
+                Some(error) => return Err(error),
+                None if last.unsettled.iter().any(|name| transfer.has_volume(name)) => return Ok(false),
+                None => {}
+            }
+        }
+        Ok(true)
+    }
+}
+
+impl AgentSurvey {
+    fn note_unclaimed(&mut self, turn: &mut Turn<'_>, survey: &Survey) {
+        let found = survey.copies.iter().filter(|copy| !copy.is_set_aside).map(|copy| &copy.metadata);
+        let found = found
+            .filter(|copy| copy.role.is_none() && !copy.is_outdated && !turn.view.knows_volume(&copy.volume));
+        let unclaimed = found.map(|copy| (copy.volume.clone(), copy.stamp.generation)).collect();
+        if std::mem::replace(&mut self.unclaimed, unclaimed) != self.unclaimed {
+            turn.commands.push(Command::ReviveOffers);
+        }
+    }
+}
+
+impl View {
     fn survey_step(&self, agent_id: &str) -> Step {
-        let machine = self.nodes.get(agent_id).map(|agent| agent.machine()).unwrap_or_default();
-        let records = self.operations.records.volumes.iter();
+        let machine = self.nodes().get(agent_id).map(|agent| agent.machine()).unwrap_or_default();
+        let records = self.records().volumes.iter();
         let claimed = records.filter(|(name, record)| {
             self.concerns(record, &machine) && !self.is_being_switched(name, &machine)
         });
@@ -161,120 +293,15 @@ impl Services {
         })
     }
 
-    /// Records the first answer that changes anything.
-    pub(super) fn apply_surveys(&mut self, now: Now, _effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        let is_answered = |agent: &AgentSurvey| agent.open.as_ref().is_some_and(|open| open.answer.is_some());
-        while let Some(id) =
-            self.operations.surveys.agents.iter().find(|(_, one)| is_answered(one)).map(|(id, _)| id.clone())
-        {
-            let mut agent = self.operations.surveys.agents.remove(&id)?;
-            let (open, mut draft) = (agent.open.take()?, RecordsDraft::new(&self.state));
-            let Some(machine) = self.nodes.get(&id).map(|known| known.machine()) else { continue };
-            let mut result = SurveyResult { first_round: open.first_round, ..SurveyResult::default() };
-            let pause = match open.answer? {
-                Ok(survey) => {
-                    agent.failures = 0;
-                    self.note_unclaimed(&mut agent, &survey);
-                    self.apply_survey(&machine, &survey, &mut result, &mut draft, now.wall)
-                }
-                Err(error) => {
-                    (result.failure, agent.failures) = (Some(error), agent.failures.saturating_add(1));
-                    Some((FIRST_RETRY_DELAY * 2_u32.pow(agent.failures.min(10) - 1)).min(SURVEY_INTERVAL))
-                }
-            };
-            agent.due = agent.due.or_else(|| pause.map(|pause| now.mono.after(pause)));
-            agent.last = Some(result);
-            self.operations.surveys.agents.insert(id, agent);
-            if draft.has_changes() {
-                return Some(draft);
-            }
-        }
-        None
-    }
-
     /// Whether the cluster has a place or a copy of a volume in its records.
     fn knows_volume(&self, name: &str) -> bool {
-        self.operations.records.volumes.get(name).is_some_and(|record| record.all_copies().next().is_some())
+        self.records().volumes.get(name).is_some_and(|record| record.all_copies().next().is_some())
             || self.home(name).is_some()
-    }
-
-    fn note_unclaimed(&mut self, agent: &mut AgentSurvey, survey: &Survey) {
-        let found = survey.copies.iter().filter(|copy| !copy.is_set_aside).map(|copy| &copy.metadata);
-        let found =
-            found.filter(|copy| copy.role.is_none() && !copy.is_outdated && !self.knows_volume(&copy.volume));
-        let unclaimed = found.map(|copy| (copy.volume.clone(), copy.stamp.generation)).collect();
-        if std::mem::replace(&mut agent.unclaimed, unclaimed) != agent.unclaimed {
-            self.demand.on_relaxed_requirements();
-        }
-    }
-
-    /// The hosts with the newest copy of a volume that the cluster does not know.
-    pub(super) fn unclaimed_hosts(&self, name: &str) -> Vec<&str> {
-        if !self.enforces_copies() || self.knows_volume(name) {
-            return Vec::new();
-        }
-        let agents = self.operations.surveys.agents.iter();
-        let found = agents.filter_map(|(id, agent)| {
-            Some((*agent.unclaimed.get(name)?, &self.nodes.get(id)?.info.hostname))
-        });
-        let newest = found.clone().map(|(generation, _)| generation).max();
-        found.filter(|(generation, _)| Some(*generation) == newest).map(|(_, host)| host.as_str()).collect()
-    }
-
-    /// Returns the pause until the next survey of the machine, if it needs one.
-    fn apply_survey(
-        &self,
-        machine: &Machine,
-        survey: &Survey,
-        result: &mut SurveyResult,
-        draft: &mut RecordsDraft,
-        now: Timestamp,
-    ) -> Option<Duration> {
-        let (records, mut reported) =
-            (&self.operations.records, BTreeMap::<&String, Vec<&ReportedCopy>>::new());
-        survey.copies.iter().for_each(|copy| reported.entry(&copy.metadata.volume).or_default().push(copy));
-        let mut pause = reported.keys().next().map(|_| SURVEY_INTERVAL);
-        let mut shorten = |to: Duration| pause = Some(pause.map_or(to, |pause| pause.min(to)));
-        for (name, record) in &records.volumes {
-            let found = reported.remove(name).unwrap_or_default();
-            if !self.concerns(record, machine) && (found.is_empty() || !self.knows_volume(name)) {
-                continue;
-            }
-            let is_newer = self
-                .operations
-                .surveys
-                .changed_after
-                .get(name)
-                .is_some_and(|round| *round >= result.first_round);
-            if is_newer || self.is_being_switched(name, machine) {
-                result.unsettled.insert(name.clone());
-                shorten(if is_newer { Duration::ZERO } else { UNFINISHED_DELAY });
-            } else if survey.unreadable.contains(name) {
-                result.unreadable.push(name.clone());
-                shorten(UNFINISHED_DELAY);
-            } else {
-                let report =
-                    VolumeReport { name, machine, found, is_unmanaged: survey.unmanaged.contains(name), now };
-                self.merge_report(&report, draft);
-                let merged = draft.volume(records, name);
-                let is_unfinished =
-                    |copy: &KnownCopy| copy.contents.is_none() && self.keeps(machine, copy, record);
-                if merged != record {
-                    result.unsettled.insert(name.clone());
-                    shorten(Duration::ZERO);
-                } else {
-                    let is_urgent = !report.is_unmanaged && merged.copies.iter().any(is_unfinished)
-                        || merged.has(CopyState::Missing);
-                    shorten(if is_urgent { UNFINISHED_DELAY } else { SURVEY_INTERVAL });
-                }
-            }
-        }
-        pause
     }
 
     fn merge_report(&self, report: &VolumeReport<'_>, draft: &mut RecordsDraft) {
         let VolumeReport { name, machine, .. } = *report;
-        let record = draft.volume(&self.operations.records, name);
+        let record = draft.volume(self.records(), name);
         let (before, mut has_ended) = (record.clone(), false);
         let is_kept = |copy: &KnownCopy| self.keeps(machine, copy, &before);
         let is_reported = |copy: &KnownCopy| report.found.iter().any(|found| is_copy(copy, found));
@@ -300,7 +327,7 @@ impl Services {
             .current
             .clone()
             .filter(|current| current.state == CopyState::Current && is_reported(current));
-        let place = self.state.volumes().get(name);
+        let place = self.state().volumes().get(name);
         if let Some(Machine { agent_id, host, .. }) = current.map(|current| current.machine)
             && place.is_some_and(|place| place.agent_id != agent_id)
         {
@@ -359,8 +386,8 @@ impl Services {
             }
         };
         // A machine may come back with another address.
-        let has_left =
-            metadata.role.is_none() && self.nodes.get(&self.keeper(&known.machine, None).agent_id).is_none();
+        let has_left = metadata.role.is_none()
+            && self.nodes().get(&self.keeper(&known.machine, None).agent_id).is_none();
         if !has_left && !self.keeps(machine, known, before) {
             return;
         }
@@ -392,40 +419,6 @@ impl Services {
             () if is_live => CopyState::Diverged,
             () => CopyState::Replaced,
         }
-    }
-
-    /// Asks for surveys of the machines of a transfer.
-    pub(super) fn request_surveys(&mut self, transfer: &Transfer) {
-        [&transfer.from, &transfer.to]
-            .into_iter()
-            .for_each(|machine| self.operations.surveys.request(&machine.agent_id));
-    }
-
-    /// Whether the records have all copies that the machines of a transfer had after a round.
-    ///
-    /// # Errors
-    /// A machine cannot report them. A backup changes no copy, so it goes on without that.
-    pub(super) fn is_surveyed(&self, transfer: &Transfer, round: u64) -> Result<bool, TransferError> {
-        let machines =
-            [&transfer.from, &transfer.to].into_iter().filter(|machine| self.is_reachable(&machine.agent_id));
-        for machine in machines {
-            let last =
-                self.operations.surveys.agents.get(&machine.agent_id).and_then(|agent| agent.last.as_ref());
-            let Some(last) = last.filter(|last| last.first_round > round) else { return Ok(false) };
-            let unreadable = last.unreadable.iter().find(|name| transfer.has_volume(name)).map(|name| {
-                TransferError::passing(format!(
-                    "{} cannot check its copies of {name}; its log says why",
-                    machine.name
-                ))
-            });
-            match last.failure.clone().or(unreadable) {
-                Some(_) if matches!(transfer.purpose, Purpose::Backup { .. }) => {}
-                Some(error) => return Err(error),
-                None if last.unsettled.iter().any(|name| transfer.has_volume(name)) => return Ok(false),
-                None => {}
-            }
-        }
-        Ok(true)
     }
 }
 

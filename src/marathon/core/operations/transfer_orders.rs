@@ -6,22 +6,21 @@ use mesita_api::volume_orders::{Step, VolumeOrder};
 use mesita_definitions::AppSpec;
 
 use super::transfers::is_in_place;
-use crate::core::Services;
+use crate::core::View;
 
-impl Services {
+impl View {
     /// The orders of the present phase.
     pub(super) fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
         let Transfer { from, to, .. } = transfer;
         let (is_final, volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
         let may_replace = |name: &str| {
-            self.operations
-                .records
+            self.records()
                 .volumes
                 .get(name)
                 .is_some_and(|record| record.copies.iter().any(|one| one.machine.host == to.host))
         };
         let is_home =
-            |name: &str| self.state.volumes().get(name).is_some_and(|location| location.host == to.host);
+            |name: &str| self.state().volumes().get(name).is_some_and(|location| location.host == to.host);
         // The name of a persistent volume is unique, so whatever has it is a copy.
         let replaced = transfer
             .volumes
@@ -43,7 +42,7 @@ impl Services {
                 let (task, has_hooks) = (self.hook_task(transfer).unwrap_or_default(), hooks.is_some());
                 let hooks = hooks.clone().filter(|_| is_final && transfer.stopped.is_none());
                 let hooks = hooks
-                    .map(|hooks| (hooks, self.state.framework_id().unwrap_or_default().to_owned(), task));
+                    .map(|hooks| (hooks, self.state().framework_id().unwrap_or_default().to_owned(), task));
                 let snapshot = (from, Step::Snapshot { is_final, hooks });
                 // Only a node that stamps its copies knows that step.
                 let stamps = volumes.iter().all(|volume| volume.source.is_some());
@@ -68,7 +67,7 @@ impl Services {
             // The agent of a persistent volume removes it with its reservation, and a node that has left keeps what it has.
             (Purpose::RemoveCopy, _)
                 if transfer.volumes.iter().any(|volume| volume.role.is_some() && volume.source.is_none())
-                    || self.nodes.get(&to.agent_id).is_none() =>
+                    || self.nodes().get(&to.agent_id).is_none() =>
             {
                 Vec::new()
             }
@@ -93,7 +92,7 @@ impl Services {
 
     /// The task in which the hooks of a backup run.
     pub(super) fn hook_task(&self, transfer: &Transfer) -> Option<String> {
-        let mut running = self.users_of(transfer).filter(|status| status.is_probed() && !status.is_one_off());
+        let mut running = self.users_of(transfer).filter(|status| status.is_probed && !status.is_one_off());
         running.next().map(|status| status.instance.task_id.clone())
     }
 }

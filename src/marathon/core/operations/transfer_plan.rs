@@ -11,7 +11,7 @@ use mesita_base::time::{Timestamp, rough_duration};
 
 use super::records::RecordsDraft;
 use super::volume_groups::VolumeGroup;
-use crate::core::{AgentAvailability, KnownAgent, Services};
+use crate::core::{AgentAvailability, KnownAgent, View};
 
 /// Most transfers at the same time. Each takes a thread and a connection on two nodes.
 const MAX_OPEN_TRANSFERS: usize = 16;
@@ -24,7 +24,7 @@ pub(super) fn refused<T>(problem: String) -> Result<T, MarathonError> {
     Err(MarathonError::BadRequest(problem))
 }
 
-impl Services {
+impl View {
     /// The record of the transfer that a client wants.
     pub(super) fn plan_transfer(
         &self,
@@ -54,7 +54,7 @@ impl Services {
                     Some(copy) => self.old_copy_group(volume, copy)?,
                     None => self.free_group(volume, false)?,
                 };
-                let record = self.operations.records.volume(volume);
+                let record = self.records().volume(volume);
                 if record.backups.len() >= MAX_BACKUPS {
                     return refused(format!(
                         "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
@@ -96,10 +96,10 @@ impl Services {
 
     /// Why the machine of a volume has nothing that a backup could read.
     pub(super) fn unreadable(&self, name: &str) -> Option<String> {
-        let record = self.operations.records.volumes.get(name)?;
+        let record = self.records().volumes.get(name)?;
         match record.current.as_ref().map(|current| current.state) {
             Some(CopyState::Missing | CopyState::Outdated) => self.undecided(name),
-            None if self.operations.copies.is_supported && !record.copies.is_empty() => {
+            None if self.has_copy_records() && !record.copies.is_empty() => {
                 Some(format!("{name} has only old copies; `--copy` names one of them"))
             }
             _ => None,
@@ -215,7 +215,7 @@ impl Services {
     }
 
     fn next_transfer_number(&self) -> u64 {
-        self.operations.records.transfers.last_key_value().map_or(1, |(number, _)| number + 1)
+        self.records().transfers.last_key_value().map_or(1, |(number, _)| number + 1)
     }
 
     pub(super) fn new_transfer(
@@ -234,7 +234,7 @@ impl Services {
             from,
             to,
             phase: Phase::Copying,
-            epoch: self.operations.records.next_epoch(now),
+            epoch: self.records().next_epoch(now),
             interruptions: 0,
             started: Time(now),
             stopped: None,
@@ -250,7 +250,7 @@ impl Services {
 
     /// The update that begins a transfer, and forgets the oldest ones.
     pub(super) fn begin_transfer(&self, transfer: &Transfer) -> RecordsDraft {
-        let (mut draft, records) = (RecordsDraft::new(&self.state), &self.operations.records);
+        let (mut draft, records) = (RecordsDraft::new(self.state()), self.records());
         draft.put_transfer(transfer);
         if transfer.phase == Phase::Done {
             self.keep_current_copies(transfer, &mut draft);
@@ -272,7 +272,7 @@ impl Services {
                 "{open} goes on; wait for it, or end it with `mesita volume cancel {number}`"
             )));
         }
-        if self.operations.records.open_transfers().count() >= MAX_OPEN_TRANSFERS {
+        if self.records().open_transfers().count() >= MAX_OPEN_TRANSFERS {
             return Err(MarathonError::Exists(format!(
                 "{MAX_OPEN_TRANSFERS} transfers go on, which is the limit; wait for one of them"
             )));
@@ -350,7 +350,7 @@ impl Services {
                 (None, None) => {
                     let placed = self.place_group_among(
                         group,
-                        &self.nodes.active().collect::<Vec<_>>(),
+                        &self.nodes().active().collect::<Vec<_>>(),
                         &mut self.loads(),
                     );
                     self.agent_named(
@@ -382,7 +382,7 @@ impl Services {
                 refused(format!("the directory {directory:?} of a node must be an absolute path"))
             }
             BackupStore::Node { node, agent_id, directory } => {
-                let recorded = self.nodes.get(agent_id).filter(|agent| agent.is_reachable);
+                let recorded = self.nodes().get(agent_id).filter(|agent| agent.is_reachable);
                 let Machine { name, agent_id, .. } =
                     recorded.map_or_else(|| self.agent_named(node), Ok)?.machine();
                 Ok(BackupStore::Node { node: name, agent_id, directory: directory.clone() })
@@ -396,7 +396,7 @@ impl Services {
                         .to_owned(),
                 )
             }
-            BackupStore::S3(bucket) if self.state.secrets().get(&bucket.secret).is_none() => {
+            BackupStore::S3(bucket) if self.state().secrets().get(&bucket.secret).is_none() => {
                 refused(format!(
                     "there is no secret {0} for the store; give ACCESS_KEY:SECRET_KEY to `mesita secret set {0}`",
                     bucket.secret

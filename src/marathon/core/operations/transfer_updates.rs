@@ -5,18 +5,19 @@ use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, UPLOAD_PREFIX, Volume};
 use mesita_api::volume_orders::Step;
+use mesita_base::rng::Rng;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{Reservation, VolumeLocation, ids};
 
 use super::copies::{break_history, is_same_place};
 use super::records::RecordsDraft;
 use super::transfer_orders::order;
-use crate::core::Services;
+use crate::core::View;
 
-impl Services {
+impl View {
     /// The update after the last step of a phase.
-    pub(super) fn next_phase(&mut self, mut transfer: Transfer, now: Timestamp) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(&self.state);
+    pub(super) fn next_phase(&self, mut transfer: Transfer, rng: &mut Rng, now: Timestamp) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
         transfer.is_source_lost |= transfer.replaces_data() && !self.is_reachable(&transfer.from.agent_id);
         match (&transfer.purpose, transfer.phase) {
             (Purpose::Backup { hooks, .. }, Phase::Copying) => {
@@ -35,7 +36,7 @@ impl Services {
                 return draft;
             }
             (_, Phase::Copying) => {
-                self.give_stamps(&mut transfer, &mut draft);
+                self.give_stamps(&mut transfer, &mut draft, rng);
                 (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
             }
             _ => {
@@ -43,7 +44,7 @@ impl Services {
                     .volumes
                     .iter()
                     .for_each(|volume| self.switch_copy(&transfer, volume, &mut draft, now));
-                self.relocate(&transfer, &mut draft);
+                self.relocate(&transfer, &mut draft, rng);
                 (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
             }
         }
@@ -52,12 +53,12 @@ impl Services {
     }
 
     /// Chooses the stamps of the copies that a transfer mounts. All its attempts use the same ones.
-    fn give_stamps(&mut self, transfer: &mut Transfer, draft: &mut RecordsDraft) {
-        let (id, records) = (copy_id(self.rng.bits()), &self.operations.records);
+    fn give_stamps(&self, transfer: &mut Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
+        let (id, records) = (copy_id(rng.bits()), self.records());
         transfer.volumes = self.with_sources(transfer);
         for volume in &mut transfer.volumes {
             let record = draft.volume(records, &volume.name);
-            if self.operations.copies.is_supported {
+            if self.has_copy_records() {
                 let identity = volume.source.as_ref().map_or(&id, |source| &source.identity).clone();
                 volume.stamp.get_or_insert_with(|| Stamp {
                     identity,
@@ -81,7 +82,7 @@ impl Services {
         if identities.is_some_and(|(old, new)| old.identity != new.identity) {
             self.retain_backups(&volume.name, draft);
         }
-        let record = draft.volume(&self.operations.records, &volume.name);
+        let record = draft.volume(self.records(), &volume.name);
         // The node sets a copy without a stamp aside, and its next survey finds that.
         let is_gone = |copy: &KnownCopy| match &copy.stamp {
             Some(stamp) => transfer.purpose == Purpose::UseCopy && volume.source.as_ref() == Some(stamp),
@@ -98,10 +99,10 @@ impl Services {
         }
         let (since, replaced_in) = (Some(Time(now)), Some(transfer.epoch));
         // Without records of copies, the reservation that a persistent volume leaves stands for its old copy.
-        let former = former.filter(|_| self.operations.copies.is_supported || role.is_none());
+        let former = former.filter(|_| self.has_copy_records() || role.is_none());
         record.copies.extend(former.map(|former| KnownCopy { state, since, replaced_in, ..former }));
         record.copies.retain(|copy| !is_gone(copy));
-        if self.operations.copies.is_supported {
+        if self.has_copy_records() {
             let (machine, stamp) = (transfer.to.clone(), volume.stamp.clone());
             record.current =
                 Some(KnownCopy { machine, stamp, since, state: CopyState::Current, ..KnownCopy::default() });
@@ -112,7 +113,7 @@ impl Services {
     /// Records that the operator stays with the current copies of a transfer's volumes.
     pub(super) fn keep_current_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft) {
         for volume in &transfer.volumes {
-            let record = draft.volume(&self.operations.records, &volume.name);
+            let record = draft.volume(self.records(), &volume.name);
             let open = record.copies.iter_mut().filter(|copy| copy.state.is_undecided());
             open.for_each(|copy| copy.state = CopyState::Replaced);
             record.awaited.clear();
@@ -122,7 +123,7 @@ impl Services {
     /// Forgets a copy that was removed. The last one of a persistent volume on its agent takes the reservation along.
     fn forget_copy(&self, volume: &Volume, machine: &Machine, draft: &mut RecordsDraft) {
         let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
-        let copies = &mut draft.volume(&self.operations.records, &volume.name).copies;
+        let copies = &mut draft.volume(self.records(), &volume.name).copies;
         copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
         if !copies.iter().any(is_there) {
             let left = self.left_reservations(&volume.name).filter(|one| one.agent_id == machine.agent_id);
@@ -138,12 +139,12 @@ impl Services {
             .iter()
             .filter(|volume| volume.stamp.is_some() && transfer.phase == Phase::Finishing)
         {
-            draft.volume(&self.operations.records, &volume.name).fence = transfer.epoch;
+            draft.volume(self.records(), &volume.name).fence = transfer.epoch;
         }
     }
 
     /// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.
-    fn relocate(&mut self, transfer: &Transfer, draft: &mut RecordsDraft) {
+    fn relocate(&self, transfer: &Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
         let Machine { agent_id, host, .. } = transfer.to.clone();
         for name in transfer.names() {
             let Some(old) = self.reservation_of(&name).cloned() else {
@@ -163,7 +164,7 @@ impl Services {
                 .cloned();
             let new = earlier.map_or_else(
                 || Reservation {
-                    instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), self.rng.uuid()),
+                    instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), rng.uuid()),
                     host: host.clone(),
                     agent_id: agent_id.clone(),
                     launches: 0,
@@ -175,11 +176,8 @@ impl Services {
             draft.update.reservations.push(Reservation { is_abandoned: true, ..Reservation::clone(&old) });
             // The instance that has just ended returns to the reservation that was left last.
             let last =
-                self.state.reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
-            let is_wanted = self
-                .vacant_reservations(&old.app_id, self.missing_ignoring_delay(&old.app_id))
-                .contains(&old)
-                || self.is_in_use(&old);
+                self.state().reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
+            let is_wanted = self.awaited_reservations(&old.app_id).contains(&old) || self.is_in_use(&old);
             let left_order = if is_wanted { last + 1 } else { old.left_order };
             draft.update.reservations.push(Reservation {
                 is_abandoned: false,
@@ -192,8 +190,8 @@ impl Services {
 
     /// The update that lets the services start on their old data, and begins another attempt.
     pub(super) fn restart_transfer(&self, transfer: &Transfer, now: Timestamp) -> RecordsDraft {
-        let (epoch, interruptions) = (self.operations.records.next_epoch(now), transfer.interruptions + 1);
-        let mut draft = RecordsDraft::new(&self.state);
+        let (epoch, interruptions) = (self.records().next_epoch(now), transfer.interruptions + 1);
+        let mut draft = RecordsDraft::new(self.state());
         self.fence(transfer, &mut draft);
         draft.put_transfer(&Transfer {
             phase: Phase::Copying,
@@ -213,7 +211,7 @@ impl Services {
         problem: Option<String>,
         now: Timestamp,
     ) -> RecordsDraft {
-        let mut draft = RecordsDraft::new(&self.state);
+        let mut draft = RecordsDraft::new(self.state());
         self.fence(&transfer, &mut draft);
         transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
         let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;

@@ -10,7 +10,6 @@
 //! `Copying` begins with a survey of the machines. Each phase can be repeated from its first step. If `Finishing` is
 //! interrupted, the services start again on the old data, and another attempt begins with a new epoch.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::transfers::{OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume};
@@ -18,12 +17,13 @@ use mesita_api::volume_orders::{OrderState, TransferError};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
-use mesita_definitions::{Instance, ids};
+use mesita_definitions::ids;
 
+use super::progress::{Agenda, Operations};
 use super::records::RecordsDraft;
+use super::surveys::Surveys;
 use super::volume_groups::uses_any;
-use crate::core::instance_status::InstanceStatus;
-use crate::core::{Effect, Services};
+use crate::core::{Command, InstanceView, Turn, View};
 
 /// Time from a failed order until the next attempt.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ pub(super) struct TransferWork {
     /// Number of steps that are done.
     done: usize,
     /// The order that has no answer yet.
-    round: Option<u64>,
+    pub(super) round: Option<u64>,
     retry_at: Option<Mono>,
     advanced_at: Mono,
     progress: Option<Progress>,
@@ -62,11 +62,24 @@ pub(super) struct TransferWork {
     is_of_other_volume: bool,
     /// The last round before the surveys for which the work waits.
     awaits_surveys: Option<u64>,
+    /// Whether the old machine still had instances at this check.
+    has_leftovers: bool,
     awaits_user_since: Option<Mono>,
 }
 
 impl TransferWork {
-    fn new(transfer: &Transfer, now: Mono) -> Self {
+    /// Begins the work on the present phase of a transfer.
+    pub(super) fn begin(
+        turn: &Turn<'_>,
+        agenda: &Agenda,
+        surveys: &mut Surveys,
+        transfer: &Transfer,
+    ) -> Self {
+        let needs_surveys = transfer.phase == Phase::Copying && turn.view.has_copy_records();
+        if needs_surveys {
+            surveys.request(&transfer.from.agent_id);
+            surveys.request(&transfer.to.agent_id);
+        }
         let (epoch, phase) = (transfer.epoch, transfer.phase);
         Self {
             epoch,
@@ -74,13 +87,14 @@ impl TransferWork {
             done: 0,
             round: None,
             retry_at: None,
-            advanced_at: now,
+            advanced_at: turn.now.mono,
             progress: None,
             failure: None,
             broken_attempts: 0,
             bytes: None,
             is_of_other_volume: false,
-            awaits_surveys: None,
+            awaits_surveys: needs_surveys.then_some(agenda.round),
+            has_leftovers: false,
             awaits_user_since: None,
         }
     }
@@ -89,7 +103,7 @@ impl TransferWork {
         self.failure.as_ref().map(|failure| failure.reason.clone())
     }
 
-    fn on_answer(&mut self, state: OrderState, now: Mono) {
+    pub(super) fn on_answer(&mut self, state: OrderState, now: Mono) {
         self.round = None;
         match state {
             OrderState::Working(progress)
@@ -109,90 +123,60 @@ impl TransferWork {
             }
         }
     }
-}
 
-/// Whether a transfer gives the services other data on the machine that they have.
-pub(super) fn is_in_place(transfer: &Transfer) -> bool {
-    transfer.replaces_data() && transfer.from.agent_id == transfer.to.agent_id
-}
+    /// Whether this is the work on the present attempt and phase of its transfer.
+    pub(super) fn is_for(&self, transfer: &Transfer) -> bool {
+        (self.epoch, self.phase) == (transfer.epoch, transfer.phase)
+    }
 
-impl Services {
-    /// Handles the answer of a node to an order.
-    pub(in crate::core) fn on_order_answered(&mut self, round: u64, state: OrderState, now: Now) {
-        self.operations.is_due = true;
-        match self.operations.transfers.values_mut().find(|work| work.round == Some(round)) {
-            Some(work) => work.on_answer(state, now.mono),
-            None if self.operations.surveys.on_answer(round, &state) => {}
-            None => self.operations.cleanups.on_answer(round, state, now.mono),
+    /// Ends the instances that a lost machine still has, once their data is elsewhere.
+    pub(super) fn end_leftovers(&mut self, turn: &mut Turn<'_>, transfer: &Transfer) {
+        if transfer.phase == Phase::Starting && !is_in_place(transfer) {
+            let users = turn.view.users_of(transfer).map(|status| status.instance);
+            let mut left = users.filter(|one| one.agent_id == transfer.from.agent_id).peekable();
+            self.has_leftovers = left.peek().is_some();
+            turn.commands.extend(left.cloned().map(Command::Kill));
         }
     }
 
-    pub(super) fn advance_transfers(&mut self, now: Now, effects: &mut Vec<Effect>) -> Option<RecordsDraft> {
-        let open: Vec<Transfer> = self.operations.records.open_transfers().cloned().collect();
-        let is_current = |number: u64, work: &TransferWork| {
-            open.iter().any(|one| (one.number, one.epoch, one.phase) == (number, work.epoch, work.phase))
-        };
-        self.operations.transfers.retain(|number, work| is_current(*number, work));
-        open.iter().find_map(|transfer| {
-            self.operations.wake_at(now.mono.after(CHECK_INTERVAL));
-            let mut work = self
-                .operations
-                .transfers
-                .remove(&transfer.number)
-                .unwrap_or_else(|| self.begin_work(transfer, now.mono));
-            let draft = self.advance_transfer(transfer, &mut work, now, effects);
-            self.operations.transfers.insert(transfer.number, work);
-            draft
-        })
-    }
-
-    fn begin_work(&mut self, transfer: &Transfer, now: Mono) -> TransferWork {
-        let surveys = transfer.phase == Phase::Copying && self.operations.copies.is_supported;
-        if surveys {
-            self.request_surveys(transfer);
-        }
-        TransferWork {
-            awaits_surveys: surveys.then_some(self.operations.round),
-            ..TransferWork::new(transfer, now)
-        }
-    }
-
-    fn advance_transfer(
+    pub(super) fn advance_transfer(
         &mut self,
+        turn: &mut Turn<'_>,
+        agenda: &mut Agenda,
+        surveys: &Surveys,
         transfer: &Transfer,
-        work: &mut TransferWork,
-        now: Now,
-        effects: &mut Vec<Effect>,
     ) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        agenda.wake_at(now.mono.after(CHECK_INTERVAL));
         if transfer.phase == Phase::Starting {
-            return self.follow_start(transfer, work, now, effects);
+            return view.follow_start(transfer, self, now);
         }
-        if let Some(draft) = self.give_up(transfer, work, now) {
+        if let Some(draft) = view.give_up(transfer, self, now) {
             return Some(draft);
         }
-        if let Some(round) = work.awaits_surveys {
-            let surveyed = self.is_surveyed(transfer, round);
-            work.failure = surveyed.clone().err();
-            work.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
+        if let Some(round) = self.awaits_surveys {
+            let surveyed = surveys.is_surveyed(view, transfer, round);
+            self.failure = surveyed.clone().err();
+            self.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
         }
-        let mut orders = self.orders(transfer);
-        if let Some(task) = self.awaited_user(transfer, work.done >= orders.len()) {
-            work.advanced_at = now.mono;
+        let mut orders = view.orders(transfer);
+        if let Some(task) = view.awaited_user(transfer, self.done >= orders.len()) {
+            self.advanced_at = now.mono;
             let (limit, problem) = match transfer.phase {
                 Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
-                _ => (self.stop_timeout(transfer), "does not stop"),
+                _ => (view.stop_timeout(transfer), "does not stop"),
             };
             let problem = format!("{task} uses the data, and {problem} after {}", rough_duration(limit));
-            let is_late = now.mono.since(*work.awaits_user_since.get_or_insert(now.mono)) >= limit;
+            let is_late = now.mono.since(*self.awaits_user_since.get_or_insert(now.mono)) >= limit;
             return is_late
-                .then(|| self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall));
+                .then(|| view.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall));
         }
-        if work.done >= orders.len() {
+        if self.done >= orders.len() {
             let mut transfer = Transfer {
-                bytes: work.bytes.filter(|bytes| *bytes > 0).or(transfer.bytes),
+                bytes: self.bytes.filter(|bytes| *bytes > 0).or(transfer.bytes),
                 ..transfer.clone()
             };
-            if work.is_of_other_volume
+            if self.is_of_other_volume
                 && !transfer.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING))
             {
                 transfer.warnings.push(format!(
@@ -200,20 +184,49 @@ impl Services {
                     transfer.names().join(", ")
                 ));
             }
-            return Some(self.next_phase(transfer, now.wall));
+            return Some(view.next_phase(transfer, &mut turn.rng, now.wall));
         }
-        work.retry_at.take_if(|at| *at <= now.mono);
-        match work.retry_at {
-            Some(at) => self.operations.wake_at(at),
-            None if work.round.is_none() => {
-                let round = *work.round.insert(self.operations.next_round());
-                effects.push(Effect::OrderVolumes { round, order: Box::new(orders.swap_remove(work.done)) });
+        self.retry_at.take_if(|at| *at <= now.mono);
+        match self.retry_at {
+            Some(at) => agenda.wake_at(at),
+            None if self.round.is_none() => {
+                let round = *self.round.insert(agenda.next_round());
+                turn.commands.push(Command::OrderVolumes(round, Box::new(orders.swap_remove(self.done))));
             }
             None => {}
         }
         None
     }
+}
 
+/// Whether a transfer gives the services other data on the machine that they have.
+pub(super) fn is_in_place(transfer: &Transfer) -> bool {
+    transfer.replaces_data() && transfer.from.agent_id == transfer.to.agent_id
+}
+
+impl Operations {
+    /// A transfer with what happens now.
+    pub(super) fn shown_transfer(&self, view: &View, transfer: &Transfer, now: Mono) -> Transfer {
+        let work = self.transfers.get(&transfer.number).filter(|work| work.phase == transfer.phase);
+        let Some(work) = work else { return transfer.clone() };
+        let waiting = |activity: String| Some(Progress { activity, ..Progress::default() });
+        let progress =
+            match (transfer.phase, view.awaited_user(transfer, work.done >= view.orders(transfer).len())) {
+                (Phase::Copying, Some(task)) => waiting(format!("waiting for the end of {task}")),
+                (_, Some(_)) => waiting(format!("stopping {}", transfer.services.join(", "))),
+                (Phase::Starting, _) => waiting(format!("starting {}", transfer.services.join(", "))),
+                _ => work.progress.clone(),
+            };
+        let is_late =
+            transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
+        let late =
+            view.unstarted_service(transfer).filter(|_| is_late).and_then(|id| view.reasons(id, now).pop());
+        let problem = view.loss(transfer).or_else(|| work.failure_reason()).or(late);
+        Transfer { progress, problem, ..transfer.clone() }
+    }
+}
+
+impl View {
     /// How long the services of a transfer may take to stop. Each may need its grace period, one after another.
     fn stop_timeout(&self, transfer: &Transfer) -> Duration {
         let periods =
@@ -227,7 +240,7 @@ impl Services {
         if planted::has(Bug::MoveWhileRunning) {
             return None;
         }
-        let task_of = |status: &InstanceStatus| status.instance.task_id.clone();
+        let task_of = |status: InstanceView<'_>| status.instance.task_id.clone();
         if transfer.phase == Phase::Copying {
             return self
                 .users_of(transfer)
@@ -235,7 +248,7 @@ impl Services {
                     is_copied
                         && !transfer.backs_up_old_copy()
                         && status.is_one_off()
-                        && status.unreachable.is_none()
+                        && !status.is_unreachable
                 })
                 .map(task_of);
         }
@@ -243,8 +256,8 @@ impl Services {
             return None;
         }
         // A restore on another machine does not wait for one that is lost.
-        let counts = |status: &&InstanceStatus| {
-            status.unreachable.is_none() || !transfer.replaces_data() || is_in_place(transfer)
+        let counts = |status: &InstanceView<'_>| {
+            !status.is_unreachable || !transfer.replaces_data() || is_in_place(transfer)
         };
         let launching = self
             .launching()
@@ -254,7 +267,7 @@ impl Services {
             transfer.services.iter().any(|id| task.starts_with(&format!("{}.", ids::safe(id))))
         };
         let unknown = self
-            .unknown_tasks
+            .unknown_tasks()
             .iter()
             .filter(|(_, agent_id)| **agent_id == transfer.from.agent_id)
             .map(|(task, _)| task);
@@ -281,7 +294,7 @@ impl Services {
             && transfer.purpose != Purpose::RemoveCopy
             && !transfer.backs_up_old_copy();
         let is_removed =
-            |name: &String| !self.state.volumes().contains_key(name) && self.reservation_of(name).is_none();
+            |name: &String| !self.state().volumes().contains_key(name) && self.reservation_of(name).is_none();
         if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
             return Some(format!("{name} was removed meanwhile"));
         }
@@ -328,7 +341,7 @@ impl Services {
             // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
             Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
                 let is_late =
-                    stalled >= STOPPED_STALL_TIMEOUT || self.nodes.get(&transfer.to.agent_id).is_none();
+                    stalled >= STOPPED_STALL_TIMEOUT || self.nodes().get(&transfer.to.agent_id).is_none();
                 is_late.then(|| fail(format!("the services keep their data, because {problem}")))
             }
             Phase::Finishing if transfer.holds_services() && is_interrupted => {
@@ -345,24 +358,12 @@ impl Services {
         }
     }
 
-    /// Ends the instances that a lost machine still has, and the transfer when its services are healthy.
-    fn follow_start(
-        &mut self,
-        transfer: &Transfer,
-        work: &TransferWork,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> Option<RecordsDraft> {
-        let is_left = |status: &&InstanceStatus| {
-            status.instance.agent_id == transfer.from.agent_id && !is_in_place(transfer)
-        };
-        let left: Vec<Arc<Instance>> =
-            self.users_of(transfer).filter(is_left).map(|status| Arc::clone(&status.instance)).collect();
-        left.iter().for_each(|instance| self.kill(instance, now, effects));
+    /// Ends the transfer when its services are healthy.
+    fn follow_start(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
         let Some(id) = self.unstarted_service(transfer) else {
             return Some(self.end_transfer(transfer.clone(), Phase::Done, None, now.wall));
         };
-        (now.mono.since(work.advanced_at) >= START_TIMEOUT && left.is_empty()).then(|| {
+        (now.mono.since(work.advanced_at) >= START_TIMEOUT && !work.has_leftovers).then(|| {
             let (to, minutes) = (&transfer.to.name, START_TIMEOUT.as_secs() / 60);
             let problem = format!("the data is on {to} now, but {id} is not healthy after {minutes} minutes; `mesita explain {id}` says why");
             self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall)
@@ -376,8 +377,8 @@ impl Services {
             let is_shared = self.app(id).is_some_and(|app| app.named_volumes().next().is_some());
             // An instance counts as missing only when the registry has forgotten the one before.
             let is_missing = self.missing_ignoring_delay(id) > 0
-                || self.unrecorded(id).next().is_some()
-                || self.instances_of(id).any(|(_, status)| status.removal_proposed);
+                || self.has_unrecorded(id)
+                || self.statuses(id).any(|status| status.removal_proposed);
             let mut others = self.other_volumes(id, &transfer.volumes);
             let is_blocked = others
                 .any(|(name, machine)| machine.host != transfer.to.host || self.copy_hold(name).is_some());
@@ -386,30 +387,9 @@ impl Services {
                 && (is_shared || self.users_of(transfer).all(|status| status.instance.app_id != **id))
         };
         users
-            .filter(|status| !status.is_ready())
+            .filter(|status| !status.is_ready)
             .map(|status| &status.instance.app_id)
             .next()
             .or_else(|| transfer.services.iter().find(lacks_user))
-    }
-
-    /// A transfer with what happens now.
-    pub(super) fn shown_transfer(&self, transfer: &Transfer, now: Mono) -> Transfer {
-        let work =
-            self.operations.transfers.get(&transfer.number).filter(|work| work.phase == transfer.phase);
-        let Some(work) = work else { return transfer.clone() };
-        let waiting = |activity: String| Some(Progress { activity, ..Progress::default() });
-        let progress =
-            match (transfer.phase, self.awaited_user(transfer, work.done >= self.orders(transfer).len())) {
-                (Phase::Copying, Some(task)) => waiting(format!("waiting for the end of {task}")),
-                (_, Some(_)) => waiting(format!("stopping {}", transfer.services.join(", "))),
-                (Phase::Starting, _) => waiting(format!("starting {}", transfer.services.join(", "))),
-                _ => work.progress.clone(),
-            };
-        let is_late =
-            transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
-        let late =
-            self.unstarted_service(transfer).filter(|_| is_late).and_then(|id| self.reasons(id, now).pop());
-        let problem = self.loss(transfer).or_else(|| work.failure_reason()).or(late);
-        Transfer { progress, problem, ..transfer.clone() }
     }
 }

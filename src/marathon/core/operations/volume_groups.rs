@@ -14,7 +14,7 @@ use mesita_definitions::{Instance, Reservation, written_host_path};
 
 use super::copies::instance_volumes;
 use super::machines::Loads;
-use crate::core::{KnownAgent, Services};
+use crate::core::{KnownAgent, View};
 
 /// The volumes of some instances.
 #[derive(Clone, Debug, Default)]
@@ -39,12 +39,12 @@ pub(super) fn has_volume(reservation: &Reservation, name: &str) -> bool {
     reservation.local_volumes.volumes.iter().any(|volume| volume.persistence_id == name)
 }
 
-impl Services {
+impl View {
     /// The reservations with the data that instances use, by the names of their volumes. A move leaves an abandoned one with
     /// the same names, which counts only without that successor.
     pub(super) fn reservations_by_volume(&self) -> BTreeMap<&str, &Arc<Reservation>> {
         let mut kept: Vec<&Arc<Reservation>> =
-            self.state.reservations().iter().filter(|one| !one.is_released).collect();
+            self.state().reservations().iter().filter(|one| !one.is_released).collect();
         kept.sort_by_key(|one| (!one.is_abandoned, one.left_order));
         let named = kept.into_iter().flat_map(|one| {
             one.local_volumes.volumes.iter().map(move |volume| (volume.persistence_id.as_str(), one))
@@ -61,7 +61,7 @@ impl Services {
             let mut by_host: BTreeMap<Option<String>, VolumeGroup> = BTreeMap::new();
             for name in names {
                 let (reservation, location) =
-                    (reservations.get(name.as_str()), self.state.volumes().get(&name));
+                    (reservations.get(name.as_str()), self.state().volumes().get(&name));
                 let machine = match (reservation, location) {
                     (Some(one), _) => Some(self.machine_at(&one.agent_id, &one.host, false)),
                     (None, location) => location.map(|one| self.machine_at(&one.agent_id, &one.host, true)),
@@ -96,11 +96,11 @@ impl Services {
         #[cfg(planted)]
         let has_readers = has_readers || planted::has(Bug::RestoreReadVolumes);
         let mut sets: Vec<(Option<&str>, Vec<String>)> =
-            self.state.volumes().keys().map(|name| (None, vec![name.clone()])).collect();
-        for app in self.apps.keys().filter_map(|id| self.app(id)).filter(|app| !app.is_global) {
+            self.state().volumes().keys().map(|name| (None, vec![name.clone()])).collect();
+        for app in self.apps().filter(|app| !app.is_global) {
             // An app that has shrunk keeps the volumes of its higher numbers.
             let exists = |number: &u32| {
-                app.own_volumes_of_instance(*number).any(|name| self.state.volumes().contains_key(&name))
+                app.own_volumes_of_instance(*number).any(|name| self.state().volumes().contains_key(&name))
             };
             let numbers = (1..u32::MAX)
                 .take_while(|number| *number <= self.highest_volume_number(app) || exists(number));
@@ -184,7 +184,7 @@ impl Services {
     ) -> impl Iterator<Item = (&'a str, Machine)> {
         let named = self.app(id).into_iter().flat_map(|app| app.named_volumes());
         named.filter(|name| volumes.iter().all(|volume| volume.name != *name)).filter_map(|name| {
-            let place = self.state.volumes().get(name)?;
+            let place = self.state().volumes().get(name)?;
             Some((name, self.machine_at(&place.agent_id, &place.host, true)))
         })
     }
@@ -225,10 +225,9 @@ impl Services {
     ) -> Result<(), String> {
         let mut load = loads.get(agent.id()).copied().unwrap_or_default();
         for app in group.services.iter().filter_map(|id| self.app(id)) {
-            let live = self.instances_of(app.id()).filter(|(_, status)| !status.is_over());
-            let (moving, staying): (Vec<Instance>, Vec<Instance>) = live
-                .map(|(instance, _)| Instance::clone(instance))
-                .partition(|instance| uses_any(instance, &group.volumes));
+            let live = self.live_instances(app.id());
+            let (moving, staying): (Vec<Instance>, Vec<Instance>) =
+                live.cloned().partition(|instance| uses_any(instance, &group.volumes));
             // A service that is down now may start later.
             let count = moving.len().max(app.instances().min(1));
             load = load.with(app, i64::try_from(count).unwrap_or(i64::MAX));

@@ -1,12 +1,7 @@
-//! The containers of a service outlive its tasks. Each instance has the number of one.
-
-use std::collections::BTreeSet;
+//! The names and the numbers of the containers of a service.
 
 use mesita_api::task_labels::{CONTAINER_NAME, ONE_OFF, PROJECT, SERVICE};
 use mesita_definitions::{AppSpec, Instance};
-
-use crate::core::Services;
-use crate::core::deploy::TargetVersion;
 
 /// The name of a service or a one-off task in its project.
 pub(super) fn name_of(app: &AppSpec) -> &str {
@@ -38,45 +33,4 @@ pub(super) fn scale_of(app: &AppSpec) -> u32 {
 pub(super) fn container_name(app: &AppSpec, instance: &Instance) -> Option<String> {
     let label = |name: &str| app.definition.labels.get(name).map(String::as_str);
     Some(app.kept.as_ref()?.name(label(PROJECT)?, label(SERVICE)?, label(CONTAINER_NAME), instance.number?))
-}
-
-impl Services {
-    /// Chooses the container of a new instance. `placed` are instances that are about to be launched.
-    ///
-    /// A container that no task uses comes first. Otherwise the new instance starts beside an old one, and gets its number.
-    pub(in crate::core) fn container_number(
-        &self,
-        target: &TargetVersion,
-        volume_number: u32,
-        placed: &[Instance],
-    ) -> Option<u32> {
-        let app = &target.app;
-        app.kept.as_ref()?;
-        if app.own_volumes_of_instance(1).next().is_some() {
-            return Some(volume_number);
-        }
-        let is_current = |instance: &Instance| instance.version_ns >= target.new_instances_config_ns;
-        let recorded = self.instances_of(app.id()).filter(|(instance, status)| {
-            let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
-            !status.removal_proposed
-                && !is_lost
-                && !status.is_leaving()
-                && (is_current(instance) || !status.has_ended())
-        });
-        let new = self.unrecorded(app.id()).chain(placed.iter().filter(|one| one.app_id == app.id()));
-        let (mut used, mut used_by_current) = (BTreeSet::new(), BTreeSet::new());
-        for instance in recorded.map(|(instance, _)| &**instance).chain(new) {
-            used.extend(instance.number);
-            used_by_current.extend(instance.number.filter(|_| is_current(instance)));
-        }
-        let unused = (1..=app.definition.instances).find(|number| !used.contains(number));
-        unused.or_else(|| (1..=u32::MAX).find(|number| !used_by_current.contains(number)))
-    }
-
-    /// Whether new instances need the containers of the old ones, because only their tasks are replaced.
-    pub(in crate::core) fn restarts_containers(&self, target: &TargetVersion) -> bool {
-        let Some(kept) = target.app.kept.as_ref().filter(|_| self.has_one_node) else { return false };
-        let mut old = self.old_instances(target.app.id(), target.replace_before_ns);
-        old.any(|(_, status)| status.app.iter().flat_map(|app| &app.kept).any(|old| old.hash == kept.hash))
-    }
 }

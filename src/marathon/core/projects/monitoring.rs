@@ -8,13 +8,13 @@ use std::time::Duration;
 use mesita_api::projects::{Apply, FailureCause, Monitoring, ReleaseFailure, ServiceAction, Verdict};
 use mesita_api::releases::{DEFAULT_MONITOR_PERIOD, monitor_ms, wants_rollback};
 use mesita_base::time::{Mono, Now};
-use mesita_definitions::{AppSpec, project_group};
+use mesita_definitions::AppSpec;
 
 use super::containers::name_of;
 use super::history::{differences, recorded_services};
 use super::planning::ReleaseDraft;
-use super::progress::OpenRelease;
-use crate::core::Services;
+use super::progress::{OpenRelease, Releases};
+use crate::core::View;
 
 /// Time in which the services of a monitored release must become healthy, unless the request names one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -59,10 +59,11 @@ impl ReleaseDraft<'_> {
     }
 }
 
-impl Services {
+impl Releases {
     /// Turns the verdict that the tasks of a release justify at this moment into the one that its monitoring allows.
     pub(super) fn monitored(
         &mut self,
+        view: &View,
         release: &OpenRelease,
         verdict: Option<Verdict>,
         now: Now,
@@ -71,12 +72,11 @@ impl Services {
         if verdict.as_ref().is_some_and(|verdict| *verdict != Verdict::Succeeded) {
             return verdict;
         }
-        let key = (project_group(&release.project), release.number);
         let new = || MonitorClock { opened: now.mono, healthy_since: BTreeMap::new() };
-        let mut clock = self.projects.clocks.remove(&key).unwrap_or_else(new);
+        let clock = self.clocks.entry(release.key()).or_insert_with(new);
         let mut is_stable = true;
         for (id, period_ms) in &monitoring.periods_ms {
-            if !self.has_reached(id, release.order.goal, now) {
+            if !view.has_reached(id, release.order.goal, now) {
                 clock.healthy_since.remove(id);
                 is_stable = false;
                 continue;
@@ -84,23 +84,24 @@ impl Services {
             let since = *clock.healthy_since.entry(id.clone()).or_insert(now.mono);
             // A service whose tasks have all completed cannot fail any more.
             let runs =
-                self.instances_of(id).any(|(one, _)| one.end.as_ref().is_none_or(|end| !end.succeeded));
+                view.statuses(id).any(|one| one.instance.end.as_ref().is_none_or(|end| !end.succeeded));
             is_stable &= !runs || now.mono.since(since) >= Duration::from_millis(*period_ms);
         }
         let timeout = monitoring.timeout_seconds.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
         let is_late = now.mono.since(clock.opened) >= timeout;
-        self.projects.clocks.insert(key, clock);
         match verdict {
-            None if is_late => Some(Verdict::Failed(self.timeout_failure(release, timeout, now))),
+            None if is_late => Some(Verdict::Failed(view.timeout_failure(release, timeout, now))),
             verdict => verdict.filter(|_| is_stable),
         }
     }
+}
 
+impl View {
     fn timeout_failure(&self, release: &OpenRelease, timeout: Duration, now: Now) -> ReleaseFailure {
         let order = &release.order;
         let late = || order.started.iter().filter(|id| !self.has_reached(id, order.goal, now));
         // Services that only wait for another one are not to blame.
-        let is_first = |id: &&String| !self.waits_for_dependencies(id) && !self.waits_for_earlier_step(id);
+        let is_first = |id: &&String| !self.waits_for_others(id);
         let id = late().find(is_first).or_else(|| late().next()).or_else(|| order.removed.first());
         let id = id.map_or("", String::as_str);
         let reason = self.reasons(id, now.mono).pop().map(|reason| format!("; {reason}")).unwrap_or_default();

@@ -19,7 +19,7 @@ use mesita_definitions::{
 use serde_json::json;
 
 use super::containers::{is_one_off, name_of, scale_of};
-use crate::core::{Services, plan};
+use crate::core::{View, plan};
 
 /// Number of releases of one project that may be without a verdict. More are refused.
 const MAX_OPEN_RELEASES: usize = 500;
@@ -35,7 +35,7 @@ pub struct PlannedRelease {
 
 /// Collects the parts of a release.
 pub(super) struct ReleaseDraft<'a> {
-    pub(super) core: &'a Services,
+    pub(super) view: &'a View,
     pub(super) state: &'a State,
     pub(super) project: &'a str,
     now: Timestamp,
@@ -50,7 +50,7 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) warnings: Vec<String>,
 }
 
-impl Services {
+impl View {
     /// Plans a change of a project. `state` may be newer than the one that the framework has processed. The apps of an
     /// [`Apply`] must be valid and in canonical form.
     ///
@@ -74,7 +74,7 @@ impl Services {
         let (before, order) =
             (apps.clone(), ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() });
         let mut draft = ReleaseDraft {
-            core: self,
+            view: self,
             state,
             project,
             now,
@@ -164,7 +164,7 @@ impl ReleaseDraft<'_> {
                     "the request lists the app {id} twice; list it once"
                 )));
             }
-            let has_failed = self.core.ended(&id).any(|ended| !ended.end.succeeded);
+            let has_failed = self.view.ended(&id).any(|ended| !ended.end.succeeded);
             let action = self.apply_service(app, service, apply, digest(&service.inputs), None);
             if action == ServiceAction::Recreate || action == ServiceAction::Start && has_failed {
                 replaced.push(id);
@@ -278,7 +278,7 @@ impl ReleaseDraft<'_> {
     /// Whether an instance has an earlier value of a secret that the project stores as `PROJECT/SECRET`.
     fn has_changed_secret(&self, id: &str) -> bool {
         let is_own = |name: &str| name.split_once('/').is_some_and(|(folder, _)| folder == self.project);
-        self.core.changed_secrets(id).iter().any(|name| is_own(name))
+        self.view.changed_secrets(id).iter().any(|name| is_own(name))
     }
 
     /// Restarts the services that follow those whose containers are replaced (`restart: true` in `depends_on`).

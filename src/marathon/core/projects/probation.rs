@@ -11,7 +11,7 @@ use mesita_base::time::{Mono, Now};
 
 use super::planning::ReleaseDraft;
 use super::progress::OpenRelease;
-use crate::core::Services;
+use crate::core::View;
 
 /// The probation of a service that has crashed during the release. A busy machine needs seconds to report the next crash.
 const MIN_RUN_AFTER_CRASH: Duration = Duration::from_secs(5);
@@ -39,9 +39,9 @@ impl ReleaseDraft<'_> {
         let min_run_ms = apply.min_run_ms.filter(|_| self.order.monitoring.is_none())?;
         let periods = self.services().into_iter().filter_map(|app| {
             let id = self.order.started.get(app.id())?;
-            let completed = self.core.ended(id).filter(|ended| ended.end.succeeded).count();
+            let completed = self.view.ended(id).filter(|ended| ended.end.succeeded).count();
             // Nothing in its definition says that it ends again: a server, too, may have exited with 0.
-            if self.core.app(id).is_some_and(|before| completed > 0 && completed == before.instances()) {
+            if self.view.app(id).is_some_and(|before| completed > 0 && completed == before.instances()) {
                 return Some((id.clone(), MAX_RERUN_WAIT_MS));
             }
             let is_unproven = app.health_checks.is_empty() && self.versions.contains_key(id);
@@ -52,7 +52,7 @@ impl ReleaseDraft<'_> {
 }
 
 impl Probation {
-    pub(super) fn new(services: &Services, release: &OpenRelease, now: Mono) -> Self {
+    pub(super) fn new(services: &View, release: &OpenRelease, now: Mono) -> Self {
         let ends_before = end_counts(services, release.order.started.iter(), now);
         Self { opened: now, ends_before, ends_when_all_ran: BTreeMap::new(), crashes: 0, end: None }
     }
@@ -60,7 +60,7 @@ impl Probation {
     /// The verdict on a release whose services have these periods of probation. `None` while it is open.
     pub(super) fn verdict(
         &mut self,
-        services: &Services,
+        services: &View,
         release: &OpenRelease,
         periods_ms: &BTreeMap<String, u64>,
         now: Now,
@@ -89,8 +89,8 @@ impl Probation {
             let least =
                 if has_ended_since(&self.ends_before, id) { MIN_RUN_AFTER_CRASH } else { Duration::ZERO };
             let period = Duration::from_millis(*period_ms).max(least);
-            let running = services.instances_of(id).filter(|(instance, _)| instance.end.is_none());
-            let last_start = running.map(|(_, status)| status.running_since.unwrap_or(self.opened)).max();
+            let running = services.statuses(id).filter(|status| status.instance.end.is_none());
+            let last_start = running.map(|status| status.running_since.unwrap_or(self.opened)).max();
             self.end =
                 self.end.max(last_start.map(|start| start.after(period)).filter(|end| *end > now.mono));
         }
@@ -100,7 +100,7 @@ impl Probation {
 }
 
 fn end_counts<'a>(
-    services: &Services,
+    services: &View,
     ids: impl Iterator<Item = &'a String>,
     now: Mono,
 ) -> BTreeMap<String, u32> {
@@ -108,7 +108,7 @@ fn end_counts<'a>(
 }
 
 /// The failure of a service that cannot start until the user acts.
-fn blocked(services: &Services, release: &OpenRelease, now: Now) -> Option<Verdict> {
+fn blocked(services: &View, release: &OpenRelease, now: Now) -> Option<Verdict> {
     release.order.started.iter().filter(|id| !services.has_reached(id, release.order.goal, now)).find_map(
         |id| {
             let reason = services.blocked(id, now.mono)?;

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::projects::{FailureCause, Leftovers, Prune, Pruned, ReleaseFailure, Verdict};
-use mesita_base::time::{Mono, Now};
-use mesita_definitions::{Command, Operation, project_group};
+use mesita_base::time::Mono;
+use mesita_definitions::{Operation, project_group};
 
 use super::containers::{is_one_off, name_of, scale_of};
-use super::progress::{OpenRelease, ProjectProgress};
-use crate::core::{Effect, Services};
+use super::progress::{OpenRelease, Releases};
+use crate::core::command::Proposal;
+use crate::core::{Command, Turn, View};
 
 /// Pause before an agent that did not answer is asked again. An agent needs a moment to connect to a new leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -56,25 +57,19 @@ impl Pruning {
         let attempts = self.rounds.values().flat_map(|round| round.agents.values().flatten());
         attempts.copied().filter(|at| *at > now).min()
     }
-}
 
-impl Services {
     /// Prunes for a release whose tasks are as they should be. Returns its verdict once all agents have answered.
-    pub(super) fn prune_for(
-        &mut self,
-        release: &OpenRelease,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> Option<Verdict> {
+    pub(super) fn prune_for(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) -> Option<Verdict> {
+        let (view, now) = (turn.view, turn.now);
         let group = project_group(&release.project);
         let is_own =
             |(_, round): &(&u64, &Round)| round.group == group && round.release == Some(release.number);
-        let number = match self.projects.pruning.rounds.iter().find(is_own) {
+        let number = match self.rounds.iter().find(is_own) {
             Some((number, _)) => *number,
-            None => self.begin_round(&group, Some(release), now.mono),
+            None => self.begin_round(view, &group, Some(release), now.mono),
         };
-        self.ask_agents(number, now.mono, effects);
-        let round = self.projects.pruning.rounds.get(&number).filter(|round| round.agents.is_empty())?;
+        self.ask_agents(turn, number);
+        let round = self.rounds.get(&number).filter(|round| round.agents.is_empty())?;
         if round.problems.is_empty() {
             return Some(Verdict::Succeeded);
         }
@@ -89,29 +84,24 @@ impl Services {
     }
 
     /// Prunes the projects that have lost containers without a release, once `is_idle` says that no release will do that.
-    pub(super) fn prune_requested(
-        &mut self,
-        is_idle: fn(&ProjectProgress, &str) -> bool,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
-        for group in self.projects.pruning.requested.clone() {
-            let is_ending =
-                |id: &&str| self.instances_of(id).any(|(_, one)| one.killing || self.app(id).is_none());
-            if is_idle(&self.projects, &group) && !self.apps_in(&group).iter().any(is_ending) {
-                self.begin_round(&group, None, now.mono);
+    pub(super) fn prune_requested(&mut self, turn: &mut Turn<'_>, is_idle: impl Fn(&str) -> bool) {
+        let (view, now) = (turn.view, turn.now);
+        for group in self.requested.clone() {
+            let is_ending = |id: &str| view.statuses(id).any(|one| one.killing || view.app(id).is_none());
+            if is_idle(&group) && !view.apps_in(&group).any(is_ending) {
+                self.begin_round(view, &group, None, now.mono);
             }
         }
-        let rounds = &mut self.projects.pruning.rounds;
+        let rounds = &mut self.rounds;
         rounds.retain(|_, round| round.release.is_some() || !round.agents.is_empty());
         let own = rounds.iter().filter(|(_, round)| round.release.is_none());
         for number in own.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.ask_agents(number, now.mono, effects);
+            self.ask_agents(turn, number);
         }
     }
 
-    fn begin_round(&mut self, group: &str, release: Option<&OpenRelease>, now: Mono) -> u64 {
-        let agents = self.record_of(group).into_iter().flat_map(|record| &record.agent_ids);
+    fn begin_round(&mut self, view: &View, group: &str, release: Option<&OpenRelease>, now: Mono) -> u64 {
+        let agents = view.record_of(group).into_iter().flat_map(|record| &record.agent_ids);
         let round = Round {
             group: group.to_owned(),
             release: release.map(|release| release.number),
@@ -122,67 +112,57 @@ impl Services {
             deadline: now.after(ANSWER_TIMEOUT),
             problems: Vec::new(),
         };
-        let pruning = &mut self.projects.pruning;
-        pruning.requested.remove(group);
-        pruning.last_round += 1;
-        pruning.rounds.insert(pruning.last_round, round);
-        pruning.last_round
+        self.requested.remove(group);
+        self.last_round += 1;
+        self.rounds.insert(self.last_round, round);
+        self.last_round
     }
 
     /// Sends the requests of a round that are due. Each says what the project has at this moment.
-    fn ask_agents(&mut self, number: u64, now: Mono, effects: &mut Vec<Effect>) {
-        let Some(round) = self.projects.pruning.rounds.get_mut(&number) else { return };
+    fn ask_agents(&mut self, turn: &mut Turn<'_>, number: u64) {
+        let (view, now) = (turn.view, turn.now.mono);
+        let Some(round) = self.rounds.get_mut(&number) else { return };
         let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
         let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
         let (group, networks, leftovers) = (round.group.clone(), round.networks, round.leftovers.clone());
         let stopped = round.stopped.clone();
-        let stopped = stopped.iter().filter_map(|id| self.app(id)).filter(|app| app.instances() == 0);
+        let stopped = stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);
         let stopped: BTreeSet<String> = stopped.map(|app| name_of(app).to_owned()).collect();
         for agent_id in due {
-            let (spared, mut leftovers) = (self.spared_volumes(&agent_id), leftovers.clone());
+            let (spared, mut leftovers) = (view.spared_volumes(&agent_id), leftovers.clone());
             leftovers.volumes.retain(|name| !spared.contains(&name));
             leftovers.all_volumes &= spared.is_empty();
             let request = Prune {
-                project: self.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
-                framework_id: self.state.framework_id().unwrap_or_default().to_owned(),
-                kept: self.kept_containers(&group),
+                project: view.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
+                framework_id: view.state().framework_id().unwrap_or_default().to_owned(),
+                kept: view.kept_containers(&group),
                 stopped: stopped.clone(),
                 networks,
                 leftovers,
             };
-            effects.push(Effect::Prune { round: number, agent_id, request: Box::new(request) });
+            turn.commands.push(Command::Prune(number, agent_id, Box::new(request)));
         }
     }
+}
 
-    fn kept_containers(&self, group: &str) -> BTreeMap<String, u32> {
-        let apps =
-            self.apps_in(group).into_iter().filter_map(|id| self.app(id)).filter(|app| !is_one_off(app));
-        let highest = apps.map(|app| {
-            let numbers = self.instances_of(app.id()).filter(|(_, status)| !status.removal_proposed);
-            let numbers = numbers.filter_map(|(instance, _)| instance.number);
-            let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
-            (name_of(app).to_owned(), own)
-        });
-        highest.collect()
-    }
-
+impl Releases {
     /// Handles the answer of an agent, or the reason why there is none.
-    pub(in crate::core) fn on_pruned(
+    pub fn on_pruned(
         &mut self,
+        turn: &mut Turn<'_>,
         number: u64,
         agent_id: &str,
         result: Result<Pruned, String>,
-        now: Now,
-        effects: &mut Vec<Effect>,
     ) {
-        self.projects.note_change();
+        let (view, now) = (turn.view, turn.now);
+        self.note_change();
         // The next volume of this name may be on any machine.
         for name in result.iter().flat_map(|pruned| &pruned.volumes) {
-            if self.state.volumes().get(name).is_some_and(|location| location.agent_id == agent_id) {
-                self.propose(Command::ForgetVolume { name: name.clone() }, effects);
+            if view.state().volumes().get(name).is_some_and(|location| location.agent_id == agent_id) {
+                turn.propose(Proposal::ForgetVolume { name: name.clone() });
             }
         }
-        let Some(round) = self.projects.pruning.rounds.get_mut(&number) else { return };
+        let Some(round) = self.pruning.rounds.get_mut(&number) else { return };
         round.agents.remove(agent_id);
         match result {
             Ok(pruned) => round.problems.extend(pruned.problems),
@@ -193,5 +173,18 @@ impl Services {
                 "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back"
             )),
         }
+    }
+}
+
+impl View {
+    fn kept_containers(&self, group: &str) -> BTreeMap<String, u32> {
+        let apps = self.apps_in(group).filter_map(|id| self.app(id)).filter(|app| !is_one_off(app));
+        let highest = apps.map(|app| {
+            let numbers = self.statuses(app.id()).filter(|status| !status.removal_proposed);
+            let numbers = numbers.filter_map(|status| status.instance.number);
+            let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
+            (name_of(app).to_owned(), own)
+        });
+        highest.collect()
     }
 }

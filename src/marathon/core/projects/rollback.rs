@@ -10,17 +10,15 @@ use mesita_api::projects::{
     Verdict,
 };
 use mesita_api::releases::wants_rollback;
-use mesita_base::time::Now;
-use mesita_definitions::{
-    AppSpec, Command, DependencyCondition, EndRelease, Operation, ReleaseRecord, project_group,
-};
+use mesita_definitions::{AppSpec, DependencyCondition, EndRelease, Operation, ReleaseRecord, project_group};
 use serde_json::json;
 
 use super::containers::{name_of, scale_of};
 use super::history::{differences, recorded_services};
 use super::planning::{PlannedRelease, ReleaseDraft};
 use super::progress::OpenRelease;
-use crate::core::{Effect, Services};
+use crate::core::Turn;
+use crate::core::command::Proposal;
 
 /// The author of a rollback that the cluster has decided.
 const CLUSTER_AUTHOR: &str = "mesita";
@@ -113,49 +111,43 @@ fn image_id(app: &AppSpec) -> Option<&str> {
     app.kept.as_ref()?.identity.labels.get(compose_labels::IMAGE).map(String::as_str)
 }
 
-impl Services {
-    /// Proposes the rollback of a failed release, if that asks for one. One command records the verdict and the rollback, so that
-    /// no change of leader comes between them. Returns the number of the rollback.
-    ///
-    /// # Errors
-    /// Why the release stays, although it asks for a rollback.
-    pub(super) fn roll_back_failure(
-        &mut self,
-        release: &OpenRelease,
-        failure: &ReleaseFailure,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Option<u64>, String> {
-        let Some(monitoring) = release.order.monitoring.as_ref().filter(|one| one.rolls_back) else {
-            return Ok(None);
-        };
-        let group = project_group(&release.project);
-        let objects = |app: &AppSpec| {
-            name_of(app) == failure.service && wants_rollback(&app.definition.labels) == Some(false)
-        };
-        if !monitoring.ignores_labels
-            && self.apps_in(&group).into_iter().filter_map(|id| self.app(id)).any(objects)
-        {
-            return Ok(None);
-        }
-        let target =
-            self.state.projects().last_success(&release.project).ok_or("no release has succeeded so far")?;
-        let services = recorded_services(target).map_err(|error| error.to_string())?;
-        let is_same = |old: &AppSpec| {
-            self.known_apps.apps.get(old.id()).is_some_and(|new| differences(old, new).is_empty())
-        };
-        if services.iter().all(is_same) && release.order.started.len() <= services.len() {
-            return Err(format!("the services have the definitions of release {} already", target.number));
-        }
-        let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
-        let id = self.rng.uuid().to_string();
-        let planned = self.plan_release(&self.state, &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
-        let PlannedRelease { mut plan, receipt } = planned.map_err(|error| error.to_string())?;
-        if let Some(new) = &mut plan.release {
-            let verdict = json!(Verdict::Failed(failure.clone())).to_string();
-            new.ends = Some(EndRelease { project: release.project.clone(), number: release.number, verdict });
-        }
-        self.propose(Command::Put(Box::new(plan)), effects);
-        Ok(Some(receipt.release))
+/// Proposes the rollback of a failed release, if that asks for one. One command records the verdict and the rollback, so that
+/// no change of leader comes between them. Returns the number of the rollback.
+///
+/// # Errors
+/// Why the release stays, although it asks for a rollback.
+pub(super) fn roll_back_failure(
+    turn: &mut Turn<'_>,
+    release: &OpenRelease,
+    failure: &ReleaseFailure,
+) -> Result<Option<u64>, String> {
+    let (view, now) = (turn.view, turn.now);
+    let Some(monitoring) = release.order.monitoring.as_ref().filter(|one| one.rolls_back) else {
+        return Ok(None);
+    };
+    let group = project_group(&release.project);
+    let objects = |app: &AppSpec| {
+        name_of(app) == failure.service && wants_rollback(&app.definition.labels) == Some(false)
+    };
+    if !monitoring.ignores_labels && view.apps_in(&group).filter_map(|id| view.app(id)).any(objects) {
+        return Ok(None);
     }
+    let target =
+        view.state().projects().last_success(&release.project).ok_or("no release has succeeded so far")?;
+    let services = recorded_services(target).map_err(|error| error.to_string())?;
+    let is_same =
+        |old: &AppSpec| view.stored_apps().get(old.id()).is_some_and(|new| differences(old, new).is_empty());
+    if services.iter().all(is_same) && release.order.started.len() <= services.len() {
+        return Err(format!("the services have the definitions of release {} already", target.number));
+    }
+    let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
+    let id = turn.rng.uuid().to_string();
+    let planned = view.plan_release(view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
+    let PlannedRelease { mut plan, receipt } = planned.map_err(|error| error.to_string())?;
+    if let Some(new) = &mut plan.release {
+        let verdict = json!(Verdict::Failed(failure.clone())).to_string();
+        new.ends = Some(EndRelease { project: release.project.clone(), number: release.number, verdict });
+    }
+    turn.propose(Proposal::Put(Box::new(plan)));
+    Ok(Some(receipt.release))
 }

@@ -7,6 +7,7 @@ use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{Selection, ServiceAction};
+use mesita_api::v1::TaskState;
 use mesita_definitions::{AppSpec, Operation, State};
 
 use super::containers::{container_name, is_create_only, name_of, scale_of};
@@ -79,7 +80,7 @@ impl ReleaseDraft<'_> {
     pub(super) fn stop(&mut self, selection: &Selection) {
         self.order.operation = Operation::Stop;
         self.order.stop_timeout_seconds = selection.stop_timeout_seconds;
-        if self.core.has_one_node {
+        if self.view.has_one_node() {
             // The engine or its user may have started a container that has no task yet.
             self.order.pruned.get_or_insert_default();
         }
@@ -102,12 +103,15 @@ impl ReleaseDraft<'_> {
         containers: Option<&BTreeSet<String>>,
         stays_completed: bool,
     ) -> bool {
-        let is_running = || self.core.counts(app.id()).running > 0;
+        let is_running = || {
+            self.view.state().apps().contains_key(app.id())
+                && self.view.statuses(app.id()).any(|one| !one.is_over && one.state == TaskState::TaskRunning)
+        };
         if app.instances() == 0 || is_create_only(app) || containers.is_none() && !is_running() {
             return false;
         }
         let (config_ns, before) = (self.config_ns(app), self.order.relaunched.len());
-        for ended in self.core.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns) {
+        for ended in self.view.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns) {
             let name = container_name(app, ended.instance).unwrap_or_default();
             if containers.map_or(!(stays_completed && ended.end.succeeded), |names| names.contains(&name)) {
                 self.order.relaunched.insert(ended.instance.task_id.clone());
@@ -119,12 +123,12 @@ impl ReleaseDraft<'_> {
     /// Whether containers of a service do not run, and would not start soon by themselves.
     pub(super) fn is_down(&self, app: &AppSpec, stays_completed: bool) -> bool {
         let config_ns = self.config_ns(app);
-        let mut ended = self.core.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns);
-        let is_delayed = self.core.apps.get(app.id()).is_some_and(|state| state.delay().is_some());
+        let mut ended = self.view.ended(app.id()).filter(|ended| ended.instance.version_ns >= config_ns);
+        let is_delayed = self.view.is_delayed(app.id());
         // Such a task may wait for the engine, which delays the restarts of its container.
-        let is_waiting = self.core.instances_of(app.id()).all(|(instance, status)| {
+        let is_waiting = self.view.statuses(app.id()).all(|status| {
             status.removal_proposed
-                || instance.incarnation > 1 && status.started.is_none() && !status.has_ended()
+                || status.instance.incarnation > 1 && status.started.is_none() && !status.has_ended
         });
         app.instances() == 0
             || is_create_only(app)

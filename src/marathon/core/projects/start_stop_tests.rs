@@ -24,7 +24,7 @@ fn names(names: &[&str]) -> Option<BTreeSet<String>> {
 
 impl Script {
     fn task_of(&self, container: &str) -> String {
-        let status = self.core.project_status("shop", self.now.mono).expect("a project");
+        let status = self.core.view().project_status("shop", self.now.mono).expect("a project");
         let mut tasks = status.services.into_values().flat_map(|service| service.tasks);
         tasks.find(|task| task.container.as_deref() == Some(container)).expect("a task").task_id
     }
@@ -46,7 +46,13 @@ impl Script {
     }
 
     fn removed(&self) -> Vec<(String, u32)> {
-        self.core.project_status("shop", self.now.mono).expect("a project").removed.into_iter().collect()
+        self.core
+            .view()
+            .project_status("shop", self.now.mono)
+            .expect("a project")
+            .removed
+            .into_iter()
+            .collect()
     }
 }
 

@@ -44,7 +44,7 @@ impl Script {
 
     pub(super) fn try_release(&mut self, change: &ProjectChange) -> Result<Receipt, MarathonError> {
         let id = format!("deployment-{}", self.core.rng.uuid());
-        let planned = self.core.plan_release(&self.state, "shop", change, "ada", id, self.now.wall)?;
+        let planned = self.core.view().plan_release(&self.state, "shop", change, "ada", id, self.now.wall)?;
         self.apply(Command::Put(Box::new(planned.plan)));
         self.commit();
         Ok(planned.receipt)
@@ -259,12 +259,12 @@ fn a_new_leader_finishes_a_deletion() {
     script.new_term();
     script.settle();
     assert_eq!(script.answer_prunes(&Err("not connected".to_owned())).len(), 1);
-    assert!(script.core.project_status("shop", script.now.mono).is_some());
+    assert!(script.core.view().project_status("shop", script.now.mono).is_some());
     script.run_for(seconds(1));
     let asked = script.answer_prunes(&Ok(Pruned::default()));
     assert!(asked.len() == 1 && asked[0].networks && asked[0].kept.is_empty(), "{asked:?}");
     assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
-    assert_eq!(script.core.project_status("shop", script.now.mono), None);
+    assert_eq!(script.core.view().project_status("shop", script.now.mono), None);
 }
 
 #[test]

@@ -9,8 +9,8 @@ use mesita_definitions::{DependencyCondition, Instance, InstanceEnd};
 
 use super::containers::{container_name, is_create_only, name_of};
 use super::progress::OpenRelease;
-use crate::core::instance_status::{Health, InstanceStatus};
-use crate::core::{Services, describe};
+use crate::core::instances::exit_code;
+use crate::core::{Health, InstanceView, View, describe};
 
 /// Number of times that the tasks of a service may end while a release waits for it. Services that only end until their
 /// database is ready need fewer.
@@ -19,14 +19,7 @@ const MAX_ENDS: u32 = 10;
 /// Number of times that the tasks of a monitored service may end, besides once for each instance.
 const MAX_MONITORED_ENDS: u32 = 2;
 
-/// How a task has ended, as a shell reports that.
-pub(in crate::core) fn exit_code(end: &InstanceEnd) -> i32 {
-    end.exit_code
-        .or_else(|| end.signal.map(|signal| 128 + signal))
-        .unwrap_or_else(|| i32::from(!end.succeeded))
-}
-
-impl Services {
+impl View {
     /// The verdict on a release as far as tasks are concerned. `None` while it is open. `ends_before` has the ends of
     /// tasks that do not count.
     pub(super) fn verdict(
@@ -47,7 +40,7 @@ impl Services {
         // Docker Compose's commands wait for the containers, whichever command has defined them last.
         let is_redeployed = (order.goal == Goal::Settled || order.monitoring.is_some())
             && self
-                .state
+                .state()
                 .projects()
                 .last_deployment(&release.project)
                 .is_some_and(|last| last.number > release.number);
@@ -63,43 +56,39 @@ impl Services {
         if let Some(failure) = failure {
             return Some(Verdict::Failed(failure));
         }
-        let has_ended =
-            |id: &String| self.instances_of(id).next().is_none() && self.unrecorded(id).next().is_none();
+        let has_ended = |id: &String| self.statuses(id).next().is_none() && !self.has_unrecorded(id);
         let is_done = order.stopped.iter().chain(&order.removed).all(has_ended)
             && order.started.iter().all(|id| self.has_reached(id, order.goal, now));
         is_done.then_some(Verdict::Succeeded)
     }
 
     /// The instances of the present configuration that are not on their way out.
-    fn current_instances<'a>(&'a self, id: &str) -> impl Iterator<Item = &'a InstanceStatus> + use<'a> {
-        let config_ns = self.definitions(id).map_or(i64::MAX, |definitions| definitions.config_ns);
-        let statuses = self.instances_of(id).map(|(_, status)| status);
-        statuses
-            .filter(|one| !one.must_move())
+    fn current_instances<'a>(&'a self, id: &str) -> impl Iterator<Item = InstanceView<'a>> + use<'a> {
+        let config_ns = self.config_ns(id).unwrap_or(i64::MAX);
+        self.statuses(id)
+            .filter(|one| !one.must_move)
             .filter(move |one| one.instance.version_ns >= config_ns && !one.killing && !one.removal_proposed)
     }
 
     pub(super) fn has_reached(&self, id: &str, goal: Goal, now: Now) -> bool {
         let Some(app) = self.app(id) else { return false };
-        let current: Vec<&InstanceStatus> = self.current_instances(id).collect();
-        let is_gone = |status: &InstanceStatus| {
-            status.removal_proposed || status.unreachable.is_some_and(|unreachable| unreachable.inactive)
-        };
-        let has_others = self.instances_of(id).filter(|(_, status)| !is_gone(status)).count() > current.len();
+        let current: Vec<InstanceView<'_>> = self.current_instances(id).collect();
+        let is_gone = |status: &InstanceView<'_>| status.removal_proposed || status.is_inactive;
+        let has_others = self.statuses(id).filter(|status| !is_gone(status)).count() > current.len();
         let count =
-            |is_there: fn(&InstanceStatus) -> bool| current.iter().filter(|one| is_there(one)).count();
+            |is_there: fn(&InstanceView<'_>) -> bool| current.iter().filter(|one| is_there(one)).count();
         let reached = match goal {
             _ if is_create_only(app) => count(|status| status.instance.end.is_some()),
             // A container that has crashed and waits for its restart has started, too.
             Goal::Created | Goal::Started
-                if self.has_crashed(id, now.mono)
+                if self.last_end(id, now.mono).is_some_and(|(_, has_run)| has_run)
                     && count(|one| one.instance.incarnation == 1 || one.started.is_some())
                         < app.instances() =>
             {
                 app.instances()
             }
             Goal::Created | Goal::Started => count(|one| one.started.is_some() || one.instance.end.is_some()),
-            Goal::Healthy | Goal::Settled => count(InstanceStatus::is_healthy_or_completed),
+            Goal::Healthy | Goal::Settled => count(|one| one.is_healthy_or_completed),
         };
         // A migration that still runs may yet fail.
         let is_unfinished =
@@ -126,21 +115,21 @@ impl Services {
         };
         let needs_health = matches!(goal, Goal::Healthy | Goal::Settled);
         for status in self.current_instances(id) {
-            let instance = Some(&*status.instance);
+            let instance = Some(&**status.instance);
             match &status.instance.end {
                 Some(end) if !end.succeeded && status.started.is_none() => {
                     return Some(self.failure(id, instance, FailureCause::NotStarted, end.message.clone()));
                 }
                 Some(end) if !end.succeeded && needs_health => return Some(self.exit_failure(status, end)),
-                None if goal == Goal::Healthy && status.health() == Health::Unhealthy => {
-                    let cause = status.agent_health_cause.as_ref().map(|cause| format!(": {cause}"));
+                None if goal == Goal::Healthy && status.health == Health::Unhealthy => {
+                    let cause = status.agent_health_cause.map(|cause| format!(": {cause}"));
                     let message = format!("it is unhealthy{}", cause.unwrap_or_default());
                     return Some(self.failure(id, instance, FailureCause::Unhealthy, message));
                 }
                 _ => {}
             }
         }
-        let entry = self.state.apps().get(id)?;
+        let entry = self.state().apps().get(id)?;
         let last = entry.last_failure.as_ref().filter(|failure| {
             failure.time_ns >= release.time_ns && failure.version_ns >= entry.current.last_config_change_ns
         });
@@ -154,7 +143,7 @@ impl Services {
             return Some(self.failure(id, None, FailureCause::NotStarted, last.message.clone()));
         }
         let has_new_ends =
-            self.last_end_time(id, now.mono).is_some_and(|time| time.nanos() >= release.time_ns);
+            self.last_end(id, now.mono).is_some_and(|(time, _)| time.nanos() >= release.time_ns);
         let ends =
             self.recent_end_count(id, now.mono).saturating_sub(ends_before.get(id).copied().unwrap_or(0));
         (needs_health && has_new_ends && ends >= max_ends).then(|| {
@@ -172,8 +161,8 @@ impl Services {
         now: Now,
     ) -> Option<ReleaseFailure> {
         let (mut seen, mut waiting) = (BTreeSet::new(), vec![id]);
-        while let Some(definitions) = waiting.pop().map(|id| self.unstarted(id)) {
-            let dependencies = definitions.iter().flat_map(|definitions| &definitions.current.app.depends_on);
+        while let Some(app) = waiting.pop().map(|id| self.unstarted(id)) {
+            let dependencies = app.into_iter().flat_map(|app| &app.depends_on);
             for dependency in dependencies.filter(|dependency| !dependency.is_optional) {
                 let other = dependency.app_id.as_str();
                 if self.app(other).is_none() {
@@ -206,12 +195,13 @@ impl Services {
         None
     }
 
-    fn exit_failure(&self, status: &InstanceStatus, end: &InstanceEnd) -> ReleaseFailure {
+    fn exit_failure(&self, status: InstanceView<'_>, end: &InstanceEnd) -> ReleaseFailure {
         let (cause, message) = (FailureCause::Exited(exit_code(end)), format!("its task {}", describe(end)));
-        self.failure(&status.instance.app_id, Some(&status.instance), cause, message)
+        self.failure(&status.instance.app_id, Some(status.instance), cause, message)
     }
 
-    pub(super) fn failure(
+    /// The failure of a release because of an app, or one of its instances.
+    pub fn failure(
         &self,
         id: &str,
         instance: Option<&Instance>,

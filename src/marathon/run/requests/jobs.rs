@@ -15,18 +15,22 @@ pub(super) fn answer(request: JobRequest, context: RequestContext<'_>) -> Answer
         return Answer::Now(Err(MarathonError::NotImplemented(problem.to_owned())));
     }
     match request {
-        JobRequest::List => Answer::Now(Ok(Response::ok(json!({ "jobs": core.job_summaries(now) })))),
+        JobRequest::List => {
+            Answer::Now(Ok(Response::ok(json!({ "jobs": core.jobs.job_summaries(core, now) }))))
+        }
         JobRequest::Status { id } => {
-            Answer::Now(core.job_status(&id, now).map(|job| Response::ok(json!(job))))
+            Answer::Now(core.jobs.job_status(core, &id, now).map(|job| Response::ok(json!(job))))
         }
         JobRequest::Run { id, author } => {
             let planned =
-                core.plan_run(context.state, &id, &author, now.wall).map(|(update, run)| Proposal {
-                    command: Command::Job(Box::new(update)),
-                    deployment_id: String::new(),
-                    kill: Vec::new(),
-                    version: now.wall,
-                    reply: ChangeReply::Document(json!(run)),
+                core.jobs.plan_run(core, context.state, &id, &author, now.wall).map(|(update, run)| {
+                    Proposal {
+                        command: Command::Job(Box::new(update)),
+                        deployment_id: String::new(),
+                        kill: Vec::new(),
+                        version: now.wall,
+                        reply: ChangeReply::Document(json!(run)),
+                    }
                 });
             planned.map(Box::new).into()
         }

@@ -18,13 +18,20 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> An
     }
     match request {
         ProjectRequest::List => {
-            let projects = core.project_names().into_iter().filter_map(|name| core.project_status(name, now));
+            let projects = core
+                .view()
+                .project_names()
+                .into_iter()
+                .filter_map(|name| core.view().project_status(name, now));
             Answer::Now(Ok(Response::ok(json!({ "projects": projects.collect::<Vec<_>>() }))))
         }
         ProjectRequest::Status { name } => {
             let absent = || MarathonError::NotFound(format!("the cluster has no project {name}"));
             Answer::Now(
-                core.project_status(&name, now).map(|status| Response::ok(json!(status))).ok_or_else(absent),
+                core.view()
+                    .project_status(&name, now)
+                    .map(|status| Response::ok(json!(status)))
+                    .ok_or_else(absent),
             )
         }
         ProjectRequest::Verdict { name, number } => {
@@ -35,7 +42,7 @@ pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> An
             };
             Answer::Now(release.map(|release| Response::ok(json!(release))).ok_or_else(absent))
         }
-        ProjectRequest::Renew { name, one_off } => match core.one_off_app(&name, &one_off) {
+        ProjectRequest::Renew { name, one_off } => match core.view().one_off_app(&name, &one_off) {
             Some(id) => {
                 Answer::Input(Input::RenewLease { app_id: id.to_owned() }, Ok(Response::empty(Done::Nothing)))
             }
@@ -75,5 +82,5 @@ fn plan(
         }
     }
     let deployment_id = mesita_base::rng::Rng::new(rand::random()).uuid().to_string();
-    context.core.plan_release(context.state, name, &change, author, deployment_id, context.now.wall)
+    context.core.view().plan_release(context.state, name, &change, author, deployment_id, context.now.wall)
 }

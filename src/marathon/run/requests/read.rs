@@ -103,7 +103,7 @@ pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[Clust
     json!({
         "id": id,
         "reasons": core.reasons(id, now),
-        "autoscaling": core.autoscaling_notes(id, context.now),
+        "autoscaling": core.operations.autoscaling_notes(core, id, context.now),
         "blocked": blocked,
         "remedy": remedy,
         "changedSecrets": core.changed_secrets(id),

@@ -11,7 +11,7 @@ use super::answer::{ChangeReply, Proposal, RequestContext};
 
 pub(super) fn list(context: RequestContext<'_>) -> Value {
     let users = context.core.volume_users();
-    let shown = |name: &str, host: &str, agent_id: &str, user: Option<&str>| json!({ "name": name, "host": host, "slaveId": agent_id, "taskId": user, "copies": context.core.old_copies(name), "transfer": context.core.transfer_of(name).map(|transfer| transfer.number) });
+    let shown = |name: &str, host: &str, agent_id: &str, user: Option<&str>| json!({ "name": name, "host": host, "slaveId": agent_id, "taskId": user, "copies": context.core.view().old_copies(name), "transfer": context.core.view().transfer_of(name).map(|transfer| transfer.number) });
     let named = context.state.volumes().values().map(|volume| {
         let user = users.get(volume.name.as_str()).copied();
         shown(&volume.name, &volume.host, &volume.agent_id, user)
@@ -33,6 +33,7 @@ fn persistent_volumes(context: RequestContext<'_>) -> impl Iterator<Item = (&Res
     all.filter(move |(reservation, volume)| {
         context
             .core
+            .view()
             .reservation_of(&volume.persistence_id)
             .is_none_or(|used| used.instance_id == reservation.instance_id)
     })
@@ -48,7 +49,7 @@ fn reservation_users(context: RequestContext<'_>) -> BTreeMap<&str, &str> {
 /// Gives up the data in a volume, so that its apps may start on another machine. A persistent volume is destroyed; any
 /// other stays where it is.
 pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Proposal>, MarathonError> {
-    if let Some(transfer) = context.core.transfer_of(name) {
+    if let Some(transfer) = context.core.view().transfer_of(name) {
         let number = transfer.number;
         return Err(MarathonError::BadRequest(format!(
             "{transfer} goes on; end it first with `mesita volume cancel {number}`"
@@ -64,7 +65,7 @@ pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Prop
     } else if context.state.volumes().contains_key(name) {
         let user = context.core.volume_users().get(name).copied();
         (Command::ForgetVolume { name: name.to_owned() }, user, "stop its app first")
-    } else if let Some(update) = context.core.give_up_unplaced(name) {
+    } else if let Some(update) = context.core.view().give_up_unplaced(name) {
         (Command::Operations(Box::new(update)), None, "")
     } else {
         return Err(MarathonError::NotFound(format!("Volume '{name}' does not exist")));

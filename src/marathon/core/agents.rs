@@ -1,0 +1,125 @@
+//! The agents of the cluster, as the registry records them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mesita_api::agent_names::{machine_name, node_name};
+use mesita_api::transfers::Machine;
+use mesita_api::v1;
+use mesita_base::time::Timestamp;
+
+/// What the registry records of an agent that is not gone.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KnownAgent {
+    /// Its host name, attributes and total resources.
+    pub info: Arc<v1::AgentInfo>,
+    /// False while the agent counts as lost.
+    pub is_reachable: bool,
+    /// Whether it takes tasks.
+    pub availability: AgentAvailability,
+}
+
+/// Whether an agent takes tasks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AgentAvailability {
+    /// It takes new tasks.
+    Active,
+    /// It keeps its tasks, and takes no new ones.
+    Paused,
+    /// The framework must move its instances away, and end them at this time at the latest.
+    MovesServices(Timestamp),
+    /// The agent ends all its tasks.
+    Draining,
+    /// The agent has ended all its tasks.
+    Drained,
+}
+
+/// The agents of the cluster.
+#[derive(Debug, Default)]
+pub struct Nodes {
+    /// By agent id.
+    agents: BTreeMap<String, KnownAgent>,
+    /// The names of nodes, by the host name or address that instances record. Clusters on a developer's machine have
+    /// none.
+    names: BTreeMap<String, String>,
+}
+
+impl KnownAgent {
+    /// Whether new instances may start on the agent.
+    pub fn takes_tasks(&self) -> bool {
+        self.is_reachable && self.availability == AgentAvailability::Active
+    }
+
+    /// Whether instances may stay on the agent.
+    pub fn keeps_instances(&self) -> bool {
+        self.is_reachable
+            && matches!(self.availability, AgentAvailability::Active | AgentAvailability::Paused)
+    }
+
+    pub(crate) fn machine(&self) -> Machine {
+        Machine {
+            agent_id: self.id().to_owned(),
+            host: self.info.hostname.clone(),
+            name: machine_name(&self.info).to_owned(),
+        }
+    }
+
+    /// Whether it belongs to a `mesita node`.
+    pub(crate) fn has_node_name(&self) -> bool {
+        node_name(&self.info.attributes).is_some()
+    }
+
+    /// The agent id.
+    pub fn id(&self) -> &str {
+        self.info.id.as_ref().map_or("", |id| &id.value)
+    }
+}
+
+impl Nodes {
+    /// The agent with this id.
+    pub fn get(&self, agent_id: &str) -> Option<&KnownAgent> {
+        self.agents.get(agent_id)
+    }
+
+    /// All agents, in the order of their ids.
+    pub fn agents(&self) -> impl Iterator<Item = &KnownAgent> {
+        self.agents.values()
+    }
+
+    /// All agents with their ids.
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &KnownAgent)> {
+        self.agents.iter()
+    }
+
+    /// False for a cluster on a developer's machine.
+    pub fn have_names(&self) -> bool {
+        !self.names.is_empty()
+    }
+
+    /// The agents that take new tasks.
+    pub fn active(&self) -> impl Iterator<Item = &KnownAgent> {
+        self.agents.values().filter(|agent| agent.takes_tasks())
+    }
+
+    /// The name for people of the machine with this host name or address.
+    pub fn name<'a>(&'a self, host: &'a str) -> &'a str {
+        self.names.get(host).map_or(host, String::as_str)
+    }
+
+    /// The name for people of the machine of an agent. Several nodes may share its address `host`.
+    pub fn name_of<'a>(&'a self, agent_id: &str, host: &'a str) -> &'a str {
+        self.get(agent_id).map_or_else(|| self.name(host), |agent| machine_name(&agent.info))
+    }
+
+    /// Replaces or removes an agent. Its name stays, because volumes and failures may still refer to the machine.
+    pub fn set(&mut self, id: String, agent: Option<KnownAgent>) {
+        let Some(agent) = agent else {
+            self.agents.remove(&id);
+            return;
+        };
+        if let Some(name) = node_name(&agent.info.attributes) {
+            self.names.insert(agent.info.hostname.clone(), name.to_owned());
+        }
+        self.agents.insert(id, agent);
+    }
+}

@@ -1,0 +1,223 @@
+//! Answers the questions of controllers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_base::time::{Mono, Timestamp};
+use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
+
+use crate::core::departures::Departure;
+use crate::core::instance_status::InstanceStatus;
+use crate::core::placement_failure::{offer_of, refusal};
+use crate::core::spread::GroupCounts;
+use crate::core::unreachable::has_data_on_machine;
+use crate::core::{
+    EndedInstance, Eviction, InstanceView, Items, KnownAgent, Nodes, Records, Services, ServicesView, matcher,
+};
+
+impl InstanceStatus {
+    pub(super) fn view(&self) -> InstanceView<'_> {
+        InstanceView {
+            instance: &self.instance,
+            app: self.app.as_deref(),
+            state: self.state,
+            confirmed: self.confirmed,
+            started: self.started,
+            running_since: self.running_since,
+            is_unreachable: self.unreachable.is_some(),
+            is_inactive: self.unreachable.is_some_and(|one| one.inactive),
+            killing: self.killing,
+            removal_proposed: self.removal_proposed,
+            has_ended: self.has_ended(),
+            is_over: self.is_over(),
+            must_move: self.must_move(),
+            is_probed: self.is_probed(),
+            is_healthy_or_completed: self.is_healthy_or_completed(),
+            is_ready: self.is_ready(),
+            health: self.health(),
+            agent_health_cause: self.agent_health_cause.as_deref(),
+        }
+    }
+}
+
+impl ServicesView for Services {
+    fn state(&self) -> &State {
+        &self.state
+    }
+
+    fn records(&self) -> &Records {
+        &self.records
+    }
+
+    fn has_copy_records(&self) -> bool {
+        self.has_copy_records
+    }
+
+    fn nodes(&self) -> &Nodes {
+        &self.nodes
+    }
+
+    fn has_one_node(&self) -> bool {
+        self.has_one_node
+    }
+
+    fn has_maintenance(&self, agent_id: &str) -> bool {
+        self.windows.vacates(agent_id)
+    }
+
+    fn ends_all(&self) -> bool {
+        self.ends_all
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.is_confirmed()
+    }
+
+    fn eviction(&self) -> Option<&Eviction> {
+        self.eviction.as_ref()
+    }
+
+    fn app(&self, id: &str) -> Option<&AppSpec> {
+        self.app(id)
+    }
+
+    fn app_ids_from(&self, first: &str) -> Items<'_, &str> {
+        Box::new(self.apps.range(first.to_owned()..).map(|(id, _)| id.as_str()))
+    }
+
+    fn stored_apps(&self) -> &Apps {
+        &self.known_apps.apps
+    }
+
+    fn definitions_in(&self, state: &State) -> (Apps, i64) {
+        self.definitions_in(state)
+    }
+
+    fn apps_with_volume(&self, name: &str) -> Items<'_, &String> {
+        Box::new(self.references.volume_users(name))
+    }
+
+    fn changed_secrets(&self, id: &str) -> BTreeSet<&str> {
+        self.changed_secrets(id)
+    }
+
+    fn statuses(&self, id: &str) -> Items<'_, InstanceView<'_>> {
+        Box::new(self.instances_of(id).map(|(_, status)| status.view()))
+    }
+
+    fn status_of_task(&self, task_id: &str) -> Option<InstanceView<'_>> {
+        self.status_of(&*self.instance_of(task_id)?).map(InstanceStatus::view)
+    }
+
+    fn ended(&self, id: &str) -> Items<'_, EndedInstance<'_>> {
+        Box::new(self.ended(id))
+    }
+
+    fn launching(&self) -> Items<'_, &Instance> {
+        Box::new(self.launching())
+    }
+
+    fn has_unrecorded(&self, id: &str) -> bool {
+        self.unrecorded(id).next().is_some()
+    }
+
+    fn unknown_tasks(&self) -> &BTreeMap<String, String> {
+        &self.unknown_tasks
+    }
+
+    fn missing_ignoring_delay(&self, id: &str) -> u32 {
+        self.missing_ignoring_delay(id)
+    }
+
+    fn is_any_missing(&self) -> bool {
+        self.demand.is_any_missing()
+    }
+
+    fn is_deployed(&self, id: &str) -> bool {
+        self.progress.is_deployed(id)
+    }
+
+    fn is_done(&self, id: &str) -> bool {
+        self.is_done(id)
+    }
+
+    fn is_delayed(&self, id: &str) -> bool {
+        self.apps.get(id).is_some_and(|app| app.delay().is_some())
+    }
+
+    fn unstarted(&self, id: &str) -> Option<&AppSpec> {
+        self.unstarted(id).map(|definitions| &*definitions.current.app)
+    }
+
+    fn waits_for_others(&self, id: &str) -> bool {
+        self.waits_for_dependencies(id) || self.waits_for_earlier_step(id)
+    }
+
+    fn awaits_completion_of(&self, id: &str) -> Option<&str> {
+        self.awaits_completion_of(id)
+    }
+
+    fn recent_end_count(&self, id: &str, now: Mono) -> u32 {
+        self.recent_end_count(id, now)
+    }
+
+    fn last_end(&self, id: &str, now: Mono) -> Option<(Timestamp, bool)> {
+        self.last_end(id, now)
+    }
+
+    fn reasons(&self, id: &str, now: Mono) -> Vec<String> {
+        self.reasons(id, now)
+    }
+
+    fn blocked(&self, id: &str, now: Mono) -> Option<String> {
+        self.blocked(id, now)
+    }
+
+    fn failed_dependency(&self, id: &str) -> Option<String> {
+        self.failed_dependency(id)
+    }
+
+    fn image_problem(&self, instance: &Instance) -> Option<String> {
+        Some(
+            self.lacks_image(&instance.app_id, &instance.agent_id, Mono::from_start(Duration::ZERO))?.details,
+        )
+    }
+
+    fn highest_volume_number(&self, app: &AppSpec) -> u32 {
+        self.highest_volume_number(app)
+    }
+
+    fn awaited_reservations(&self, id: &str) -> Vec<Arc<Reservation>> {
+        self.vacant_reservations(id, self.missing_ignoring_delay(id))
+    }
+
+    fn is_in_use(&self, reservation: &Reservation) -> bool {
+        self.is_in_use(reservation)
+    }
+
+    fn has_data_on_machine(&self, instance: &Instance) -> bool {
+        has_data_on_machine(&self.state, instance)
+    }
+
+    fn can_move(&self, app: &AppSpec, instance: &Instance) -> bool {
+        self.departure(app, instance, true) == Some(Departure::Moves)
+    }
+
+    fn placement_refusal(&self, app: &AppSpec, agent: &KnownAgent, others: &[Instance]) -> Option<String> {
+        let failure = refusal(app, &agent.info, others, &self.lasting_port_users(app))?;
+        Some(format!("{} ({})", failure.reason, failure.remedy))
+    }
+
+    fn planned_instance(&self, app: &AppSpec, agent: &KnownAgent) -> Instance {
+        let (agent_id, host) = (agent.id().to_owned(), agent.info.hostname.clone());
+        let attributes = matcher::constrained(app, &offer_of(&agent.info));
+        Instance { agent_id, host, attributes, ..Instance::default() }
+    }
+
+    fn keeps_spread(&self, app: &AppSpec, moved: &Instance, to: &KnownAgent, others: &[Instance]) -> bool {
+        let mut groups = GroupCounts::new(app);
+        others.iter().for_each(|other| groups.add(other));
+        groups.at(&offer_of(&to.info)) <= groups.beside(moved)
+    }
+}
