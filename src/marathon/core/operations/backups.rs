@@ -84,7 +84,8 @@ impl CleanupProgress {
     }
 }
 
-fn deletion(file: &BackupFile) -> VolumeOrder {
+/// The order that removes an archive.
+pub(super) fn deletion(file: &BackupFile) -> VolumeOrder {
     VolumeOrder { epoch: 0, agent_id: String::new(), volumes: Vec::new(), step: Step::Delete(file.clone()) }
 }
 
@@ -176,10 +177,6 @@ impl View {
     fn is_restored(&self, backup: &Backup) -> bool {
         let mut open = self.records().open_transfers();
         open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } if file.name == backup.file.name))
-    }
-
-    pub(super) fn delete_file(&self, file: &BackupFile, draft: &mut RecordsDraft, now: Timestamp) {
-        draft.add_cleanup(deletion(file), None, now);
     }
 
     fn delete_backup(&self, backup: Backup, draft: &mut RecordsDraft, now: Timestamp) {

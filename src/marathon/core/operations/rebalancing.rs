@@ -75,12 +75,8 @@ impl Rebalancer {
         self.next_move = None;
         if let Some(next) = self.planned_moves(view, 1).pop() {
             let (task_ids, to) = ([next.task.clone()].into(), [next.to.agent_id.clone()].into());
-            turn.commands.push(Command::Evict(Some(Eviction {
-                app_id: next.service.clone(),
-                task_ids,
-                to,
-                cause: CAUSE,
-            })));
+            let eviction = Eviction { app_id: next.service.clone(), task_ids, to, cause: CAUSE };
+            turn.commands.push(Command::Evict(Some(eviction)));
             self.current = Some((next, now.mono));
             return None;
         }
@@ -119,13 +115,8 @@ impl Rebalancer {
     fn movable_apps<'a>(&self, view: &'a View, loads: &mut Loads) -> Vec<Movable<'a>> {
         let mut movable = Vec::new();
         for app in view.apps().filter(|app| !app.is_global && app.instances() > 0) {
-            let (id, current) = (
-                app.id(),
-                self.current
-                    .as_ref()
-                    .map(|(current, _)| current)
-                    .filter(|current| current.service == app.id()),
-            );
+            let id = app.id();
+            let current = self.current.as_ref().map(|(current, _)| current).filter(|one| one.service == id);
             let is_at_rest = current.is_some() || !view.is_deployed(id) && view.is_done(id);
             let can_move =
                 |status: InstanceView<'_>| !status.has_ended && view.can_move(app, status.instance);

@@ -76,10 +76,7 @@ impl Records {
 
     /// The volumes that the record with this key concerns.
     pub fn volumes_of(&self, key: &str) -> Vec<String> {
-        let number = key
-            .split_once('/')
-            .filter(|(kind, _)| *kind == TRANSFER)
-            .and_then(|(_, number)| number.parse().ok());
+        let number = key.strip_prefix(TRANSFER).and_then(|rest| rest.strip_prefix('/')?.parse().ok());
         let of_transfer = number.and_then(|number| self.transfers.get(&number)).map(Transfer::names);
         of_transfer.unwrap_or_else(|| Vec::from_iter(key.strip_prefix(KEY_PREFIX).map(str::to_owned)))
     }

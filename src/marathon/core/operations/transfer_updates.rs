@@ -9,6 +9,7 @@ use mesita_base::rng::Rng;
 use mesita_base::time::Timestamp;
 use mesita_definitions::{Reservation, VolumeLocation, ids};
 
+use super::backups::deletion;
 use super::copies::{break_history, is_same_place};
 use super::records::RecordsDraft;
 use super::transfer_orders::order;
@@ -224,7 +225,7 @@ impl View {
         if transfer.purpose != Purpose::RemoveCopy {
             draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), None, now);
         }
-        unneeded.into_iter().for_each(|file| self.delete_file(file, &mut draft, now));
+        unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
         self.note_backup(&transfer, &mut draft, now);
         draft.put_transfer(&transfer);
         draft

@@ -69,6 +69,13 @@ pub(in crate::run) enum Answer {
     Propose(Box<Proposal>),
 }
 
+impl Proposal {
+    /// A change that starts no deployment and kills no task.
+    pub(super) fn new(command: Command, reply: ChangeReply) -> Self {
+        Self { command, deployment_id: String::new(), kill: Vec::new(), version: Timestamp::default(), reply }
+    }
+}
+
 impl From<Result<Box<Proposal>, MarathonError>> for Answer {
     fn from(result: Result<Box<Proposal>, MarathonError>) -> Self {
         result.map_or_else(|refusal| Self::Now(Err(refusal)), Self::Propose)

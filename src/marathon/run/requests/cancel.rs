@@ -1,7 +1,6 @@
 //! Cancels a deployment: stops it half-way, or starts another deployment that undoes it.
 
 use mesita_api::marathon::MarathonError;
-use mesita_base::time::Timestamp;
 use mesita_definitions::{Command, Deployment};
 
 use super::answer::{ChangeReply, Proposal, RequestContext};
@@ -18,13 +17,8 @@ pub(super) fn cancel(
         .get(id)
         .ok_or_else(|| MarathonError::NotFound(format!("Deployment '{id}' does not exist")))?;
     if force {
-        return Ok(Box::new(Proposal {
-            command: Command::Finish { deployment_id: id.to_owned() },
-            deployment_id: id.to_owned(),
-            kill: Vec::new(),
-            version: Timestamp::default(),
-            reply: ChangeReply::Cancelled,
-        }));
+        let finish = Proposal::new(Command::Finish { deployment_id: id.to_owned() }, ChangeReply::Cancelled);
+        return Ok(Box::new(Proposal { deployment_id: id.to_owned(), ..finish }));
     }
     let mut draft = Draft::new(context);
     restore_groups(&mut draft, deployment);
@@ -73,7 +67,7 @@ mod tests {
     use std::sync::Arc;
 
     use mesita_api::marathon::Mode;
-    use mesita_base::time::Now;
+    use mesita_base::time::{Now, Timestamp};
     use mesita_definitions::State;
     use mesita_registry::core::State as RegistryState;
     use serde_json::{Value, json};

@@ -24,13 +24,7 @@ pub(super) fn answer(request: JobRequest, context: RequestContext<'_>) -> Answer
         JobRequest::Run { id, author } => {
             let planned =
                 core.jobs.plan_run(core, context.state, &id, &author, now.wall).map(|(update, run)| {
-                    Proposal {
-                        command: Command::Job(Box::new(update)),
-                        deployment_id: String::new(),
-                        kill: Vec::new(),
-                        version: now.wall,
-                        reply: ChangeReply::Document(json!(run)),
-                    }
+                    Proposal::new(Command::Job(Box::new(update)), ChangeReply::Document(json!(run)))
                 });
             planned.map(Box::new).into()
         }

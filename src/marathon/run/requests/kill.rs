@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::marathon::{MarathonError, Mode, Response};
-use mesita_base::time::Timestamp;
 use mesita_definitions::{Command, ReservationChange, ids};
 use serde_json::{Value, json};
 
@@ -86,13 +85,8 @@ pub(super) fn end(tasks: Vec<String>, reservations: Vec<String>, body: Value) ->
     if reservations.is_empty() {
         return Answer::Input(Input::Kill { tasks }, Ok(Response::ok(body)));
     }
-    Answer::Propose(Box::new(Proposal {
-        command: Command::Reservations(ReservationChange::Release { instance_ids: reservations }),
-        deployment_id: String::new(),
-        kill: tasks,
-        version: Timestamp::default(),
-        reply: ChangeReply::Document(body),
-    }))
+    let command = Command::Reservations(ReservationChange::Release { instance_ids: reservations });
+    Answer::Propose(Box::new(Proposal { kill: tasks, ..Proposal::new(command, ChangeReply::Document(body)) }))
 }
 
 /// Returns the selected tasks. An instance id, or the task id of an earlier launch, selects the instance's current

@@ -13,13 +13,10 @@ pub(super) fn answer(request: &OperationRequest, context: RequestContext<'_>) ->
         return Answer::Now(Err(MarathonError::NotImplemented(problem.to_owned())));
     }
     match context.core.answer_operation(request, context.now) {
-        Ok((document, Some(update))) => Answer::Propose(Box::new(Proposal {
-            command: Command::Operations(Box::new(update)),
-            deployment_id: String::new(),
-            kill: Vec::new(),
-            version: context.now.wall,
-            reply: ChangeReply::Document(document),
-        })),
+        Ok((document, Some(update))) => Answer::Propose(Box::new(Proposal::new(
+            Command::Operations(Box::new(update)),
+            ChangeReply::Document(document),
+        ))),
         answered => Answer::Now(answered.map(|(document, _)| Response::ok(document))),
     }
 }

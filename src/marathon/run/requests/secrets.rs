@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use mesita_api::marathon::{MarathonError, SecretRequest};
 use mesita_api::secrets::SECRETS_PATH;
-use mesita_base::time::Timestamp;
 use mesita_definitions::{
     AppSpec, AppVersion, Command, MAX_SECRETS, SealedSecret, SecretChange, needed_secrets,
 };
@@ -92,13 +91,7 @@ fn remove(context: RequestContext<'_>, name: String, force: bool) -> Result<Box<
 }
 
 fn proposal(change: SecretChange, reply: ChangeReply) -> Box<Proposal> {
-    Box::new(Proposal {
-        command: Command::Secrets(change),
-        deployment_id: String::new(),
-        kill: Vec::new(),
-        version: Timestamp::default(),
-        reply,
-    })
+    Box::new(Proposal::new(Command::Secrets(change), reply))
 }
 
 /// The apps and pods that need a secret.
@@ -115,7 +108,7 @@ fn users<'a>(context: RequestContext<'a>, name: &str) -> Vec<&'a str> {
 #[cfg(test)]
 mod tests {
     use mesita_api::marathon::Mode;
-    use mesita_base::time::Now;
+    use mesita_base::time::{Now, Timestamp};
     use mesita_definitions::State;
     use mesita_registry::core::{Change, Command as RegistryCommand, State as RegistryState};
     use serde_json::json;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use mesita_api::marathon::MarathonError;
-use mesita_base::time::Timestamp;
 use mesita_definitions::{Command, LocalVolume, Reservation, ReservationChange};
 use serde_json::{Value, json};
 
@@ -73,11 +72,5 @@ pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Prop
     if let Some(task) = user {
         return Err(MarathonError::BadRequest(format!("the task {task} uses the volume {name}; {remedy}")));
     }
-    Ok(Box::new(Proposal {
-        command,
-        deployment_id: String::new(),
-        kill: Vec::new(),
-        version: Timestamp::default(),
-        reply: ChangeReply::Nothing,
-    }))
+    Ok(Box::new(Proposal::new(command, ChangeReply::Nothing)))
 }
