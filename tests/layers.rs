@@ -33,6 +33,7 @@ const PURE: &[&str] = &[
     "registry/core",
     "master/allocator",
     "master/core",
+    "controllers",
     "marathon/core",
     "agent/core",
     "agent/log_shipping/core",

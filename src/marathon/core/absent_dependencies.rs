@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use mesita_api::v1::TaskState;
 use mesita_base::time::Mono;
+use mesita_controllers::Health;
 use mesita_definitions::{AppSpec, Dependency, DependencyCondition};
 
 use super::instance_status::InstanceStatus;
 use super::state::Services;
 use super::unreachable::has_data_on_machine;
-use crate::core::Health;
 
 /// Longest time from the end of the last instance of an app in which those that depend on it do not start again. Most
 /// databases are back by then.

@@ -17,12 +17,12 @@ use mesita_api::v1::{self, TaskState};
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::{Now, Timestamp};
+use mesita_controllers::{EndedInstance, describe};
 use mesita_definitions::{Command, Instance, InstanceEnd, RestartPolicy};
 
 use super::io::Effect;
 use super::state::Services;
 use super::updates::counts_as_ended;
-use crate::core::{EndedInstance, describe};
 
 /// An end that the registry has not recorded yet.
 #[derive(Clone, Debug, Default)]

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_controllers::{AgentAvailability, Health, KnownAgent};
 use mesita_definitions::{AppSpec, Instance, writes_to_host};
 
 use super::instance_status::InstanceStatus;
@@ -20,7 +21,6 @@ use super::nodes::violated_constraint;
 use super::placement_failure::PlacementFailure;
 use super::state::Services;
 use super::unreachable::has_data_on_machine;
-use crate::core::{AgentAvailability, Health, KnownAgent};
 
 /// Interval between requests to drain an agent without instances, until the registry has recorded that.
 const DRAIN_RETRY_INTERVAL: Duration = Duration::from_secs(5);

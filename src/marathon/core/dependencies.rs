@@ -9,12 +9,12 @@
 
 use std::collections::BTreeSet;
 
+use mesita_controllers::{Health, describe};
 use mesita_definitions::{Dependency, DependencyCondition, RestartPolicy};
 
 use super::definitions::AppDefinitions;
 use super::instance_status::InstanceStatus;
 use super::state::Services;
-use crate::core::{Health, describe};
 
 /// Whether a dependency fulfils its condition.
 #[derive(Clone, Debug, PartialEq, Eq)]

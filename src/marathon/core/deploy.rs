@@ -10,6 +10,7 @@ use mesita_api::v1::TaskState;
 #[cfg(planted)]
 use mesita_base::planted::{self, Bug};
 use mesita_base::time::Now;
+use mesita_controllers::Health;
 use mesita_definitions::{AppSpec, Instance, KillSelection};
 
 use super::app_state::AppState;
@@ -20,7 +21,6 @@ use super::io::Effect;
 use super::launch::PlacementCounts;
 use super::spread::GroupCounts;
 use super::state::Services;
-use crate::core::Health;
 
 /// Shortest time until the framework looks at an app again, so that a deadline in the past does not make the loop spin.
 const MIN_TIMER_DELAY: Duration = Duration::from_millis(1);

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use mesita_api::discovery::ReadinessReport;
 use mesita_api::v1::TaskState;
 use mesita_base::id::{FrameworkId, TaskId};
+use mesita_controllers::Health;
 
 use super::app_state::AppState;
 use super::instance_status::InstanceStatus;
 use super::state::Services;
-use crate::core::Health;
 
 /// What has changed since the last report.
 #[derive(Debug, Default)]

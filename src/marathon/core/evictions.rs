@@ -1,12 +1,12 @@
 //! Replaces the instances that a migration or a rebalancing evicts, and keeps their successors off the wrong machines.
 
 use mesita_api::migration::Migration;
+use mesita_controllers::Eviction;
 use mesita_definitions::{AppSpec, Instance};
 
 use super::departures::keeps_data_in_one_place;
 use super::matcher::{Reject, RejectReason};
 use super::state::Services;
-use crate::core::Eviction;
 
 impl Services {
     /// What evicts an instance, if anything does.

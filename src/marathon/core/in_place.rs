@@ -27,6 +27,7 @@ use mesita_api::v1;
 use mesita_base::planted::{self, Bug};
 use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
+use mesita_controllers::KnownAgent;
 use mesita_definitions::{
     AppSpec, HostPort, Instance, State, commonly_used_data, ids, shared_address, shared_data,
     uses_host_paths, writes_to_host,
@@ -37,7 +38,6 @@ use super::instance_status::InstanceStatus;
 use super::matcher::{self, PortUse, Reject, RejectReason};
 use super::state::Services;
 use super::unreachable::is_bound_by_volumes;
-use crate::core::KnownAgent;
 
 /// How long an upgrade waits for an offer with room beside the old instances before it ends one of them. Another
 /// machine may still offer room, and then the app is never interrupted.

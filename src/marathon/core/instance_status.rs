@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
+use mesita_controllers::Health;
 use mesita_definitions::{AppSpec, HealthCheckSpec, Instance};
 
 use super::completion::UnrecordedEnd;
@@ -13,7 +14,6 @@ use super::pace::UpdatePause;
 use super::pod_tasks::PodTasks;
 use super::readiness::ReadinessStatus;
 use super::unreachable::UnreachableDeadlines;
-use crate::core::Health;
 
 /// Interval between KILL calls for a task that has not ended yet.
 pub(super) const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(30);

@@ -12,6 +12,7 @@ use mesita_api::maintenance::period;
 use mesita_api::v1;
 use mesita_api::v1::scheduler::call;
 use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_controllers::{AgentAvailability, KnownAgent};
 use mesita_definitions::AppSpec;
 use mesita_registry::core::Maintenance;
 
@@ -20,7 +21,6 @@ use super::io::Effect;
 use super::launch::DECLINE_DURATION;
 use super::matcher::{Reject, RejectReason};
 use super::state::Services;
-use crate::core::{AgentAvailability, KnownAgent};
 
 /// How long before a window the instances begin to move.
 const LEAD_TIME: Duration = Duration::from_secs(600);

@@ -8,9 +8,7 @@
 mod absent_dependencies;
 #[cfg(test)]
 mod absent_dependencies_tests;
-mod agents;
 mod app_state;
-mod command;
 mod completion;
 #[cfg(test)]
 mod completion_tests;
@@ -49,9 +47,7 @@ mod in_place;
 #[cfg(test)]
 mod in_place_tests;
 mod instance_status;
-mod instances;
 mod io;
-mod jobs;
 mod known_apps;
 mod launch;
 #[cfg(test)]
@@ -66,7 +62,6 @@ mod nodes;
 mod offer_sample;
 #[cfg(test)]
 mod offer_sample_tests;
-mod operations;
 mod pace;
 #[cfg(test)]
 mod pace_tests;
@@ -74,11 +69,9 @@ mod pending_launches;
 mod placement_failure;
 #[cfg(test)]
 mod placement_failure_tests;
-mod plan;
 mod pod_tasks;
 #[cfg(test)]
 mod pod_tests;
-mod projects;
 mod quota;
 mod readiness;
 #[cfg(test)]
@@ -119,30 +112,22 @@ mod unreachable;
 #[cfg(test)]
 mod unreachable_tests;
 mod updates;
-mod view;
 mod views;
 mod volumes;
 #[cfg(test)]
 mod volumes_tests;
 
-pub use agents::{AgentAvailability, KnownAgent, Nodes};
-pub use command::{Command, Eviction, Turn};
 pub use controllers::after_snapshot_restore;
 pub use health::http_health;
-pub use instances::{EndedInstance, Health, InstanceView, describe};
 pub use io::{DeploymentChange, Effect, HttpRequest, HttpResponse, Input, ProbeTarget};
-pub use jobs::Jobs;
 pub use launch::{DECLINE_DURATION, MAX_LAUNCHES_PER_OFFER};
 pub use link::{FAILOVER_TIMEOUT, RECONCILE_ALL_INTERVAL};
 pub use matcher::{Reject, RejectReason};
+pub use mesita_controllers::{AgentAvailability, EndedInstance, KnownAgent, PlannedRelease, describe, plan};
 pub use metrics::ServiceCounters;
-pub use operations::{Operations, Records, Scale};
 pub use placement_failure::{ClusterAgent, PlacementFailure, placement_failure_alone};
-pub use plan::plan;
 pub use pod_tasks::ContainerTask;
-pub use projects::{OpenRelease, PlannedRelease, Releases};
 pub use readiness::ReadinessResult;
 pub use service_metrics::ServiceMetrics;
 pub use state::{Services, UnusedOffer};
-pub use view::{Items, ServicesView, View};
 pub use views::{HealthResult, QueuedApp, TaskCounts, TaskView};

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use mesita_api::task_labels::ONE_OFF;
+use mesita_controllers::{AgentAvailability, KnownAgent, Nodes, Scale};
 use mesita_definitions::{AppSpec, Constraint};
 use mesita_registry::core::{AgentEntry, Deactivation, Standing, State};
 
@@ -13,7 +14,6 @@ use super::app_state::AppState;
 use super::matcher;
 use super::placement_failure::offer_of;
 use super::state::Services;
-use crate::core::{AgentAvailability, KnownAgent, Nodes, Scale};
 
 /// A constraint of an app's `deploy` section that the agent does not fulfil, whatever runs on it.
 pub(super) fn violated_constraint<'a>(agent: &KnownAgent, app: &'a AppSpec) -> Option<&'a Constraint> {

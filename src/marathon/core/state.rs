@@ -8,6 +8,7 @@ use mesita_api::v1::scheduler::{self, call};
 use mesita_base::deadlines::Deadlines;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now, Timestamp};
+use mesita_controllers::{Eviction, Jobs, Nodes, Operations, Records, Releases, Turn};
 use mesita_definitions::{Command, Reply, State};
 
 use super::app_state::AppState;
@@ -27,7 +28,6 @@ use super::references::References;
 use super::releases::ReleasedReservations;
 use super::roles::RolesInUse;
 use super::steps::DeploymentProgress;
-use crate::core::{Eviction, Jobs, Nodes, Operations, Records, Releases, Turn};
 
 /// An offer that no app could use.
 #[derive(Clone, Debug)]

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use mesita_api::marathon::{Event, TaskAddress};
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
+use mesita_controllers::Health;
 use mesita_definitions::{AppSpec, Instance};
 
 use super::instance_status::InstanceStatus;
-use crate::core::Health;
 
 /// What events say about a task.
 pub(super) struct ObservedTask {

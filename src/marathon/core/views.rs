@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
+use mesita_controllers::describe;
 use mesita_definitions::{AppSpec, HealthCheckSpec, Instance, overlap_warning};
 
 use super::instance_status::{CheckStatus, InstanceStatus};
@@ -11,7 +12,6 @@ use super::matcher::Reject;
 use super::placement_failure::PlacementFailure;
 use super::pod_tasks::ContainerTask;
 use super::state::{Services, UnusedOffer};
-use crate::core::describe;
 
 /// Counts of an app's tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,12 +7,13 @@ use mesita_api::projects::{FailureCause, Verdict};
 use mesita_api::transfers::OperationRequest;
 use mesita_api::volume_record::KEY_PREFIX;
 use mesita_base::time::{Now, Timestamp};
+use mesita_controllers::{Command, Operations, Records, Releases, Turn, View};
 use mesita_definitions::{Instance, OperationsUpdate, ReleaseOrder, State};
 use mesita_registry::core::State as RegistryState;
 use serde_json::Value;
 
 use crate::core::app_state::AppState;
-use crate::core::{ClusterAgent, Command, Effect, Operations, Records, Releases, Services, Turn, View};
+use crate::core::{ClusterAgent, Effect, Services};
 
 impl Services {
     /// The services as controllers read them.

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_base::time::{Mono, Timestamp};
+use mesita_controllers::{
+    EndedInstance, Eviction, InstanceView, Items, KnownAgent, Nodes, Records, ServicesView,
+};
 use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
 
 use crate::core::departures::Departure;
@@ -12,9 +15,7 @@ use crate::core::instance_status::InstanceStatus;
 use crate::core::placement_failure::{offer_of, refusal};
 use crate::core::spread::GroupCounts;
 use crate::core::unreachable::has_data_on_machine;
-use crate::core::{
-    EndedInstance, Eviction, InstanceView, Items, KnownAgent, Nodes, Records, Services, ServicesView, matcher,
-};
+use crate::core::{Services, matcher};
 
 impl InstanceStatus {
     pub(super) fn view(&self) -> InstanceView<'_> {

@@ -1,0 +1,80 @@
+//! All that controllers can ask of the services.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mesita_api::projects::Prune;
+use mesita_api::volume_orders::VolumeOrder;
+use mesita_base::rng::Rng;
+use mesita_base::time::Now;
+use mesita_definitions::{Instance, OperationsUpdate};
+
+use crate::View;
+
+/// One call of a controller. The services do not change during a turn; they carry out its commands afterwards, in order.
+pub struct Turn<'a> {
+    /// The services.
+    pub view: &'a View,
+    /// The time.
+    pub now: Now,
+    /// The generator of the service framework.
+    pub rng: Rng,
+    /// What the controller has decided.
+    pub commands: Vec<Command>,
+}
+
+/// What a controller wants. Answers come back as calls of the controller.
+#[derive(Debug)]
+pub enum Command {
+    /// Propose a change of the registry.
+    Propose(Box<Proposal>),
+    /// Propose an update of the operations' records, and pass its number to [`Operations::on_proposed`](crate::Operations::on_proposed).
+    Record(Box<OperationsUpdate>),
+    /// Kill the task of an instance.
+    Kill(Arc<Instance>),
+    /// Replace the eviction, or end it.
+    Evict(Option<Eviction>),
+    /// Ask for declined offers again, because they may fit now.
+    ReviveOffers,
+    /// In this round, have this agent remove what a project no longer needs.
+    Prune(u64, String, Box<Prune>),
+    /// In this round, pass an order to a node.
+    OrderVolumes(u64, Box<VolumeOrder>),
+    /// Begin to drain this agent.
+    Drain(String),
+    /// Let this agent take tasks again.
+    Reactivate(String),
+    /// Check whether the masters that are on standby in this revision of the records have lost their votes.
+    CheckVotes(u64),
+    /// Read the counters for autoscaling.
+    MeasureLoad {
+        /// The agents whose tasks matter.
+        cpu_agents: BTreeSet<String>,
+        /// The agents whose nodes are asked for the requests of their ingresses.
+        ingress_agents: BTreeSet<String>,
+    },
+    /// Tell the operator of a problem with the data of a volume.
+    WarnOperator(String),
+}
+
+/// A change of the replicated state.
+pub(crate) type Proposal = mesita_definitions::Command;
+
+/// Instances of an app that end as soon as their successors on certain agents are healthy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Eviction {
+    /// The app.
+    pub app_id: String,
+    /// The tasks of those instances.
+    pub task_ids: BTreeSet<String>,
+    /// The ids of the agents for the successors.
+    pub to: BTreeSet<String>,
+    /// What has asked for it, in words.
+    pub cause: &'static str,
+}
+
+impl Turn<'_> {
+    pub(crate) fn propose(&mut self, proposal: Proposal) {
+        self.commands.push(Command::Propose(Box::new(proposal)));
+    }
+}

@@ -1,0 +1,184 @@
+//! Follows the jobs and their records, and proposes what is due.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::cron::Timetable;
+use mesita_api::jobs::{JOB, Outcome, SCHEDULE, Schedule};
+use mesita_api::v1::TaskState;
+use mesita_base::time::{Mono, Timestamp};
+use mesita_definitions::jobs::JobUpdate;
+use mesita_definitions::{AppSpec, Apps, State};
+
+use super::decide::JobDraft;
+use crate::command::Proposal;
+use crate::{InstanceView, Turn, View};
+
+/// Interval at which the framework looks at a job with open runs even if nothing happens.
+const OPEN_RUN_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Longest time for which a job sleeps. Its next time is one of the wall clock, which may be set forward.
+const MAX_SLEEP: Duration = Duration::from_secs(15);
+
+/// The app of a job, with its label parsed.
+#[derive(Debug)]
+pub(super) struct JobDefinition {
+    pub(super) app: Arc<AppSpec>,
+    pub(super) schedule: Schedule,
+    /// `None` while its service is stopped.
+    pub(super) timetable: Option<Timetable>,
+}
+
+impl JobDefinition {
+    fn of(app: &Arc<AppSpec>) -> Option<Self> {
+        let label =
+            app.definition.labels.get(SCHEDULE).filter(|_| app.pod.is_none() && app.instances() == 0)?;
+        let (schedule, timetable) = Schedule::parse(label).ok()?;
+        let is_stopped = app.kept.as_ref().is_some_and(|kept| kept.stopped_scale.is_some());
+        Some(Self { app: Arc::clone(app), schedule, timetable: (!is_stopped).then_some(timetable) })
+    }
+}
+
+/// A job that has a definition or a record.
+#[derive(Debug, Default)]
+struct KnownJob {
+    definition: Option<JobDefinition>,
+    /// When the framework looks at it again. `None` until the state changes.
+    wake: Option<Mono>,
+}
+
+/// The jobs of the cluster, by the ids of their apps.
+#[derive(Debug, Default)]
+pub struct Jobs {
+    jobs: BTreeMap<String, KnownJob>,
+    next_check: Option<Mono>,
+    /// Whether every master understands the records of jobs.
+    is_supported: bool,
+    /// The time of the last [`Jobs::advance`].
+    last_time: Timestamp,
+}
+
+impl Jobs {
+    /// When the next check is due even if nothing happens.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        self.next_check.filter(|_| self.is_supported)
+    }
+
+    /// Whether every master understands the records of jobs, which came together with those of operations.
+    pub fn is_supported(&self) -> bool {
+        self.is_supported
+    }
+
+    /// Sets that. Until they do, no job runs.
+    pub fn set_supported(&mut self, is_supported: bool) {
+        self.is_supported = is_supported;
+    }
+
+    pub(super) fn definition(&self, id: &str) -> Option<&JobDefinition> {
+        self.jobs.get(id)?.definition.as_ref()
+    }
+
+    pub(super) fn ids(&self) -> impl Iterator<Item = &str> {
+        self.jobs.keys().map(String::as_str)
+    }
+
+    fn wake(&mut self, id: &str) -> &mut KnownJob {
+        let at_once = Some(Mono::from_start(Duration::ZERO));
+        self.next_check = at_once;
+        let job = self.jobs.entry(id.to_owned()).or_default();
+        job.wake = at_once;
+        job
+    }
+
+    /// Takes over the changes of jobs, of their records, and of the instances of their runs.
+    pub fn on_state(&mut self, old: &State, new: &State, apps: &Apps) {
+        for (id, ..) in old.apps().changes(new.apps()) {
+            let definition = apps.get(id).and_then(JobDefinition::of);
+            if definition.is_some() || self.jobs.contains_key(id) {
+                self.wake(id).definition = definition;
+            }
+        }
+        for (id, ..) in old.jobs().by_id().changes(new.jobs().by_id()) {
+            self.wake(id);
+        }
+        if self.jobs.is_empty() {
+            return;
+        }
+        for (_, _, after) in old.instances().changes(new.instances()) {
+            let app = after.filter(|one| one.end.is_some()).and_then(|one| apps.get(&one.app_id));
+            if let Some(id) = app.and_then(|app| app.definition.labels.get(JOB)) {
+                self.wake(id);
+            }
+        }
+    }
+
+    /// Proposes an update for each job that needs one.
+    pub fn advance(&mut self, turn: &mut Turn<'_>) {
+        let (view, now) = (turn.view, turn.now);
+        self.last_time = now.wall;
+        if self.next_deadline().is_none_or(|at| at > now.mono) {
+            return;
+        }
+        let due = self.jobs.iter().filter(|(_, job)| job.wake.is_some_and(|at| at <= now.mono));
+        for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            if self.definition(&id).is_none() && !view.state().jobs().by_id().contains_key(&id) {
+                self.jobs.remove(&id);
+                continue;
+            }
+            let mut draft = JobDraft::new(self, view, view.state(), &id, now.wall);
+            draft.advance();
+            let longest = if draft.has_open_runs() { OPEN_RUN_CHECK_INTERVAL } else { MAX_SLEEP };
+            let next = draft.next_due().filter(|due| *due > now.wall);
+            let sleep = next.map_or(longest, |due| due.since(now.wall).min(longest));
+            let update = draft.finish();
+            // The registry applies the update or has applied another one. Either change wakes the job.
+            let wake = update.is_none().then(|| now.mono.after(sleep));
+            self.jobs.entry(id).or_default().wake = wake;
+            if let Some(update) = update {
+                turn.propose(Proposal::Job(Box::new(update)));
+            }
+        }
+        self.next_check = self.jobs.values().filter_map(|job| job.wake).min();
+    }
+
+    /// Ends the attempt of an instance that is about to be removed, unless its task cannot have run. This removes the app of the
+    /// attempt before its instance, so that no leader launches it a second time.
+    pub fn interrupt(&self, view: &View, status: InstanceView<'_>) -> Option<JobUpdate> {
+        let app_id = &status.instance.app_id;
+        let id = view.stored_apps().get(app_id)?.definition.labels.get(JOB).filter(|_| !status.is_over)?;
+        let (outcome, message) = view.interruption(&status)?;
+        let mut draft = JobDraft::new(self, view, view.state(), id, self.last_time);
+        draft.interrupt(app_id, outcome, message);
+        Some(JobUpdate { revision: None, ..draft.finish()? })
+    }
+}
+
+impl View {
+    /// What has become of a task that has no exit code. `None` if it has never reached its agent.
+    fn interruption(&self, status: &InstanceView<'_>) -> Option<(Outcome, String)> {
+        let (instance, has_run) = (&status.instance, status.started.is_some());
+        let (host, state) = (&instance.host, status.state.as_str_name());
+        Some(match status.state {
+            _ if status.killing && has_run && !self.ends_all() => {
+                (Outcome::Cancelled, "its task was killed".to_owned())
+            }
+            TaskState::TaskFailed | TaskState::TaskError if !has_run => {
+                let missing = self.image_problem(instance).map(|problem| format!(": {problem}"));
+                (
+                    Outcome::Failed,
+                    format!("its task could not start on {host}{}", missing.unwrap_or_default()),
+                )
+            }
+            TaskState::TaskStaging
+            | TaskState::TaskDropped
+            | TaskState::TaskUnknown
+            | TaskState::TaskLost
+                if !has_run && !status.killing =>
+            {
+                return None;
+            }
+            _ => (Outcome::Lost, format!("its task on {host} is {state}, and has no exit code")),
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! Jobs for requests: their state, and runs outside of their schedules.
+
+use mesita_api::jobs::{Attempt, JobStatus, Run, Time};
+use mesita_api::marathon::MarathonError;
+use mesita_api::task_labels::{PROJECT, SERVICE};
+use mesita_base::time::{Now, Timestamp};
+use mesita_definitions::State;
+use mesita_definitions::jobs::{JobUpdate, read_run};
+
+use super::decide::{JobDraft, task_of_attempt};
+use super::progress::{JobDefinition, Jobs};
+use crate::View;
+
+impl Jobs {
+    /// All jobs, each with its open runs and the last one that has started and ended.
+    #[must_use]
+    pub fn job_summaries(&self, view: &View, now: Now) -> Vec<JobStatus> {
+        let summary = |mut job: JobStatus| {
+            let ended = job.runs.iter().rfind(|run| run.outcome.is_some() && !run.attempts.is_empty());
+            let last = ended.map(|run| run.number);
+            job.runs.retain(|run| run.outcome.is_none() || Some(run.number) == last);
+            job
+        };
+        self.ids().filter_map(|id| self.job_status(view, id, now).ok()).map(summary).collect()
+    }
+
+    /// A job with all runs that the cluster remembers.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn job_status(&self, view: &View, id: &str, now: Now) -> Result<JobStatus, MarathonError> {
+        let definition = self.job(id)?;
+        let records = view.state().jobs().by_id().get(id).into_iter().flat_map(|record| &record.runs);
+        let mut runs: Vec<Run> = records.map(read_run).collect();
+        runs.sort_by_key(|run| run.number);
+        for run in runs.iter_mut().filter(|run| run.outcome.is_none()) {
+            run.reasons = match run.attempts.last_mut() {
+                None => vec!["it waits for the end of an earlier run".to_owned()],
+                Some(Attempt { end: Some(end), .. }) if end.outcome.is_failure() => vec![end.message.clone()],
+                Some(Attempt { end: Some(_), .. }) => vec!["its task is being killed".to_owned()],
+                Some(attempt) => {
+                    attempt.task = task_of_attempt(view, &attempt.app_id);
+                    view.reasons(&attempt.app_id, now.mono)
+                }
+            };
+        }
+        let label = |name: &str| definition.app.definition.labels.get(name).cloned();
+        Ok(JobStatus {
+            id: id.to_owned(),
+            project: label(PROJECT),
+            service: label(SERVICE),
+            schedule: definition.schedule.clone(),
+            next: JobDraft::new(self, view, view.state(), id, now.wall).next_due().map(Time),
+            framework_id: view.state().framework_id().unwrap_or_default().to_owned(),
+            runs,
+        })
+    }
+
+    /// Plans a run outside of the schedule. `state` may be newer than the one that the framework has processed.
+    ///
+    /// # Errors
+    /// There is no such job, or its rule for overlaps would skip the run.
+    pub fn plan_run(
+        &self,
+        view: &View,
+        state: &State,
+        id: &str,
+        author: &str,
+        now: Timestamp,
+    ) -> Result<(JobUpdate, Run), MarathonError> {
+        self.job(id)?;
+        let mut draft = JobDraft::new(self, view, state, id, now);
+        let run = draft.add_run(now, Some(author.to_owned())).clone();
+        let update = draft.finish().filter(|_| run.outcome.is_none());
+        update.map(|update| (update, run)).ok_or_else(|| {
+            let remedy = "wait for its end, or change `overlap` in the schedule";
+            MarathonError::Exists(format!("an earlier run of {id} is still open; {remedy}"))
+        })
+    }
+
+    fn job(&self, id: &str) -> Result<&JobDefinition, MarathonError> {
+        self.definition(id).ok_or_else(|| MarathonError::NotFound(format!("the cluster has no job {id}")))
+    }
+}

@@ -1,0 +1,306 @@
+//! Lets the number of instances follow the load.
+//!
+//! The number is a record of its own, and no new version of the app. So a deployment keeps it, and the history of versions
+//! stays that of the user's changes.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::autoscaling::{
+    AutoscalePolicy, DEFAULT_DOWN_COOLDOWN_MS, DEFAULT_UP_COOLDOWN_MS, LoadSample,
+};
+use mesita_api::jobs::Time;
+use mesita_api::resources::Scalar;
+use mesita_api::task_labels::ONE_OFF;
+use mesita_base::time::{Mono, Now};
+use mesita_definitions::AppSpec;
+use serde::{Deserialize, Serialize};
+
+use super::progress::{Agenda, Operations};
+use super::records::RecordsDraft;
+use crate::{Command, Turn, View};
+
+/// Interval between samples of the load.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// So many samples in a row must ask for more instances, so that a single burst changes nothing.
+const RISING_SAMPLES: usize = 2;
+/// The load may exceed the target by so many percent before the number rises.
+const TOLERANCE_PERCENT: u64 = 10;
+/// Number of steps that a record keeps.
+const MAX_STEPS: usize = 10;
+
+/// The number of instances that the autoscaler has chosen for an app.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scale {
+    /// The number in the app's definition. If a user changes that, the autoscaler goes on from there.
+    defined: u32,
+    instances: u32,
+    /// The last steps with their reasons, the newest last.
+    steps: Vec<(Time, String)>,
+}
+
+/// What only this leader knows of the load.
+#[derive(Debug, Default)]
+pub(super) struct Autoscaler {
+    /// By the ids of the apps that have a policy.
+    apps: BTreeMap<String, Recommendations>,
+    last: Option<(Mono, LoadSample)>,
+    next_sample: Option<Mono>,
+    is_measuring: bool,
+}
+
+/// The numbers of instances that the load has asked for, since all of it is known. The newest is last.
+type Recommendations = VecDeque<Recommendation>;
+
+#[derive(Clone, Debug)]
+struct Recommendation {
+    /// The beginning of the interval.
+    since: Mono,
+    instances: u32,
+    /// The load in words.
+    load: String,
+}
+
+/// The policy that applies to an app now.
+fn policy_of(app: &AppSpec) -> Option<AutoscalePolicy> {
+    let applies = app.instances() > 0 && !app.deploy.global && !app.definition.labels.contains_key(ONE_OFF);
+    app.deploy.autoscale.filter(|_| applies)
+}
+
+impl Scale {
+    /// The definition with the number of instances that should run.
+    pub fn apply(scale: Option<&Self>, app: Arc<AppSpec>) -> Arc<AppSpec> {
+        let Some(policy) = policy_of(&app) else { return app };
+        let (mut app, defined) = (AppSpec::clone(&app), app.definition.instances);
+        app.definition.instances = policy
+            .limit(scale.filter(|scale| scale.defined == defined).map_or(defined, |scale| scale.instances));
+        Arc::new(app)
+    }
+}
+
+impl Autoscaler {
+    /// Notes whether an app has a policy. Returns whether that has changed.
+    pub(super) fn note_app(&mut self, id: &str, app: Option<&AppSpec>) -> bool {
+        let is_changed = app.and_then(policy_of).is_some() != self.apps.contains_key(id);
+        if is_changed && self.apps.remove(id).is_none() {
+            self.apps.insert(id.to_owned(), Recommendations::new());
+        }
+        is_changed
+    }
+
+    /// Handles the answer to [`Command::MeasureLoad`].
+    pub(super) fn on_load(&mut self, view: &View, sample: LoadSample, now: Now) {
+        self.is_measuring = false;
+        if let Some((since, before)) = self.last.take() {
+            for (id, demands) in &mut self.apps {
+                let Some((app, policy)) = view.app(id).and_then(|app| Some((app, policy_of(app)?))) else {
+                    continue;
+                };
+                let (demand, is_complete) = view.demand_of(app, policy, (&before, &sample), since, now.mono);
+                let is_rising = demand.instances > app.definition.instances;
+                // A part of the load can only show that more is needed.
+                if is_complete || is_rising {
+                    demands.push_back(demand);
+                } else {
+                    demands.clear();
+                }
+                let window =
+                    Duration::from_millis(policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS));
+                while demands.len() > RISING_SAMPLES
+                    && demands.get(1).is_some_and(|second| now.mono.since(second.since) >= window)
+                {
+                    demands.pop_front();
+                }
+            }
+        }
+        self.last = Some((now.mono, sample));
+    }
+
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        self.measure_load(turn, agenda);
+        let mut draft = RecordsDraft::new(view.state());
+        let (scales, apps) = (&view.records().scales, &self.apps);
+        scales
+            .keys()
+            .filter(|id| !apps.contains_key(*id) && !view.is_damaged(id))
+            .for_each(|id| draft.set_scale(id, None));
+        for id in apps.keys() {
+            let (Some(Ok((instances, reason))), Some(app), Some(stored)) =
+                (self.scaling_step(view, id, now), view.app(id), view.stored_apps().get(id))
+            else {
+                continue;
+            };
+            let mut steps = scales.get(id).map(|scale| scale.steps.clone()).unwrap_or_default();
+            steps.push((
+                Time(now.wall),
+                format!("from {} to {instances} instances, because {reason}", app.instances()),
+            ));
+            steps.drain(..steps.len().saturating_sub(MAX_STEPS));
+            draft.set_scale(id, Some(&Scale { defined: stored.definition.instances, instances, steps }));
+        }
+        (!draft.update.records.is_empty()).then_some(draft)
+    }
+
+    fn measure_load(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) {
+        let (view, now) = (turn.view, turn.now.mono);
+        if self.apps.is_empty() {
+            self.last = None;
+            return;
+        }
+        if self.is_measuring {
+            return;
+        }
+        if let Some(at) = self.next_sample.filter(|at| *at > now) {
+            return agenda.wake_at(at);
+        }
+        (self.is_measuring, self.next_sample) = (true, Some(now.after(SAMPLE_INTERVAL)));
+        let policies = || self.apps.keys().filter_map(|id| Some((id, policy_of(view.app(id)?)?)));
+        let by_cpu = policies()
+            .filter(|(_, policy)| policy.milli_cpus.is_some())
+            .flat_map(|(id, _)| view.statuses(id));
+        let cpu_agents: BTreeSet<String> = by_cpu.map(|status| status.instance.agent_id.clone()).collect();
+        let needs_requests = policies().any(|(_, policy)| policy.requests.is_some());
+        let ingress_agents = view
+            .nodes()
+            .iter()
+            .filter(|(_, agent)| needs_requests && agent.is_reachable)
+            .map(|(id, _)| id.clone())
+            .collect();
+        turn.commands.push(Command::MeasureLoad { cpu_agents, ingress_agents });
+    }
+
+    /// The next number of an app's instances with its reason, or why the number stays. `None` without a policy.
+    fn scaling_step(&self, view: &View, id: &str, now: Now) -> Option<Result<(u32, String), String>> {
+        let (app, demands) = (view.app(id)?, self.apps.get(id)?);
+        let (policy, present) = (policy_of(app)?, app.definition.instances);
+        let Some((oldest, newest)) = demands.front().zip(demands.back()) else {
+            return Some(Err("its load is not known yet".to_owned()));
+        };
+        let stays = |why: &str| Some(Err(format!("{}{why}", newest.load)));
+        let is_up = newest.instances > present;
+        match policy.limit(newest.instances) == present {
+            true if is_up => return stays(", but it has its maximum"),
+            true => return stays(""),
+            false if view.is_deployed(id) => return stays(", but a deployment goes on"),
+            false => {}
+        }
+        let cooldown = if is_up {
+            policy.up_cooldown_ms.unwrap_or(DEFAULT_UP_COOLDOWN_MS)
+        } else {
+            policy.down_cooldown_ms.unwrap_or(DEFAULT_DOWN_COOLDOWN_MS)
+        };
+        let (cooldown, last) = (
+            Duration::from_millis(cooldown),
+            view.records().scales.get(id).and_then(|scale| scale.steps.last()),
+        );
+        let left = last.map_or(Duration::ZERO, |(time, _)| cooldown.saturating_sub(now.wall.since(time.0)));
+        if !left.is_zero() {
+            return stays(&format!(
+                ", but the cool-down lasts another {} s",
+                left.as_millis().div_ceil(1_000)
+            ));
+        }
+        let decisive = if is_up {
+            demands
+                .iter()
+                .rev()
+                .take(RISING_SAMPLES)
+                .min_by_key(|demand| demand.instances)
+                .filter(|one| demands.len() >= RISING_SAMPLES && one.instances > present)
+        } else {
+            demands
+                .iter()
+                .max_by_key(|demand| demand.instances)
+                .filter(|one| now.mono.since(oldest.since) >= cooldown && one.instances < present)
+        };
+        match decisive {
+            Some(demand) => Some(Ok((policy.limit(demand.instances), demand.load.clone()))),
+            None if is_up => stays(", and it grows if that lasts"),
+            None => stays(&format!(", and it shrinks when that has lasted {} s", cooldown.as_secs())),
+        }
+    }
+}
+
+impl Operations {
+    /// Explains the number of instances of an app with autoscaling: the present, and then the last steps.
+    #[must_use]
+    pub fn autoscaling_notes(&self, view: &View, id: &str, now: Now) -> Vec<String> {
+        let Some(((app, policy), step)) = view
+            .app(id)
+            .and_then(|app| Some((app, policy_of(app)?)))
+            .zip(self.autoscaler.scaling_step(view, id, now))
+        else {
+            return Vec::new();
+        };
+        let reason = step.map_or_else(|why| why, |(_, load)| load);
+        let first =
+            format!("{} instances, between {} and {}: {reason}", app.instances(), policy.min, policy.max);
+        let steps = view.records().scales.get(id).into_iter().flat_map(|scale| scale.steps.iter().rev());
+        std::iter::once(first)
+            .chain(steps.map(|(time, step)| format!("{}: {step}", time.0.rfc3339_millis())))
+            .collect()
+    }
+}
+
+impl View {
+    /// What the load between two samples asks for, and whether all of it is known.
+    fn demand_of(
+        &self,
+        app: &AppSpec,
+        policy: AutoscalePolicy,
+        samples: (&LoadSample, &LoadSample),
+        since: Mono,
+        now: Mono,
+    ) -> (Recommendation, bool) {
+        let ((before, after), present) = (samples, u64::from(app.definition.instances));
+        let millis = u64::try_from(now.since(since).as_millis()).unwrap_or(u64::MAX).max(1);
+        // `total` is in thousandths of the target's unit.
+        let needed = |total: u64, target: u64| match total.div_ceil(target.max(1)) {
+            more if more > present && total * 100 <= target * present * (100 + TOLERANCE_PERCENT) => present,
+            needed => needed,
+        };
+        let shown = |thousandths: u64| Scalar::from_milli(i64::try_from(thousandths).unwrap_or(i64::MAX));
+        let (mut instances, mut load, mut is_complete) = (0, Vec::new(), true);
+        if let Some(target) = policy.milli_cpus.map(u64::from) {
+            // Programs use much more while they start.
+            let ready = self.statuses(app.id()).filter(|status| status.is_ready);
+            let used = ready.map(|status| status.instance).map(|one| {
+                after.cpu_micros.get(&one.task_id)?.checked_sub(*before.cpu_micros.get(&one.task_id)?)
+            });
+            let used: Vec<Option<u64>> = used.collect();
+            let total = used.iter().flatten().sum::<u64>() / millis;
+            is_complete &= !used.is_empty() && !used.contains(&None);
+            instances = needed(total, target);
+            load.push(format!(
+                "its instances use {} CPUs, and each should use {}",
+                shown(total),
+                shown(target)
+            ));
+        }
+        if let Some(target) = policy.requests.map(u64::from) {
+            let count = |counts: &BTreeMap<String, u64>| counts.get(app.id()).copied().unwrap_or(0);
+            let answered = after
+                .requests
+                .iter()
+                .map(|(node, counts)| count(counts).checked_sub(count(before.requests.get(node)?)));
+            let answered: Vec<Option<u64>> = answered.collect();
+            let total = answered.iter().flatten().sum::<u64>() * 1_000_000 / millis;
+            is_complete &= !after.lacks_requests && !answered.contains(&None);
+            instances = instances.max(needed(total, target * 1_000));
+            load.push(format!(
+                "it gets {} requests per second, and each instance should get {target}",
+                shown(total / 100 * 100)
+            ));
+        }
+        (
+            Recommendation {
+                since,
+                instances: u32::try_from(instances).unwrap_or(u32::MAX),
+                load: load.join("; "),
+            },
+            is_complete,
+        )
+    }
+}

@@ -1,0 +1,247 @@
+//! The records of backups, the removal of their archives, and the removal of what transfers leave on the nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::marathon::MarathonError;
+use mesita_api::transfers::{Backup, BackupFile, BackupStore, Phase, Purpose, Transfer};
+use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
+use mesita_api::volume_record::FIRST_SCHEDULE;
+use mesita_base::time::{Mono, Timestamp};
+use serde_json::{Value, json};
+
+use super::progress::Agenda;
+use super::records::{Cleanup, RecordsDraft};
+use super::schedules::expired;
+use crate::{Command, Turn, View};
+
+/// Time from a failed clean-up until its next attempt.
+const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(20);
+/// A clean-up that has not succeeded for so long is given up.
+const CLEANUP_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
+/// The same two for the removal of a backup, for which a user may wait.
+const REMOVAL_RETRY_DELAY: Duration = Duration::from_secs(2);
+const REMOVAL_LIFETIME: Duration = Duration::from_secs(30);
+
+/// The attempts of clean-ups, by their names.
+#[derive(Debug, Default)]
+pub(super) struct CleanupProgress(BTreeMap<String, CleanupAttempt>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum CleanupAttempt {
+    Ordered(u64),
+    Failed(TransferError, Mono),
+    Done,
+}
+
+impl CleanupProgress {
+    pub(super) fn on_answer(&mut self, round: u64, state: OrderState, now: Mono) {
+        let ordered = self.0.iter().find(|(_, attempt)| **attempt == CleanupAttempt::Ordered(round));
+        let Some(name) = ordered.map(|(name, _)| name.clone()) else { return };
+        match state {
+            OrderState::Working(_) => self.0.remove(&name),
+            OrderState::Done(_) | OrderState::Surveyed(_) => self.0.insert(name, CleanupAttempt::Done),
+            OrderState::Failed(error) => self.0.insert(name, CleanupAttempt::Failed(error, now)),
+        };
+    }
+
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let cleanups = view.records().cleanups.clone();
+        self.0.retain(|name, _| cleanups.contains_key(name));
+        let mut draft = RecordsDraft::new(view.state());
+        for (name, cleanup) in cleanups {
+            let (attempt, agent_id) = (self.0.get(&name).cloned(), view.cleaning_agent(&cleanup.order));
+            let is_over = attempt == Some(CleanupAttempt::Done)
+                || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
+            let Some(agent_id) = agent_id.filter(|_| !is_over) else {
+                draft.remove_cleanup(&name);
+                continue;
+            };
+            if let Some(backup) = view.unremoved(&cleanup, attempt.as_ref(), &agent_id, now.wall) {
+                draft.remove_cleanup(&name);
+                let backups = &mut draft.volume(view.records(), owner(&backup)).backups;
+                backups.insert(backups.partition_point(|other| other.number < backup.number), backup);
+                continue;
+            }
+            let delay = if cleanup.backup.is_some() { REMOVAL_RETRY_DELAY } else { CLEANUP_RETRY_DELAY };
+            match attempt {
+                Some(CleanupAttempt::Failed(_, at)) if at.after(delay) > now.mono => {
+                    agenda.wake_at(at.after(delay))
+                }
+                Some(CleanupAttempt::Failed(..)) | None if view.is_reachable(&agent_id) => {
+                    let round = agenda.next_round();
+                    self.0.insert(name, CleanupAttempt::Ordered(round));
+                    turn.commands.push(Command::OrderVolumes(
+                        round,
+                        Box::new(VolumeOrder { agent_id, ..cleanup.order }),
+                    ));
+                }
+                _ => {}
+            }
+        }
+        draft.has_changes().then_some(draft)
+    }
+}
+
+/// The order that removes an archive.
+pub(super) fn deletion(file: &BackupFile) -> VolumeOrder {
+    VolumeOrder { epoch: 0, agent_id: String::new(), volumes: Vec::new(), step: Step::Delete(file.clone()) }
+}
+
+/// The volume whose record has a backup.
+fn owner(backup: &Backup) -> &str {
+    backup.volumes.first().map_or("", String::as_str)
+}
+
+impl View {
+    /// All backups, the oldest first. Each is in the record of the volume that the user has named.
+    pub fn backups(&self) -> Vec<&Backup> {
+        let mut all: Vec<&Backup> =
+            self.records().volumes.values().flat_map(|record| &record.backups).collect();
+        all.sort_by_key(|backup| backup.number);
+        all
+    }
+
+    /// The backup with a number, or else the last one that was made of a volume while it was current.
+    pub fn find_backup(&self, volume: &str, number: Option<u64>) -> Result<&Backup, MarathonError> {
+        let is_meant = |backup: &&Backup| {
+            number.map_or_else(
+                || !backup.is_of_old_copy && backup.volumes.iter().any(|name| name == volume),
+                |number| backup.number == number,
+            )
+        };
+        self.backups().into_iter().rfind(is_meant).ok_or_else(|| {
+            let missing = number.map_or_else(
+                || format!("{volume} has no backup"),
+                |number| format!("there is no backup {number}"),
+            );
+            MarathonError::NotFound(format!("{missing}; `mesita volume backups` lists them"))
+        })
+    }
+
+    /// Records the outcome of a backup that has ended, and removes those that its schedule no longer keeps.
+    pub(super) fn note_backup(&self, transfer: &Transfer, draft: &mut RecordsDraft, now: Timestamp) {
+        let (Purpose::Backup { file, is_scheduled, schedule, .. }, Some(volume)) =
+            (&transfer.purpose, transfer.volumes.first())
+        else {
+            return;
+        };
+        let record = draft.volume(self.records(), &volume.name);
+        let number = is_scheduled.then(|| schedule.unwrap_or(FIRST_SCHEDULE));
+        let own = record.schedules.iter().position(|one| Some(one.number) == number);
+        if let Some(at) = own.filter(|_| transfer.phase != Phase::Cancelled) {
+            record.schedules[at].failure.clone_from(&transfer.problem);
+        }
+        if transfer.phase != Phase::Done {
+            return;
+        }
+        // A volume may be given up while the archive is written.
+        let is_of_earlier_volume = transfer.volumes.iter().any(|volume| {
+            let current = self.current_copy(&volume.name).and_then(|current| current.stamp);
+            volume
+                .source
+                .as_ref()
+                .is_some_and(|source| current.is_none_or(|own| own.identity != source.identity))
+        });
+        record.backups.push(Backup {
+            number: transfer.number,
+            time: transfer.released.unwrap_or(transfer.started),
+            volumes: transfer.names(),
+            bytes: transfer.bytes.unwrap_or(0),
+            file: file.clone(),
+            is_scheduled: *is_scheduled,
+            schedule: *schedule,
+            is_of_earlier_volume,
+            is_of_old_copy: volume.is_old_copy,
+            removal_failure: None,
+        });
+        let unneeded = own.map(|at| expired(record, &record.schedules[at])).unwrap_or_default();
+        let unneeded: Vec<Backup> =
+            unneeded.into_iter().filter(|backup| !self.is_restored(backup)).cloned().collect();
+        unneeded.into_iter().for_each(|backup| self.delete_backup(backup, draft, now));
+    }
+
+    /// Keeps all schedules from removing the backups that a volume has now, because its data is given up.
+    pub(super) fn retain_backups(&self, volume: &str, draft: &mut RecordsDraft) {
+        let is_due = |backup: &Backup| {
+            !backup.is_of_earlier_volume && backup.volumes.iter().any(|name| name == volume)
+        };
+        let records = self.records();
+        for (name, _) in records.volumes.iter().filter(|(_, record)| record.backups.iter().any(is_due)) {
+            let backups = draft.volume(records, name).backups.iter_mut();
+            backups.filter(|backup| is_due(backup)).for_each(|backup| backup.is_of_earlier_volume = true);
+        }
+    }
+
+    fn is_restored(&self, backup: &Backup) -> bool {
+        let mut open = self.records().open_transfers();
+        open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } if file.name == backup.file.name))
+    }
+
+    fn delete_backup(&self, backup: Backup, draft: &mut RecordsDraft, now: Timestamp) {
+        draft.volume(self.records(), owner(&backup)).backups.retain(|other| other.number != backup.number);
+        draft.add_cleanup(deletion(&backup.file), Some(backup), now);
+    }
+
+    /// Begins the removal of a backup. The answer has a `warning` if no node can reach its archive.
+    pub(super) fn remove_backup(
+        &self,
+        number: u64,
+        now: Timestamp,
+    ) -> Result<(Value, RecordsDraft), MarathonError> {
+        let (backup, mut draft) = (self.find_backup("", Some(number))?, RecordsDraft::new(self.state()));
+        if self.is_restored(backup) {
+            return Err(MarathonError::Exists(format!(
+                "a restore reads the backup {number}; wait for its end"
+            )));
+        }
+        self.delete_backup(backup.clone(), &mut draft, now);
+        let answer = match self.cleaning_agent(&deletion(&backup.file)) {
+            Some(_) => json!({}),
+            None => {
+                json!({ "warning": format!("no node of the cluster reaches {} any more, so that archive stays", backup.file) })
+            }
+        };
+        Ok((answer, draft))
+    }
+
+    /// The numbers of the backups whose archives are being removed.
+    pub(super) fn open_removals(&self) -> Vec<u64> {
+        self.records().cleanups.values().filter_map(|cleanup| Some(cleanup.backup.as_ref()?.number)).collect()
+    }
+
+    /// The backup of a clean-up with the reason, if its archive stays.
+    fn unremoved(
+        &self,
+        cleanup: &Cleanup,
+        attempt: Option<&CleanupAttempt>,
+        agent_id: &str,
+        now: Timestamp,
+    ) -> Option<Backup> {
+        let failure = match attempt {
+            Some(CleanupAttempt::Failed(error, _))
+                if error.is_lasting || now.since(cleanup.since.0) >= REMOVAL_LIFETIME =>
+            {
+                error.reason.clone()
+            }
+            Some(CleanupAttempt::Failed(..)) | None if !self.is_reachable(agent_id) => {
+                format!("{} is down", self.nodes().name_of(agent_id, agent_id))
+            }
+            _ => return None,
+        };
+        Some(Backup { removal_failure: Some(failure), ..cleanup.backup.clone()? })
+    }
+
+    /// The agent that can carry out a clean-up. `None` if it has left the cluster.
+    fn cleaning_agent(&self, order: &VolumeOrder) -> Option<String> {
+        let agent = match order.file().map(|file| &file.store) {
+            Some(BackupStore::S3(_)) => self.nodes().agents().max_by_key(|agent| agent.is_reachable),
+            Some(BackupStore::Node { node, agent_id, .. }) => {
+                self.nodes().get(agent_id).or_else(|| self.agent_named(node).ok())
+            }
+            None => self.nodes().get(&order.agent_id),
+        };
+        agent.map(|agent| agent.id().to_owned())
+    }
+}

@@ -1,0 +1,429 @@
+//! The records of copies: they follow the places of volumes, become claims for the machines, and keep services from starting
+//! while it is not clear which copy is the current one.
+//!
+//! A developer's cluster has no named nodes. Its engine belongs to the developer, so it records copies only of volumes with
+//! transfers or backups, and never refuses a launch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesita_api::copies::{CopyState, Disposal, Expected, KnownCopy, VolumeClaim, VolumeCopies};
+use mesita_api::jobs::Time;
+use mesita_api::transfers::{Machine, Phase};
+use mesita_api::volume_record::VolumeRecord;
+#[cfg(planted)]
+use mesita_base::planted::{self, Bug};
+use mesita_base::time::Timestamp;
+use mesita_definitions::{Instance, OperationsUpdate};
+
+use super::progress::Operations;
+use super::records::RecordsDraft;
+use super::surveys::Surveys;
+use crate::{Command, Turn, View};
+
+/// What only this leader knows of its work on the records of copies.
+#[derive(Debug, Default)]
+pub(super) struct CopyProgress {
+    /// The volumes whose records may differ from their places.
+    pub(super) unchecked: BTreeSet<String>,
+    /// The warnings of each volume that are in the log.
+    logged: BTreeMap<String, Vec<String>>,
+}
+
+/// Where the registry has a volume.
+pub(super) struct Home {
+    /// With the agent that has created it there, or has got it.
+    pub(super) machine: Machine,
+    pub(super) role: Option<String>,
+    /// Its app has gone on without it.
+    is_abandoned: bool,
+}
+
+/// Whether two machines have the same copies. The agents of a host share its engine, but not their persistent volumes.
+pub(super) fn is_same_place(one: &Machine, other: &Machine, role: Option<&String>) -> bool {
+    if role.is_some() { one.agent_id == other.agent_id } else { one.host == other.host }
+}
+
+/// Notes that the volume goes on with other data than its last copy had. `rivals` is what competing copies become.
+pub(super) fn break_history(record: &mut VolumeRecord, rivals: CopyState) {
+    record.awaited.clear();
+    for copy in &mut record.copies {
+        copy.state = match copy.state {
+            CopyState::Moved => CopyState::Replaced,
+            CopyState::Competing => rivals,
+            state => state,
+        };
+    }
+}
+
+impl CopyProgress {
+    /// Brings the records of changed volumes in line with their places. Logs their new warnings, and has them surveyed.
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, surveys: &mut Surveys) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+
+        let mut draft = RecordsDraft::new(view.state());
+        for name in self.unchecked.clone() {
+            let is_recorded = view.records().volumes.contains_key(&name) || view.transfer_of(&name).is_some();
+            if view.enforces_copies() || view.has_copy_records() && is_recorded {
+                view.follow_place(&name, &mut draft, now.wall);
+            }
+        }
+        if draft.has_changes() {
+            return Some(draft);
+        }
+        for name in std::mem::take(&mut self.unchecked) {
+            let record = view.records().volume(&name);
+            let (warnings, logged) = (record.warnings(&name, None), self.logged.remove(&name));
+            let new =
+                warnings.iter().filter(|text| logged.as_ref().is_none_or(|logged| !logged.contains(text)));
+            turn.commands.extend(new.map(|text| Command::WarnOperator(text.clone())));
+            self.logged.extend((!warnings.is_empty()).then_some((name, warnings)));
+            for copy in record.all_copies() {
+                surveys.request(&view.keeper(&copy.machine, record.role.as_ref()).agent_id);
+            }
+        }
+        None
+    }
+}
+
+impl Operations {
+    /// Why a volume that the cluster has no place for must not be created on a host.
+    pub fn creation_refusal(&self, view: &View, name: &str, host: &str) -> Option<String> {
+        let copies = view.records().volumes.get(name).into_iter().flat_map(|record| &record.copies);
+        let mut unreported = copies.filter(|copy| copy.stamp.is_none() && copy.machine.host == host);
+        if let Some(copy) = unreported.next().filter(|_| view.nodes().have_names()) {
+            let node = &copy.machine.name;
+            return Some(format!(
+                "{node} has not set its old copy of {name} aside; `mesita volume rm {name} --node {node}` removes it"
+            ));
+        }
+        let hosts = self.surveys.unclaimed_hosts(view, name);
+        let first = view.nodes().name(hosts.first().filter(|_| !hosts.contains(&host))?);
+        Some(format!(
+            "{first} has the volume {name} from an earlier cluster; to start without that data, remove it there"
+        ))
+    }
+}
+
+impl View {
+    /// Whether services start only on the current copies of their volumes.
+    pub(super) fn enforces_copies(&self) -> bool {
+        self.has_copy_records() && self.nodes().have_names()
+    }
+
+    /// The names of all volumes that have a place or a record.
+    pub fn volume_names(&self) -> BTreeSet<String> {
+        self.placed_volumes().into_iter().chain(self.records().volumes.keys().cloned()).collect()
+    }
+
+    fn placed_volumes(&self) -> Vec<String> {
+        let persistent = self.reservations_by_volume().into_keys().map(str::to_owned);
+        self.state().volumes().keys().cloned().chain(persistent).collect()
+    }
+
+    pub(super) fn home(&self, name: &str) -> Option<Home> {
+        let machine = |agent_id: &str, host: &str| Machine {
+            agent_id: agent_id.to_owned(),
+            host: host.to_owned(),
+            name: self.nodes().name_of(agent_id, host).to_owned(),
+        };
+        if let Some(place) = self.state().volumes().get(name) {
+            return Some(Home {
+                machine: machine(&place.agent_id, &place.host),
+                role: None,
+                is_abandoned: false,
+            });
+        }
+        let reservation = self.reservation_of(name)?;
+        let (role, is_abandoned) = (Some(reservation.local_volumes.role.clone()), reservation.is_abandoned);
+        Some(Home { machine: machine(&reservation.agent_id, &reservation.host), role, is_abandoned })
+    }
+
+    /// The machine of a copy with the agent that answers for it now.
+    pub(super) fn keeper(&self, machine: &Machine, role: Option<&String>) -> Machine {
+        let found = self.machine_at(&machine.agent_id, &machine.host, role.is_none());
+        if self.nodes().get(&found.agent_id).is_some() { found } else { machine.clone() }
+    }
+
+    fn follow_place(&self, name: &str, draft: &mut RecordsDraft, now: Timestamp) {
+        let (home, records) = (self.home(name), self.records());
+        let record = draft.volume(records, name);
+        let role = home.as_ref().map_or_else(|| record.role.clone(), |home| home.role.clone());
+        let is_home = |copy: &KnownCopy| {
+            home.as_ref().is_some_and(|home| is_same_place(&home.machine, &copy.machine, role.as_ref()))
+        };
+        let given_up = record.current.take_if(|current| !is_home(current));
+        let has_ended = given_up.is_some() || home.is_none();
+        if let Some(copy) = given_up {
+            break_history(record, CopyState::Diverged);
+            let is_reachable = self.is_reachable(&self.keeper(&copy.machine, None).agent_id);
+            let is_named = self
+                .apps_with_volume(name)
+                .filter_map(|id| self.app(id))
+                .any(|app| app.named_volumes().any(|one| one == name));
+            let state = if is_named && !is_reachable { CopyState::Diverged } else { CopyState::GivenUp };
+            // The agent destroys a persistent volume with its reservation.
+            record.copies.extend(role.is_none().then_some(KnownCopy {
+                state,
+                since: Some(Time(now)),
+                ..copy
+            }));
+            #[cfg(planted)]
+            if planted::has(Bug::ForgetOldCopies) {
+                record.copies.clear();
+            }
+        }
+        if role.is_some() {
+            record.copies.retain(|copy| {
+                self.nodes().get(&copy.machine.agent_id).is_some()
+                    && (copy.is_set_aside || !self.is_released_on(name, &copy.machine.agent_id))
+            });
+        }
+        match &home {
+            None if role.is_some() => record.awaited.clear(),
+            None => {}
+            Some(home)
+                if record.current.is_some() || home.is_abandoned && record.copies.iter().any(is_home) => {}
+            Some(home) => {
+                // Version 11 may list the machine of the volume among those of its old copies.
+                record.copies.retain(|copy| copy.stamp.is_some() || !is_home(copy));
+                // It knows the old copies of a persistent volume only by their reservations.
+                let unrecorded = self.unrecorded_copies(name, &record.copies);
+                record.copies.extend(unrecorded);
+                let (machine, since) = (home.machine.clone(), Some(Time(now)));
+                record.current =
+                    Some(KnownCopy { machine, since, state: CopyState::Current, ..KnownCopy::default() });
+            }
+        }
+        record.role = role;
+        if has_ended {
+            self.retain_backups(name, draft);
+        }
+    }
+
+    /// Whether an agent is about to destroy its mounted copy of a persistent volume.
+    pub(super) fn is_released_on(&self, name: &str, agent_id: &str) -> bool {
+        self.reservations_with(name).any(|one| one.is_released && one.agent_id == agent_id)
+    }
+
+    /// What the cluster expects of a volume on a machine.
+    pub(super) fn claim(&self, name: &str, machine: &Machine) -> VolumeClaim {
+        let (home, unrecorded) = (self.home(name), VolumeRecord::default());
+        let record = self.records().volumes.get(name).unwrap_or(&unrecorded);
+        let role = home.as_ref().map_or_else(|| record.role.clone(), |home| home.role.clone());
+        let is_here = |other: &Machine| is_same_place(other, machine, role.as_ref());
+        let home =
+            home.filter(|home| is_here(&home.machine) && (record.current.is_some() || !home.is_abandoned));
+        let old = || record.copies.iter().filter(|copy| copy.state.is_old() && is_here(&copy.machine));
+        let expected = match (&home, record.current.as_ref().and_then(KnownCopy::id)) {
+            (Some(_), Some(id)) => Expected::Copy(id.to_owned()),
+            (Some(home), None) if home.machine.agent_id == machine.agent_id || !self.enforces_copies() => {
+                Expected::New
+            }
+            (Some(_), None) => Expected::Existing,
+            (None, _) if old().any(|copy| copy.stamp.is_none()) => Expected::OldCopy,
+            (None, _) => Expected::Nothing,
+        };
+        let disposal = |copy: &KnownCopy| match (copy.state, home.is_some()) {
+            (CopyState::Moved, true) => Disposal::Remove,
+            (CopyState::Diverged, _) | (_, true) => Disposal::SetAside,
+            (state, false) if state == CopyState::Moved || role.is_some() => Disposal::Keep,
+            _ => Disposal::SetAside,
+        };
+        VolumeClaim {
+            volume: name.to_owned(),
+            expected,
+            old: old().filter_map(|copy| Some((copy.id()?.to_owned(), disposal(copy)))).collect(),
+            generation: record.next_generation(),
+            fence: record.fence,
+            needs_contents: record.conflict(name).is_some(),
+            is_lenient: !self.enforces_copies(),
+            role,
+        }
+    }
+
+    /// The claims for the launch of an instance.
+    pub fn launch_claims(&self, instance: &Instance) -> Vec<VolumeClaim> {
+        let machine =
+            Machine { agent_id: instance.agent_id.clone(), host: instance.host.clone(), name: String::new() };
+        let is_checked = |name: &&String| {
+            self.enforces_copies() || self.records().volumes.get(*name).is_some_and(|record| record.fence > 0)
+        };
+        instance_volumes(instance).filter(is_checked).map(|name| self.claim(name, &machine)).collect()
+    }
+
+    /// Why no instance may start with a volume until the cluster knows its current copy.
+    pub(super) fn copy_hold(&self, name: &str) -> Option<String> {
+        let record = self.records().volumes.get(name).filter(|_| self.enforces_copies())?;
+        if record.current.is_some() && self.home(name).is_none() {
+            return Some(format!("the masters still record that the volume {name} was given up"));
+        }
+        let awaited: Vec<&str> = record.awaited.iter().map(|machine| machine.name.as_str()).collect();
+        record.conflict(name).or_else(|| {
+            (!awaited.is_empty()).then(|| {
+                format!("the cluster was restored from a snapshot, and waits for {}, which may have a newer copy of the volume {name}", awaited.join(", "))
+            })
+        })
+    }
+
+    /// What in the record of a volume decides whether and where instances may start with it.
+    pub fn launch_conditions(&self, name: &str) -> (Option<String>, usize) {
+        let copies = self.records().volumes.get(name).into_iter().flat_map(|record| &record.copies);
+        (self.copy_hold(name), copies.filter(|copy| copy.stamp.is_none()).count())
+    }
+
+    /// The volumes of an app's instances, also of those that do not run.
+    fn volumes_of_app(&self, id: &str) -> BTreeSet<String> {
+        let Some(app) = self.app(id).filter(|app| !app.is_global) else { return BTreeSet::new() };
+        let of_engine =
+            (1..=self.highest_volume_number(app)).flat_map(|number| app.volumes_of_instance(number));
+        let vacant = self.awaited_reservations(id);
+        let persistent =
+            vacant.iter().flat_map(|one| &one.local_volumes.volumes).map(|one| one.persistence_id.clone());
+        of_engine.chain(persistent).collect()
+    }
+
+    /// Why the missing instances of an app have no copy to start on, and how the operator decides that. With
+    /// `only_conflicts`, it leaves out what may end by itself.
+    pub fn copy_reasons(&self, id: &str, only_conflicts: bool) -> Vec<String> {
+        if self.records().volumes.is_empty() || self.missing_ignoring_delay(id) == 0 {
+            return Vec::new();
+        }
+        let reason = |name: String| {
+            let record = self.records().volumes.get(&name).filter(|_| self.transfer_of(&name).is_none())?;
+            let problem =
+                self.copy_hold(&name).filter(|_| !only_conflicts || record.conflict(&name).is_some())?;
+            let present: Vec<String> =
+                record.all_copies().filter(|copy| exists(copy)).map(ToString::to_string).collect();
+            let choice = match present.is_empty() {
+                true => "no machine has a copy".to_owned(),
+                false => format!(
+                    "the copies are {}; `mesita volume use {name} COPY` chooses one",
+                    present.join(" and ")
+                ),
+            };
+            Some(format!("{problem}: {choice}; {}", self.other_ways(&name)))
+        };
+        self.volumes_of_app(id).into_iter().filter_map(reason).collect()
+    }
+
+    /// What the operator can do if the machine of a volume does not return.
+    pub fn loss_advice(&self, name: &str) -> String {
+        let (role, copies) = (self.home(name).and_then(|home| home.role), self.old_copies(name));
+        let usable = copies
+            .iter()
+            .filter(|copy| self.is_reachable(&self.keeper(&copy.machine, role.as_ref()).agent_id));
+        let newest = usable.max_by_key(|copy| copy.stamp.as_ref().map(|stamp| stamp.generation));
+        let choice = newest.map(|copy| {
+            format!("`mesita volume use {name} {}` returns to the old copy {copy}; ", copy.label())
+        });
+        format!("{}{}", choice.unwrap_or_default(), self.other_ways(name))
+    }
+
+    fn other_ways(&self, name: &str) -> String {
+        let backup = self.find_backup(name, None).map_or_else(
+            |_| "the cluster knows no backup of it".to_owned(),
+            |backup| format!("`mesita volume restore {name}` starts from the backup of {}", backup.time.0),
+        );
+        format!("{backup}, and `mesita volume rm {name}` gives the data up")
+    }
+
+    /// The update that lets services start with an empty volume, if that has no place and waits for a decision.
+    #[must_use]
+    pub fn give_up_unplaced(&self, name: &str) -> Option<OperationsUpdate> {
+        let mut draft = RecordsDraft::new(self.state());
+        break_history(draft.volume(self.records(), name), CopyState::Diverged);
+        (self.home(name).is_none() && draft.has_changes()).then(|| draft.finish())
+    }
+
+    /// The copies of a volume beside the current one.
+    #[must_use]
+    pub fn old_copies(&self, volume: &str) -> Vec<KnownCopy> {
+        let record = self.records().volumes.get(volume);
+        let (home, filled) =
+            (self.state().volumes().get(volume), self.transfer_of(volume).map(|transfer| &transfer.to));
+        // Version 11 lists the target of a move from its last step on.
+        let is_listed = |copy: &&KnownCopy| {
+            copy.stamp.is_some()
+                || home.is_none_or(|home| home.host != copy.machine.host)
+                    && (self.has_copy_records() || filled != Some(&copy.machine))
+        };
+        let mut copies: Vec<KnownCopy> =
+            record.into_iter().flat_map(|record| &record.copies).filter(is_listed).cloned().collect();
+        copies.extend(self.unrecorded_copies(volume, &copies));
+        copies
+    }
+
+    /// The old copies of a persistent volume that have a reservation, and are not among `known`.
+    fn unrecorded_copies(&self, volume: &str, known: &[KnownCopy]) -> Vec<KnownCopy> {
+        let left = self.left_reservations(volume);
+        left.filter(|left| known.iter().all(|copy| copy.machine.agent_id != left.agent_id))
+            .map(|left| KnownCopy {
+                machine: self.machine_at(&left.agent_id, &left.host, false),
+                ..KnownCopy::default()
+            })
+            .collect()
+    }
+
+    /// The current copy of a volume, also if only its place is recorded.
+    pub(super) fn current_copy(&self, name: &str) -> Option<KnownCopy> {
+        let recorded = self.records().volumes.get(name).and_then(|record| record.current.clone());
+        let home = self.home(name).filter(|home| recorded.is_some() || !home.is_abandoned)?;
+        recorded.or_else(|| {
+            Some(KnownCopy { machine: home.machine, state: CopyState::Current, ..KnownCopy::default() })
+        })
+    }
+
+    /// All volumes that have a copy.
+    pub(super) fn all_copies(&self) -> Vec<VolumeCopies> {
+        let listed = self.volume_names().into_iter().map(|name| VolumeCopies {
+            copies: self.current_copy(&name).into_iter().chain(self.old_copies(&name)).collect(),
+            name,
+        });
+        listed.filter(|volume| !volume.copies.is_empty()).collect()
+    }
+
+    /// The volumes whose mounted copies on an agent no removal of a project may take along: they have writes of their own,
+    /// and the agent has not set them aside yet.
+    pub fn spared_volumes(&self, agent_id: &str) -> Vec<&String> {
+        let host = self.nodes().get(agent_id).map(|agent| &agent.info.hostname);
+        let is_spared = |copy: &KnownCopy| {
+            Some(&copy.machine.host) == host && !copy.is_set_aside && copy.state.is_undecided()
+        };
+        let records = self.records().volumes.iter();
+        records.filter(|(_, record)| record.copies.iter().any(is_spared)).map(|(name, _)| name).collect()
+    }
+
+    /// The update that lets each volume wait for the reports of all nodes, and ends the open transfers.
+    pub fn distrust_records(&self, now: Timestamp) -> Option<OperationsUpdate> {
+        let (mut draft, records) = (RecordsDraft::new(self.state()), self.records());
+        let nodes = self.nodes().agents().filter(|agent| agent.has_node_name());
+        let machines: BTreeMap<&String, Machine> =
+            nodes.map(|agent| (&agent.info.hostname, agent.machine())).collect();
+        // A service may have created its volume after the snapshot.
+        let apps = self.apps().filter(|app| !app.is_global);
+        for name in apps.flat_map(|app| app.named_volumes().map(str::to_owned)).chain(self.placed_volumes()) {
+            #[cfg(planted)]
+            if planted::has(Bug::TrustSnapshot) {
+                continue;
+            }
+            draft.volume(records, &name).awaited = machines.values().cloned().collect();
+        }
+        for mut transfer in records.open_transfers().cloned() {
+            (transfer.phase, transfer.ended) = (Phase::Failed, Some(Time(now)));
+            transfer.problem = Some("the cluster was restored from a snapshot".to_owned());
+            draft.put_transfer(&transfer);
+        }
+        draft.has_changes().then(|| draft.finish())
+    }
+}
+
+/// Whether a machine has a copy, as far as the cluster knows.
+pub(super) fn exists(copy: &KnownCopy) -> bool {
+    copy.state != CopyState::Missing || copy.is_set_aside
+}
+
+/// The names of all volumes of an instance.
+pub(super) fn instance_volumes(instance: &Instance) -> impl Iterator<Item = &String> {
+    let persistent = instance.local_volumes.iter().flat_map(|local| &local.volumes);
+    instance.volumes.iter().chain(persistent.map(|volume| &volume.persistence_id))
+}

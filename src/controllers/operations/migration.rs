@@ -1,0 +1,306 @@
+//! Carries out the first remaining step of a migration, and answers the requests about it.
+
+use std::time::Duration;
+
+use mesita_api::jobs::Time;
+use mesita_api::marathon::MarathonError;
+use mesita_api::migration::{
+    MachineSet, Migration, MigrationRequest, MigrationState, MigrationStatus, MigrationStep, Route,
+    StepAction,
+};
+use mesita_api::transfers::{Phase, TransferRequest};
+use mesita_base::time::{Mono, Now};
+
+use super::progress::{Agenda, Operations};
+use super::records::RecordsDraft;
+use crate::{AgentAvailability, Command, Eviction, Turn, View};
+
+/// Interval between looks at a migration. Each goes through all apps.
+const STEP_INTERVAL: Duration = Duration::from_millis(500);
+const CAUSE: &str = "the migration";
+
+/// What only this leader knows of the migration.
+#[derive(Debug, Default)]
+pub(super) struct MigrationProgress {
+    next_look: Option<Mono>,
+    /// The masters on standby have no votes, as the last check has found.
+    has_handed_over: bool,
+    /// Why the transfer of the first step cannot begin.
+    refusal: Option<String>,
+}
+
+impl MigrationProgress {
+    pub(super) fn handed_over() -> Self {
+        Self { has_handed_over: true, ..Self::default() }
+    }
+
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let migration = view.records().open_migration().cloned();
+        let is_over = |eviction: &Eviction| {
+            let is_wanted = migration.as_ref().is_some_and(|migration| !migration.reactivates);
+            eviction.cause == CAUSE
+                && (!is_wanted || eviction.task_ids.iter().all(|task| view.status_of_task(task).is_none()))
+        };
+        if view.eviction().is_some_and(is_over) {
+            turn.commands.push(Command::Evict(None));
+        }
+        let Some(migration) = migration else { return view.forget_standby() };
+        if let Some(at) = self.next_look.filter(|at| *at > now.mono) {
+            agenda.wake_at(at);
+            return None;
+        }
+        self.next_look = Some(now.mono.after(STEP_INTERVAL));
+        agenda.wake_at(now.mono.after(STEP_INTERVAL));
+        if view.is_any_missing() {
+            // The refusals of the new machines may have opened the old ones.
+            turn.commands.push(Command::ReviveOffers);
+        }
+        if let Some(number) = migration.transfer {
+            return view.follow_transfer(migration, number);
+        }
+        if migration.state == MigrationState::Paused || !view.is_confirmed() {
+            return None;
+        }
+        if migration.reactivates {
+            let (_, to) = view.agents_of_route(&migration.route);
+            let drained: Vec<String> = to
+                .iter()
+                .filter(|agent| agent.availability != AgentAvailability::Active)
+                .map(|agent| agent.id().to_owned())
+                .collect();
+            let is_done = drained.iter().all(|id| view.has_maintenance(id));
+            turn.commands.extend(drained.into_iter().map(Command::Reactivate));
+            return is_done.then(|| view.with_migration(&Migration { reactivates: false, ..migration }));
+        }
+        match view.migration_steps(&migration.route, true).into_iter().next() {
+            Some(step) if step.action == StepAction::HandOver && self.has_handed_over => {}
+            Some(step) if step.problem.is_some() => return None,
+            Some(step) => return self.take_step(turn, migration, step),
+            None => {}
+        }
+        Some(view.with_migration(&Migration { state: MigrationState::Done, ..migration }))
+    }
+
+    fn take_step(
+        &mut self,
+        turn: &mut Turn<'_>,
+        migration: Migration,
+        step: MigrationStep,
+    ) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let old = || step.from.iter().map(|machine| machine.agent_id.clone());
+        match step.action {
+            StepAction::Replace => {
+                let app_id = step.services.first()?.clone();
+                let leaving = view.live_instances(&app_id).filter(|one| old().any(|id| id == one.agent_id));
+                let task_ids = leaving.map(|instance| instance.task_id.clone()).collect();
+                let to = view
+                    .agents_of_route(&migration.route)
+                    .1
+                    .iter()
+                    .map(|agent| agent.id().to_owned())
+                    .collect();
+                turn.commands.push(Command::Evict(Some(Eviction { app_id, task_ids, to, cause: CAUSE })));
+            }
+            StepAction::Move => {
+                let (volume, to) = (step.volumes.first()?.name.clone(), step.to.first()?.agent_id.clone());
+                match view
+                    .plan_transfer(&TransferRequest::Move { volume, to, leaves_host_paths: true }, now.wall)
+                {
+                    Ok(transfer) => {
+                        let mut draft = view.begin_transfer(&transfer);
+                        draft.put_migration(&Migration { transfer: Some(transfer.number), ..migration });
+                        return Some(draft);
+                    }
+                    Err(refusal) => self.refusal = Some(refusal.to_string()),
+                }
+            }
+            StepAction::Drain => {
+                let is_in_use = |id: &String| {
+                    view.nodes().get(id).is_some_and(|agent| {
+                        matches!(agent.availability, AgentAvailability::Active | AgentAvailability::Paused)
+                    })
+                };
+                turn.commands.extend(old().filter(is_in_use).map(Command::Drain));
+            }
+            StepAction::HandOver => {
+                let mut draft = RecordsDraft::new(view.state());
+                let new: Vec<String> =
+                    old().filter(|id| !draft.update.standby_agent_ids.contains(id)).collect();
+                if !new.is_empty() {
+                    draft.update.standby_agent_ids.extend(new);
+                    return Some(draft);
+                }
+                turn.commands.push(Command::CheckVotes(draft.update.revision));
+            }
+        }
+        None
+    }
+}
+
+impl Operations {
+    /// A migration with its remaining steps.
+    pub(super) fn migration_status(&self, view: &View, migration: Migration, now: Mono) -> MigrationStatus {
+        let has_steps = (migration.state.is_open() || migration.state == MigrationState::Planned)
+            && !migration.reactivates;
+        let steps = if has_steps { view.migration_steps(&migration.route, false) } else { Vec::new() };
+        let transfer = migration.transfer.and_then(|number| view.records().transfers.get(&number));
+        let first = steps.first().filter(|step| {
+            migration.state == MigrationState::Running
+                && step.action != StepAction::Move
+                && transfer.is_none()
+        });
+        let of_services =
+            first.into_iter().flat_map(|step| &step.services).flat_map(|id| view.reasons(id, now));
+        let of_masters = first.filter(|step| step.action == StepAction::HandOver).map(|_| {
+            "it waits until the new masters have all votes, and copies of the cluster's images and files"
+                .to_owned()
+        });
+        MigrationStatus {
+            current: transfer.map(|transfer| self.shown_transfer(view, transfer, now)),
+            reasons: self.migration.refusal.iter().cloned().chain(of_services).chain(of_masters).collect(),
+            warnings: view.migration_warnings(&migration.route),
+            steps,
+            migration,
+        }
+    }
+}
+
+impl View {
+    fn with_migration(&self, migration: &Migration) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
+        draft.put_migration(migration);
+        draft
+    }
+
+    /// Goes on after the transfer of a step, or pauses if that has not succeeded.
+    fn follow_transfer(&self, mut migration: Migration, number: u64) -> Option<RecordsDraft> {
+        match self.records().transfers.get(&number) {
+            Some(transfer) if transfer.phase.is_open() => return None,
+            Some(transfer) if transfer.phase != Phase::Done => {
+                let outcome = transfer
+                    .problem
+                    .as_ref()
+                    .map_or_else(|| "was cancelled".to_owned(), |problem| format!("has failed: {problem}"));
+                (migration.state, migration.problem) =
+                    (MigrationState::Paused, Some(format!("{transfer} {outcome}")));
+            }
+            _ => {}
+        }
+        Some(self.with_migration(&Migration { transfer: None, ..migration }))
+    }
+
+    /// Forgets the standby of nodes that take tasks again, so that their next drain leaves them their votes.
+    fn forget_standby(&self) -> Option<RecordsDraft> {
+        let mut draft = RecordsDraft::new(self.state());
+        let is_out_of_use = |id: &String| {
+            self.nodes().get(id).is_some_and(|agent| agent.availability != AgentAvailability::Active)
+        };
+        draft.update.standby_agent_ids.retain(is_out_of_use);
+        (draft.update.standby_agent_ids != self.state().operations().standby_agent_ids()).then_some(draft)
+    }
+
+    /// The migration after a request, and the update that records it.
+    pub(super) fn change_migration(
+        &self,
+        request: &MigrationRequest,
+        now: Now,
+    ) -> Result<(Migration, Option<RecordsDraft>), MarathonError> {
+        let (records, mut draft) = (self.records(), RecordsDraft::new(self.state()));
+        let missing = || {
+            MarathonError::NotFound(
+                "no migration goes on; `mesita cluster migrate --help` says how to begin one".to_owned(),
+            )
+        };
+        let open = records.open_migration().cloned().ok_or_else(missing);
+        let last = records.migration.as_ref().ok_or_else(missing);
+        let mut migration = match request {
+            MigrationRequest::Plan(route) => {
+                return Ok((self.new_migration(route, MigrationState::Planned, now)?, None));
+            }
+            MigrationRequest::Begin(route) => self.begin_migration(route, now)?,
+            MigrationRequest::Pause => Migration { state: MigrationState::Paused, ..open? },
+            MigrationRequest::Continue => {
+                Migration { state: MigrationState::Running, problem: None, ..open? }
+            }
+            MigrationRequest::Cancel => Migration { state: MigrationState::Cancelled, ..open? },
+            MigrationRequest::Reverse => self.reversal(last?, now)?,
+            MigrationRequest::ReverseOf(route) => match last? {
+                last if last.route == *route => self.reversal(last, now)?,
+                last if last.route == reversed(route) => return Ok((last.clone(), None)),
+                Migration { route: Route { from, to, .. }, .. } => {
+                    return Err(MarathonError::Exists(format!(
+                        "nothing was reversed: the last migration is another one, from {from} to {to}"
+                    )));
+                }
+            },
+        };
+        let transfer = migration.transfer.and_then(|number| records.transfers.get(&number));
+        if matches!(
+            request,
+            MigrationRequest::Cancel | MigrationRequest::Reverse | MigrationRequest::ReverseOf(_)
+        ) && let Some(Ok(cancelled)) = transfer.map(|transfer| self.cancel_transfer(transfer, now.wall))
+        {
+            (draft, migration.transfer) = (cancelled, None);
+        }
+        draft.put_migration(&migration);
+        Ok((migration, Some(draft)))
+    }
+
+    fn reversal(&self, last: &Migration, now: Now) -> Result<Migration, MarathonError> {
+        if last.route.to == MachineSet::Others {
+            let remedy = "use `mesita cluster reactivate`, and `mesita volume move` for each volume";
+            return Err(MarathonError::BadRequest(format!(
+                "a reversal would move all of the cluster to {}; {remedy}",
+                last.route.from
+            )));
+        }
+        let new = self.new_migration(&reversed(&last.route), MigrationState::Running, now)?;
+        Ok(Migration { reactivates: true, transfer: last.transfer, ..new })
+    }
+
+    fn new_migration(
+        &self,
+        route: &Route,
+        state: MigrationState,
+        now: Now,
+    ) -> Result<Migration, MarathonError> {
+        let route = self.checked_route(route)?;
+        Ok(Migration {
+            route,
+            state,
+            started: Time(now.wall),
+            transfer: None,
+            reactivates: false,
+            problem: None,
+        })
+    }
+
+    fn begin_migration(&self, route: &Route, now: Now) -> Result<Migration, MarathonError> {
+        let new = self.new_migration(route, MigrationState::Running, now)?;
+        match self.records().open_migration() {
+            // A client that has lost its connection may ask again.
+            Some(open) if open.route == new.route => {
+                return Ok(Migration { state: new.state, problem: None, ..open.clone() });
+            }
+            Some(Migration { route: Route { from, to, .. }, .. }) => {
+                return Err(MarathonError::Exists(format!(
+                    "the migration from {from} to {to} goes on; wait for it, or end it with `mesita cluster migrate --cancel`"
+                )));
+            }
+            None => {}
+        }
+        let problems: Vec<String> =
+            self.migration_steps(&new.route, false).into_iter().filter_map(|step| step.problem).collect();
+        if problems.is_empty() {
+            Ok(new)
+        } else {
+            Err(MarathonError::BadRequest(format!("nothing was moved: {}", problems.join("; "))))
+        }
+    }
+}
+
+fn reversed(route: &Route) -> Route {
+    Route { from: route.to.clone(), to: route.from.clone(), ..*route }
+}

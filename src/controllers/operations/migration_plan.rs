@@ -1,0 +1,251 @@
+//! Finds the steps that remain of a migration. They follow from what is still on the old machines, so a new leader, a
+//! deployment or a reversal needs no bookkeeping.
+//!
+//! Services without data go first, one after another, because they try the new machines without risk. Then the volumes move.
+
+use std::collections::BTreeSet;
+
+use mesita_api::deploy_policy::node_attributes;
+use mesita_api::marathon::MarathonError;
+use mesita_api::migration::{MachineSet, MigrationStep, Route, StepAction};
+use mesita_api::transfers::Machine;
+use mesita_definitions::{AppSpec, Instance};
+
+use super::machines::Loads;
+use super::volume_groups::{VolumeGroup, uses_any};
+use crate::{AgentAvailability, KnownAgent, View};
+
+/// The label of a node that names its zone.
+const ZONE: &str = "zone";
+/// What a stop, the last copy and the first health check take beside the data and the start of a container, in milliseconds.
+const SWITCH_MS: u64 = 2_000;
+
+impl KnownAgent {
+    fn text_attribute(&self, name: &str) -> Option<String> {
+        let attribute = self.info.attributes.iter().find(|attribute| attribute.name == name)?;
+        attribute
+            .text
+            .as_ref()
+            .map(|text| text.value.clone())
+            .or_else(|| attribute.scalar.map(|number| number.value.to_string()))
+    }
+
+    fn zone(&self) -> Option<String> {
+        self.text_attribute(ZONE)
+            .or_else(|| Some(self.info.domain.as_ref()?.fault_domain.as_ref()?.zone.name.clone()))
+    }
+
+    pub(super) fn has_master(&self) -> bool {
+        self.text_attribute(node_attributes::ROLE).is_some_and(|role| role == "manager")
+    }
+
+    /// Whether it belongs to a set. A recorded set names a node by the id of its agent.
+    pub fn is_in(&self, set: &MachineSet, other: &MachineSet) -> bool {
+        match set {
+            MachineSet::Zone(zone) => self.zone().is_some_and(|own| own.eq_ignore_ascii_case(zone)),
+            MachineSet::Node(name) => self.id() == name || self.machine().name.eq_ignore_ascii_case(name),
+            MachineSet::Others => *other != MachineSet::Others && !self.is_in(other, set),
+        }
+    }
+}
+
+impl View {
+    /// The old and the new agents of a route.
+    pub(super) fn agents_of_route(&self, route: &Route) -> (Vec<&KnownAgent>, Vec<&KnownAgent>) {
+        let of = |set: &MachineSet, other: &MachineSet| {
+            self.nodes().agents().filter(|agent| agent.is_in(set, other)).collect()
+        };
+        (of(&route.from, &route.to), of(&route.to, &route.from))
+    }
+
+    /// Checks that both ends of a route have machines, and none in common.
+    pub(super) fn checked_route(&self, route: &Route) -> Result<Route, MarathonError> {
+        let named = |set: &MachineSet| match set {
+            MachineSet::Node(typed) => self.agent_named(typed).map(|agent| {
+                let name = agent.machine().name;
+                MachineSet::Node(if self.agent_named(&name).is_ok() { name } else { agent.id().to_owned() })
+            }),
+            other => Ok(other.clone()),
+        };
+        let route = Route { from: named(&route.from)?, to: named(&route.to)?, ..*route };
+        let (from, to) = self.agents_of_route(&route);
+        if let Some((set, _)) =
+            [(&route.from, &from), (&route.to, &to)].into_iter().find(|(_, agents)| agents.is_empty())
+        {
+            let zones: BTreeSet<String> = self.nodes().iter().filter_map(|(_, agent)| agent.zone()).collect();
+            let zones = if zones.is_empty() {
+                "no node has a zone".to_owned()
+            } else {
+                format!("the zones are {}", Vec::from_iter(zones).join(", "))
+            };
+            return Err(MarathonError::NotFound(match set {
+                MachineSet::Zone(zone) => format!(
+                    "no node is in the zone {zone}: {zones}. A node gets one with --agent-attributes zone:{zone}"
+                ),
+                _ => "the cluster has no other node; let one join first".to_owned(),
+            }));
+        }
+        match from.iter().find(|old| to.iter().any(|new| new.id() == old.id())) {
+            Some(both) => Err(MarathonError::BadRequest(format!(
+                "{} is among both the old and the new machines",
+                both.machine().name
+            ))),
+            None => Ok(route),
+        }
+    }
+
+    /// The remaining steps, or only the first one.
+    pub(super) fn migration_steps(&self, route: &Route, only_first: bool) -> Vec<MigrationStep> {
+        let (from, mut to) = self.agents_of_route(route);
+        let hand_over = hand_over_step(route, &from, &to);
+        to.retain(|agent| agent.takes_tasks());
+        let old: BTreeSet<&str> = from.iter().map(|agent| agent.id()).collect();
+        let (mut steps, mut loads, mut drained) = (Vec::new(), self.loads(), Vec::new());
+        for app in self.apps() {
+            let present = self.statuses(app.id()).filter(|status| {
+                old.contains(status.instance.agent_id.as_str()) && !status.is_over && !status.is_unreachable
+            });
+            let (leaving, others): (Vec<&Instance>, Vec<&Instance>) = present
+                .map(|status| &**status.instance)
+                .partition(|one| !app.is_global && self.can_move(app, one));
+            if !leaving.is_empty() {
+                steps.push(self.replacement_step(app, &leaving, &to, &mut loads));
+                if only_first {
+                    return steps;
+                }
+            }
+            drained
+                .extend(others.iter().any(|one| !self.has_data_on_machine(one)).then(|| app.id().to_owned()));
+        }
+        for group in self.volume_groups(true) {
+            if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
+                && !group.volumes.iter().any(|volume| self.is_outdated(volume))
+            {
+                steps.push(self.move_step(group, route, &to, &mut loads));
+            }
+        }
+        let is_open = |agent: &&&KnownAgent| match agent.availability {
+            AgentAvailability::Active | AgentAvailability::Paused => true,
+            AgentAvailability::MovesServices(_) | AgentAvailability::Draining => agent.is_reachable,
+            AgentAvailability::Drained => false,
+        };
+        let open: Vec<Machine> = from.iter().filter(is_open).map(|agent| agent.machine()).collect();
+        if !open.is_empty() {
+            let placed: Vec<String> =
+                drained.iter().filter(|id| self.app(id).is_some_and(|app| !app.is_global)).cloned().collect();
+            let problem = self.host_path_problem(&placed).filter(|_| !route.leaves_host_paths);
+            steps.push(MigrationStep {
+                action: StepAction::Drain,
+                services: drained,
+                from: open,
+                problem,
+                ..MigrationStep::default()
+            });
+        }
+        steps.extend(hand_over);
+        steps
+    }
+
+    fn replacement_step(
+        &self,
+        app: &AppSpec,
+        leaving: &[&Instance],
+        to: &[&KnownAgent],
+        loads: &mut Loads,
+    ) -> MigrationStep {
+        let mut step = MigrationStep { services: vec![app.id().to_owned()], ..MigrationStep::default() };
+        let staying = self
+            .live_instances(app.id())
+            .filter(|one| leaving.iter().all(|left| left.task_id != one.task_id));
+        let mut placed: Vec<Instance> = staying.cloned().collect();
+        // Successors may run already.
+        for _ in 0..leaving.len().min(app.instances().saturating_sub(placed.len())) {
+            let load = |agent: &KnownAgent| loads.get(agent.id()).copied().unwrap_or_default().with(app, 1);
+            let mut agents = to.to_vec();
+            agents.sort_by_cached_key(|agent| {
+                (placed.iter().filter(|one| one.agent_id == agent.id()).count(), load(agent).rank())
+            });
+            let refusal = |agent: &&KnownAgent| self.room_refusal(app, agent, &placed, load(agent));
+            let Some(agent) = agents.iter().find(|agent| refusal(agent).is_none()) else {
+                let reason = agents
+                    .first()
+                    .and_then(refusal)
+                    .unwrap_or_else(|| "no new machine takes tasks".to_owned());
+                step.problem = Some(format!("{} has no place: {reason}", app.id()));
+                break;
+            };
+            loads.insert(agent.id().to_owned(), load(agent));
+            placed.push(self.planned_instance(app, agent));
+            step.to.push(agent.machine());
+        }
+        step.from = leaving.iter().map(|one| self.machine_at(&one.agent_id, &one.host, false)).collect();
+        for machines in [&mut step.from, &mut step.to] {
+            machines.sort_by_key(|machine| (machine.name.clone(), machine.agent_id.clone()));
+            machines.dedup();
+        }
+        step
+    }
+
+    fn move_step(
+        &self,
+        group: VolumeGroup,
+        route: &Route,
+        to: &[&KnownAgent],
+        loads: &mut Loads,
+    ) -> MigrationStep {
+        let problem = self
+            .group_problem(&group)
+            .or_else(|| group.volumes.iter().find_map(|volume| self.copy_hold(&volume.name)))
+            .or_else(|| self.readable_machine(&group).err().map(|error| error.to_string()))
+            .or_else(|| self.host_path_problem(&group.services).filter(|_| !route.leaves_host_paths));
+        let target = problem.map_or_else(|| self.place_group_among(&group, to, loads), Err);
+        let instances = group.services.iter().flat_map(|id| self.live_instances(id));
+        let users = instances.filter(|one| uses_any(one, &group.volumes));
+        let start_ms = users
+            .map(|one| {
+                one.started_ns.map_or(0, |started| {
+                    started.saturating_sub(one.staged_ns).max(0).unsigned_abs() / 1_000_000
+                })
+            })
+            .max();
+        MigrationStep {
+            action: StepAction::Move,
+            from: group.machine.into_iter().collect(),
+            to: target.iter().cloned().collect(),
+            problem: target.err(),
+            // The last start may have had to get its image.
+            pause_ms: start_ms.map_or(0, |start_ms| SWITCH_MS + start_ms.min(SWITCH_MS)),
+            services: group.services,
+            volumes: group.volumes,
+            bytes: None,
+        }
+    }
+
+    /// What the user should know about the masters after a migration.
+    pub(super) fn migration_warnings(&self, route: &Route) -> Vec<String> {
+        let (from, _) = self.agents_of_route(route);
+        let leaving = from.iter().filter(|agent| agent.has_master()).count();
+        let staying = self.nodes().iter().filter(|(_, agent)| agent.has_master()).count() - leaving;
+        let is_weaker = matches!(route.from, MachineSet::Zone(_)) && staying > 0 && staying < leaving.min(3);
+        Vec::from_iter(is_weaker.then(|| {
+            format!("only {staying} master(s) will vote, so the cluster will not survive the loss of one")
+        }))
+    }
+}
+
+fn hand_over_step(route: &Route, from: &[&KnownAgent], to: &[&KnownAgent]) -> Option<MigrationStep> {
+    let masters = |agents: &[&KnownAgent]| {
+        agents.iter().filter(|agent| agent.has_master()).map(|agent| agent.machine()).collect::<Vec<_>>()
+    };
+    let (from, to) = (masters(from), masters(to));
+    let problem = to
+        .is_empty()
+        .then(|| format!("{} has no master; let machines join there with a token for masters", route.to));
+    (matches!(route.from, MachineSet::Zone(_)) && !from.is_empty()).then(|| MigrationStep {
+        action: StepAction::HandOver,
+        from,
+        to,
+        problem,
+        ..MigrationStep::default()
+    })
+}

@@ -1,0 +1,37 @@
+//! Operations that take many steps: transfers of volumes, scheduled backups, migrations, rebalancing and autoscaling.
+//!
+//! Each has a record in the registry (`records`), from which any leader goes on. A move takes this way:
+//!
+//! 1. `transfer_plan` checks the request, finds the volumes that belong together (`volume_groups`), and records a transfer.
+//! 2. `transfers` repeats the order of each step (`transfer_orders`) until the node is done with it.
+//! 3. In the phase `Finishing`, the service framework ends the instances that use the volumes, and launches none (`holds`).
+//! 4. One update (`transfer_updates`) records the new place and ends that hold. So the services have exactly one copy, also
+//!    if the leader changes.
+//!
+//! `copies` records which copy of a volume is the current one, and `surveys` compares that with what the nodes have.
+//!
+//! All records share one revision. So `progress` lets the operations take turns, and waits for each update before the next one.
+
+mod autoscaling;
+mod backups;
+mod copies;
+mod copy_plan;
+mod holds;
+mod machines;
+mod migration;
+mod migration_plan;
+mod progress;
+mod rebalancing;
+mod records;
+mod requests;
+mod schedules;
+mod surveys;
+mod transfer_orders;
+mod transfer_plan;
+mod transfer_updates;
+mod transfers;
+mod volume_groups;
+
+pub use autoscaling::Scale;
+pub use progress::Operations;
+pub use records::Records;

@@ -1,0 +1,277 @@
+//! Spreads the instances without data over the machines again, one instance at a time. Each ends only when its successor is
+//! healthy, so no service ever has fewer healthy instances than before.
+//!
+//! A move either evens out the instances of its service, or keeps them as even and relieves a fuller machine. So the moves come
+//! to an end.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::marathon::MarathonError;
+use mesita_api::migration::{InstanceMove, RebalanceRequest, Rebalancing, RebalancingStatus};
+use mesita_base::time::Mono;
+use mesita_definitions::{AppSpec, Instance};
+
+use super::machines::Loads;
+use super::progress::Agenda;
+use super::records::RecordsDraft;
+use crate::{Command, Eviction, InstanceView, KnownAgent, Turn, View};
+
+/// Interval between looks at a move that has begun.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A move is given up if the successor is not healthy after so long.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(180);
+/// Most moves that a plan shows.
+const MAX_PLANNED_MOVES: usize = 100;
+/// Number of the emptiest machines that a move considers.
+const MAX_TARGETS: usize = 16;
+/// The longest interval of the automatic rebalancing, in seconds: a day.
+const MAX_INTERVAL_SECONDS: u64 = 86_400;
+const CAUSE: &str = "the rebalancing";
+
+/// What only this leader knows of the rebalancing.
+#[derive(Debug, Default)]
+pub(super) struct Rebalancer {
+    /// A machine has joined or returned, and the machines have not been even since.
+    pub(super) is_wanted: bool,
+    /// When the next automatic move may begin.
+    next_move: Option<Mono>,
+    /// The move that has begun, and when.
+    current: Option<(InstanceMove, Mono)>,
+    /// Why moves were given up, by app id. These apps stay as they are until the next rebalancing.
+    problems: BTreeMap<String, String>,
+    was_running: bool,
+}
+
+/// An app whose instances may move. Those that a plan has moved have no task id.
+struct Movable<'a> {
+    app: &'a AppSpec,
+    instances: Vec<Instance>,
+}
+
+impl Rebalancer {
+    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        let record = view.records().rebalancing.clone();
+        let interval = record.interval_seconds.map(Duration::from_secs).filter(|_| self.is_wanted);
+        let is_on = (record.is_running || interval.is_some()) && view.records().open_migration().is_none();
+        if !std::mem::replace(&mut self.was_running, is_on) && is_on {
+            self.problems.clear();
+        }
+        if self.follow_move(turn, agenda, is_on) || !is_on {
+            return None;
+        }
+        if let Some(interval) = interval.filter(|_| !record.is_running) {
+            let at = *self.next_move.get_or_insert_with(|| now.mono.after(interval));
+            if at > now.mono {
+                agenda.wake_at(at);
+                return None;
+            }
+        }
+        agenda.wake_at(now.mono.after(CHECK_INTERVAL));
+        if !view.is_confirmed() {
+            return None;
+        }
+        self.next_move = None;
+        if let Some(next) = self.planned_moves(view, 1).pop() {
+            let (task_ids, to) = ([next.task.clone()].into(), [next.to.agent_id.clone()].into());
+            let eviction = Eviction { app_id: next.service.clone(), task_ids, to, cause: CAUSE };
+            turn.commands.push(Command::Evict(Some(eviction)));
+            self.current = Some((next, now.mono));
+            return None;
+        }
+        // Services that are busy now may need moves later.
+        self.is_wanted &= !view.state().deployments().is_empty();
+        record.is_running.then(|| view.with_rebalancing(&Rebalancing { is_running: false, ..record }))
+    }
+
+    /// Returns whether the move that has begun goes on.
+    fn follow_move(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda, is_on: bool) -> bool {
+        let (view, now) = (turn.view, turn.now);
+        let Some((current, since)) = self.current.clone() else { return false };
+        let is_ending = view.status_of_task(&current.task).map(|status| status.killing);
+        let has_target = view.nodes().get(&current.to.agent_id).is_some_and(KnownAgent::takes_tasks);
+        let is_late = now.mono.since(since) >= MOVE_TIMEOUT;
+        if is_on && is_ending.is_some_and(|is_ending| is_ending || has_target && !is_late) {
+            agenda.wake_at(now.mono.after(CHECK_INTERVAL));
+            return true;
+        }
+        if is_on && is_late && is_ending.is_some() {
+            let reason = view.reasons(&current.service, now.mono).pop().unwrap_or_default();
+            let problem = format!(
+                "{} stays on {}, because no instance became healthy on {}: {reason}",
+                current.service, current.from.name, current.to.name
+            );
+            self.problems.insert(current.service, problem);
+        }
+        self.current = None;
+        if view.eviction().is_some_and(|eviction| eviction.cause == CAUSE) {
+            turn.commands.push(Command::Evict(None));
+        }
+        false
+    }
+
+    /// The apps that are at rest, healthy and without data. The move that has begun counts as done.
+    fn movable_apps<'a>(&self, view: &'a View, loads: &mut Loads) -> Vec<Movable<'a>> {
+        let mut movable = Vec::new();
+        for app in view.apps().filter(|app| !app.is_global && app.instances() > 0) {
+            let id = app.id();
+            let current = self.current.as_ref().map(|(current, _)| current).filter(|one| one.service == id);
+            let is_at_rest = current.is_some() || !view.is_deployed(id) && view.is_done(id);
+            let can_move =
+                |status: InstanceView<'_>| !status.has_ended && view.can_move(app, status.instance);
+            if !is_at_rest
+                || self.was_running && self.problems.contains_key(id)
+                || !view.statuses(id).all(can_move)
+            {
+                continue;
+            }
+            let mut instances: Vec<Instance> =
+                view.statuses(id).map(|status| Instance::clone(status.instance)).collect();
+            if let Some(current) =
+                current.filter(|current| instances.iter().any(|one| one.task_id == current.task))
+            {
+                instances.retain(|instance| instance.task_id != current.task);
+                loads.entry(current.from.agent_id.clone()).and_modify(|load| *load = load.with(app, -1));
+                if let Some(target) =
+                    view.nodes().get(&current.to.agent_id).filter(|_| instances.len() < app.instances())
+                {
+                    instances.push(view.planned_instance(app, target));
+                    loads.entry(current.to.agent_id.clone()).and_modify(|load| *load = load.with(app, 1));
+                }
+            }
+            movable.push(Movable { app, instances });
+        }
+        movable
+    }
+
+    /// The next moves, each of which expects those before it.
+    fn planned_moves(&self, view: &View, most: usize) -> Vec<InstanceMove> {
+        let mut loads = view.loads();
+        let (mut apps, mut moves) = (self.movable_apps(view, &mut loads), Vec::new());
+        while moves.len() < most {
+            let mut targets: Vec<&KnownAgent> = view.nodes().active().collect();
+            targets.sort_by_key(|agent| loads.get(agent.id()).map(|load| load.rank()));
+            targets.truncate(MAX_TARGETS);
+            // The spread of a service matters for its availability, so it comes first.
+            let next = [true, false].into_iter().find_map(|spreads| {
+                let found = apps.iter().enumerate().filter_map(|(at, movable)| {
+                    Some((at, view.best_move(movable, spreads, &targets, &loads)?))
+                });
+                found.max_by_key(|(at, (_, _, one))| {
+                    (loads.get(&one.from.agent_id).map(|load| load.rank()), std::cmp::Reverse(*at))
+                })
+            });
+            let Some((at, (index, target, found))) = next else { break };
+            let Movable { app, instances } = &mut apps[at];
+            instances[index] = view.planned_instance(app, target);
+            loads.entry(found.from.agent_id.clone()).and_modify(|load| *load = load.with(app, -1));
+            loads.entry(found.to.agent_id.clone()).and_modify(|load| *load = load.with(app, 1));
+            moves.push(found);
+        }
+        moves
+    }
+
+    pub(super) fn status(&self, view: &View, rebalancing: Rebalancing) -> RebalancingStatus {
+        RebalancingStatus {
+            rebalancing,
+            current: self.current.as_ref().map(|(current, _)| current.clone()),
+            moves: self.planned_moves(view, MAX_PLANNED_MOVES),
+            problems: self.problems.values().cloned().collect(),
+        }
+    }
+}
+
+impl View {
+    fn with_rebalancing(&self, record: &Rebalancing) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
+        draft.put_rebalancing(record);
+        draft
+    }
+
+    /// A move of an app that improves its spread, or else the load: the position of the instance, the target, and the move.
+    fn best_move<'a>(
+        &self,
+        movable: &Movable<'_>,
+        spreads: bool,
+        targets: &[&'a KnownAgent],
+        loads: &Loads,
+    ) -> Option<(usize, &'a KnownAgent, InstanceMove)> {
+        let Movable { app, instances } = movable;
+        let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+        instances.iter().for_each(|instance| *counts.entry(&instance.agent_id).or_default() += 1);
+        let (count, load) = (
+            |id: &str| counts.get(id).copied().unwrap_or(0),
+            |id: &str| loads.get(id).copied().unwrap_or_default(),
+        );
+        let sources: BTreeMap<&str, usize> = instances
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| !one.task_id.is_empty())
+            .map(|(at, one)| (one.agent_id.as_str(), at))
+            .collect();
+        let mut sources: Vec<(&str, usize)> = sources.into_iter().collect();
+        sources.sort_by_key(|(id, _)| std::cmp::Reverse((count(id), load(id).rank())));
+        let (from, at, target) = sources
+            .iter()
+            .flat_map(|(from, at)| targets.iter().map(move |target| (*from, *at, *target)))
+            .find(|(from, at, target)| {
+                let after = load(target.id()).with(app, 1);
+                let relieves = count(from) > count(target.id())
+                    && load(from).instances > 1
+                    && after.rank() < load(from).rank();
+                if !(if spreads { count(from) > count(target.id()) + 1 } else { relieves }) {
+                    return false;
+                }
+                let mut others = instances.clone();
+                let moved = others.swap_remove(*at);
+                self.keeps_spread(app, &moved, target, &others)
+                    && self.room_refusal(app, target, &others, after).is_none()
+            })?;
+        let (source, to) = (self.machine_at(from, &instances[at].host, false), target.machine());
+        let reason = if spreads {
+            format!(
+                "{} has {} of its instances, and {} has {}",
+                source.name,
+                count(from),
+                to.name,
+                count(target.id())
+            )
+        } else {
+            let percent = |id: &str| load(id).rank().0 / 10_000;
+            let (more, fewer) = (load(from).instances, load(target.id()).instances);
+            format!(
+                "{} is {} % full with {more} instances, and {} {} % with {fewer}",
+                source.name,
+                percent(from),
+                to.name,
+                percent(target.id())
+            )
+        };
+        let (service, task) = (app.id().to_owned(), instances[at].task_id.clone());
+        Some((at, target, InstanceMove { service, task, from: source, to, reason }))
+    }
+
+    /// The record after a request, and its update.
+    pub(super) fn change_rebalancing(
+        &self,
+        request: &RebalanceRequest,
+    ) -> Result<(Rebalancing, RecordsDraft), MarathonError> {
+        let mut record = self.records().rebalancing.clone();
+        match request {
+            RebalanceRequest::Begin if self.records().open_migration().is_some() => {
+                return Err(MarathonError::Exists("a migration goes on; rebalance after its end".to_owned()));
+            }
+            RebalanceRequest::Automatic(Some(seconds)) if !(1..=MAX_INTERVAL_SECONDS).contains(seconds) => {
+                return Err(MarathonError::BadRequest(
+                    "the interval of the rebalancing must be from a second to a day".to_owned(),
+                ));
+            }
+            RebalanceRequest::Begin => record.is_running = true,
+            RebalanceRequest::Cancel => record.is_running = false,
+            RebalanceRequest::Automatic(seconds) => record.interval_seconds = *seconds,
+        }
+        let draft = self.with_rebalancing(&record);
+        Ok((record, draft))
+    }
+}

@@ -1,0 +1,100 @@
+//! Answers the requests about operations.
+
+use mesita_api::marathon::MarathonError;
+use mesita_api::transfers::{OperationRequest, Purpose, Transfer, TransferRequest};
+use mesita_base::time::Now;
+use mesita_definitions::OperationsUpdate;
+use serde_json::{Value, json};
+
+use super::progress::Operations;
+use super::records::RecordsDraft;
+use crate::View;
+
+impl Operations {
+    /// The document that answers a request, and the update that the registry must record first.
+    ///
+    /// # Errors
+    /// The request names something that does not exist, or cannot be carried out now.
+    pub fn answer(
+        &self,
+        view: &View,
+        request: &OperationRequest,
+        now: Now,
+    ) -> Result<(Value, Option<OperationsUpdate>), MarathonError> {
+        let records = view.records();
+        let (document, draft) = match request {
+            OperationRequest::Transfers => {
+                let all: Vec<Transfer> = records
+                    .transfers
+                    .values()
+                    .map(|transfer| self.shown_transfer(view, transfer, now.mono))
+                    .collect();
+                (json!({ "transfers": all }), None)
+            }
+            OperationRequest::Transfer(number) => {
+                (json!(self.shown_transfer(view, view.transfer(*number)?, now.mono)), None)
+            }
+            OperationRequest::Begin { request, is_dry_run } => match view.open_move(request) {
+                Some(open) => (json!(self.shown_transfer(view, open, now.mono)), None),
+                None => {
+                    let transfer = view.plan_transfer(request, now.wall)?;
+                    (json!(transfer), (!is_dry_run).then(|| view.begin_transfer(&transfer)))
+                }
+            },
+            OperationRequest::Cancel(number) => {
+                (json!({}), Some(view.cancel_transfer(view.transfer(*number)?, now.wall)?))
+            }
+            OperationRequest::Backups => (
+                json!({ "backups": view.backups(), "schedules": view.shown_schedules(), "removals": view.open_removals() }),
+                None,
+            ),
+            OperationRequest::Copies => (json!({ "volumes": view.all_copies() }), None),
+            OperationRequest::RemoveBackup(number) => {
+                view.remove_backup(*number, now.wall).map(|(document, draft)| (document, Some(draft)))?
+            }
+            OperationRequest::Schedule(volume, schedule) => {
+                (json!({}), Some(view.set_schedule(volume, schedule, now.wall)?))
+            }
+            OperationRequest::RemoveSchedule(volume, number) => {
+                (json!({}), Some(view.remove_schedule(volume, *number)?))
+            }
+            OperationRequest::Migration => {
+                let migration = records
+                    .migration
+                    .clone()
+                    .ok_or_else(|| MarathonError::NotFound("the cluster has had no migration".to_owned()))?;
+                (json!(self.migration_status(view, migration, now.mono)), None)
+            }
+            OperationRequest::Migrate(request) => {
+                let (migration, draft) = view.change_migration(request, now)?;
+                (json!(self.migration_status(view, migration, now.mono)), draft)
+            }
+            OperationRequest::Rebalancing => {
+                (json!(self.rebalancer.status(view, records.rebalancing.clone())), None)
+            }
+            OperationRequest::Rebalance(request) => {
+                let (record, draft) = view.change_rebalancing(request)?;
+                (json!(self.rebalancer.status(view, record)), Some(draft))
+            }
+        };
+        Ok((document, draft.map(RecordsDraft::finish)))
+    }
+}
+
+impl View {
+    /// The move that a client asks for again, because it has lost its connection.
+    fn open_move(&self, request: &TransferRequest) -> Option<&Transfer> {
+        let TransferRequest::Move { volume, to, .. } = request else { return None };
+        let to = self.agent_named(to).ok()?;
+        self.transfer_of(volume).filter(|open| open.purpose == Purpose::Move && open.to.agent_id == to.id())
+    }
+
+    fn transfer(&self, number: u64) -> Result<&Transfer, MarathonError> {
+        let missing = || {
+            MarathonError::NotFound(format!(
+                "there is no transfer {number}; `mesita volume transfers` lists them"
+            ))
+        };
+        self.records().transfers.get(&number).ok_or_else(missing)
+    }
+}

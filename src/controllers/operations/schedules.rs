@@ -1,0 +1,186 @@
+//! The schedules of backups. A volume can have several, and each removes only archives that it has made itself.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::cron::Timetable;
+use mesita_api::jobs::Time;
+use mesita_api::marathon::MarathonError;
+use mesita_api::transfers::{Backup, MAX_BACKUPS, Purpose, ScheduleRequest};
+use mesita_api::volume_record::{FIRST_SCHEDULE, Schedule, VolumeRecord};
+#[cfg(planted)]
+use mesita_base::planted::{self, Bug};
+use mesita_base::time::{Now, Timestamp};
+use serde_json::{Value, json};
+
+use super::progress::Agenda;
+use super::records::RecordsDraft;
+use super::transfer_plan::refused;
+use crate::View;
+
+/// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
+const MAX_SLEEP: Duration = Duration::from_secs(15);
+/// Most schedules of one volume. Their backups take turns.
+const MAX_SCHEDULES: usize = 10;
+
+/// When the next backup of a schedule is due.
+fn next_backup(schedule: &Schedule) -> Option<Timestamp> {
+    let ScheduleRequest { cron, time_zone, .. } = &schedule.schedule;
+    Timetable::new(cron, time_zone).ok()?.next_after(schedule.done_until.0)
+}
+
+/// The backups that a schedule no longer keeps. They count for each of their volumes, because later ones may lack some.
+pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<&'a Backup> {
+    #[cfg(planted)]
+    if planted::has(Bug::ExpireAnyBackup) {
+        return record
+            .backups
+            .iter()
+            .rev()
+            .filter(|backup| backup.is_scheduled)
+            .skip(schedule.schedule.keep)
+            .collect();
+    }
+    let own = record
+        .backups
+        .iter()
+        .rev()
+        .filter(|backup| schedule.has_made(backup) && !backup.is_of_earlier_volume);
+    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
+    own.filter(|backup| {
+        backup.volumes.iter().for_each(|volume| *counts.entry(volume).or_default() += 1);
+        backup.volumes.iter().all(|volume| counts[volume] > schedule.schedule.keep)
+    })
+    .collect()
+}
+
+impl View {
+    /// Adds a schedule, or changes the one with the same times and the same store.
+    pub(super) fn set_schedule(
+        &self,
+        volume: &str,
+        request: &ScheduleRequest,
+        now: Timestamp,
+    ) -> Result<RecordsDraft, MarathonError> {
+        let problem = self
+            .group_problem(&self.volume_group(volume, false)?)
+            .or_else(|| Timetable::new(&request.cron, &request.time_zone).err());
+        if let Some(problem) = problem {
+            return refused(problem);
+        }
+        if !(1..=MAX_BACKUPS).contains(&request.keep) {
+            return refused(format!("a schedule keeps from 1 to {MAX_BACKUPS} backups"));
+        }
+        let request = ScheduleRequest { store: self.checked_store(&request.store)?, ..request.clone() };
+        let mut draft = RecordsDraft::new(self.state());
+        let record = draft.volume(self.records(), volume);
+        let is_same = |known: &Schedule| {
+            known.schedule.cron == request.cron && known.schedule.store.is_same(&request.store)
+        };
+        let number = match record.schedules.iter().position(is_same) {
+            Some(at) => record.schedules.remove(at).number,
+            None => self.new_schedule_number(volume, record)?,
+        };
+        record.schedules.push(Schedule { number, schedule: request, done_until: Time(now), failure: None });
+        record.schedules.sort_by_key(|schedule| schedule.number);
+        Ok(draft)
+    }
+
+    /// A number that no schedule and no backup of the volume has, so that the new schedule inherits no archives.
+    fn new_schedule_number(&self, volume: &str, record: &VolumeRecord) -> Result<u32, MarathonError> {
+        if record.schedules.len() >= MAX_SCHEDULES {
+            return refused(format!(
+                "{volume} has {MAX_SCHEDULES} schedules, which is the limit; remove one with `mesita volume backup {volume} --no-schedule=NUMBER`"
+            ));
+        }
+        if !self.has_copy_records() {
+            let problem = format!(
+                "{volume} has a schedule; upgrade all masters for a second one, or remove it with --no-schedule"
+            );
+            return if record.schedules.is_empty() {
+                Ok(FIRST_SCHEDULE)
+            } else {
+                Err(MarathonError::NotImplemented(problem))
+            };
+        }
+        let open = self.transfer_of(volume).and_then(|transfer| match transfer.purpose {
+            Purpose::Backup { schedule, .. } => schedule,
+            _ => None,
+        });
+        let of_backups = record.backups.iter().filter_map(Backup::schedule_number);
+        let used = record.schedules.iter().map(|schedule| schedule.number).chain(of_backups).chain(open);
+        Ok(used.max().map_or(FIRST_SCHEDULE, |highest| highest.saturating_add(1)))
+    }
+
+    /// Removes the schedule with a number, or all. Their backups stay.
+    pub(super) fn remove_schedule(
+        &self,
+        volume: &str,
+        number: Option<u32>,
+    ) -> Result<RecordsDraft, MarathonError> {
+        let mut draft = RecordsDraft::new(self.state());
+        let schedules = &mut draft.volume(self.records(), volume).schedules;
+        let removed =
+            schedules.extract_if(.., |schedule| number.is_none_or(|number| number == schedule.number));
+        if removed.count() == 0 {
+            let number = number.map(|number| format!(" {number}")).unwrap_or_default();
+            return Err(MarathonError::NotFound(format!(
+                "{volume} has no schedule{number}; `mesita volume backups` lists them"
+            )));
+        }
+        Ok(draft)
+    }
+
+    /// All schedules, each with its volume and the record of that.
+    fn schedules(&self) -> impl Iterator<Item = (&String, &VolumeRecord, &Schedule)> {
+        let records = self.records().volumes.iter();
+        records
+            .flat_map(|(name, record)| record.schedules.iter().map(move |schedule| (name, record, schedule)))
+    }
+
+    pub(super) fn shown_schedules(&self) -> Vec<Value> {
+        let shown = |(name, record, schedule): (&String, &VolumeRecord, &Schedule)| {
+            json!({
+                "volume": name, "number": schedule.number, "schedule": schedule.schedule, "next": next_backup(schedule).map(Time),
+                "failure": schedule.failure, "lastSuccess": record.last_success(schedule),
+            })
+        };
+        self.schedules().map(shown).collect()
+    }
+
+    /// Begins the backup that is due the longest. All its times that have passed meanwhile lead to this one.
+    pub(super) fn advance_schedules(&self, agenda: &mut Agenda, now: Now) -> Option<RecordsDraft> {
+        let times = self
+            .schedules()
+            .filter_map(|(name, _, one)| Some((next_backup(one)?, name.clone(), one.clone())));
+        let mut times: Vec<(Timestamp, String, Schedule)> = times.collect();
+        times.sort_by_key(|(due, ..)| *due);
+        for (due, name, mut schedule) in times {
+            if due > now.wall {
+                agenda.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
+                break;
+            }
+            let planned = self.free_group(&name, false).and_then(|group| {
+                let ScheduleRequest { store, hooks, .. } = &schedule.schedule;
+                self.plan_backup(group, Some(store), hooks.as_ref(), Some(schedule.number), now.wall)
+            });
+            let mut draft = match planned {
+                Ok(transfer) => self.begin_transfer(&transfer),
+                // The end of the other transfer wakes the schedule.
+                Err(MarathonError::Exists(_)) => continue,
+                Err(refusal) => {
+                    schedule.failure = Some(refusal.to_string());
+                    RecordsDraft::new(self.state())
+                }
+            };
+            schedule.done_until = Time(now.wall);
+            let schedules = &mut draft.volume(self.records(), &name).schedules;
+            schedules
+                .iter_mut()
+                .filter(|one| one.number == schedule.number)
+                .for_each(|one| one.clone_from(&schedule));
+            return Some(draft);
+        }
+        None
+    }
+}

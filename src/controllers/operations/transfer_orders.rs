@@ -1,0 +1,122 @@
+//! The orders that nodes get in each phase of a transfer.
+
+use mesita_api::docker::Parameter;
+use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, Volume};
+use mesita_api::volume_orders::{Step, VolumeOrder};
+use mesita_definitions::AppSpec;
+
+use super::transfers::is_in_place;
+use crate::View;
+
+impl View {
+    /// The orders of the present phase.
+    pub(super) fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
+        let Transfer { from, to, .. } = transfer;
+        let (is_final, volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
+        let may_replace = |name: &str| {
+            self.records()
+                .volumes
+                .get(name)
+                .is_some_and(|record| record.copies.iter().any(|one| one.machine.host == to.host))
+        };
+        let is_home =
+            |name: &str| self.state().volumes().get(name).is_some_and(|location| location.host == to.host);
+        // The name of a persistent volume is unique, so whatever has it is a copy.
+        let replaced = transfer
+            .volumes
+            .iter()
+            .filter(|volume| volume.role.is_some() || is_home(&volume.name) || may_replace(&volume.name));
+        let replaces = replaced.map(|volume| volume.name.clone()).collect();
+        let images = Step::Pull(
+            transfer.services.iter().filter_map(|id| self.app(id)).flat_map(plain_images).collect(),
+        );
+        let steps: Vec<(&Machine, Step)> = match (&transfer.purpose, is_final) {
+            (Purpose::Move, false) => {
+                vec![(to, images), (from, Step::Send { to: to.agent_id.clone(), replaces, is_final })]
+            }
+            (Purpose::Move, true) => vec![(from, Step::Send { to: to.agent_id.clone(), replaces, is_final })],
+            (Purpose::Backup { file, .. }, _) if transfer.phase == Phase::Storing => {
+                vec![(from, Step::Store(file.clone()))]
+            }
+            (Purpose::Backup { hooks, .. }, _) => {
+                let (task, has_hooks) = (self.hook_task(transfer).unwrap_or_default(), hooks.is_some());
+                let hooks = hooks.clone().filter(|_| is_final && transfer.stopped.is_none());
+                let hooks = hooks
+                    .map(|hooks| (hooks, self.state().framework_id().unwrap_or_default().to_owned(), task));
+                let snapshot = (from, Step::Snapshot { is_final, hooks });
+                // Only a node that stamps its copies knows that step.
+                let stamps = volumes.iter().all(|volume| volume.source.is_some());
+                match !is_final && !has_hooks && stamps && volumes.iter().any(|volume| volume.role.is_none())
+                {
+                    true => vec![(from, Step::CheckUsers), snapshot],
+                    false => vec![snapshot],
+                }
+            }
+            (Purpose::Restore { file, refuses_other_volume }, false) => {
+                let fetch =
+                    Step::Fetch { file: file.clone(), replaces, refuses_other_volume: *refuses_other_volume };
+                (!is_in_place(transfer)).then_some((to, images)).into_iter().chain([(to, fetch)]).collect()
+            }
+            (Purpose::Restore { .. }, true) => vec![(to, Step::Install)],
+            (Purpose::UseCopy, false) => (!is_in_place(transfer))
+                .then_some((to, images))
+                .into_iter()
+                .chain([(to, Step::CheckUsers)])
+                .collect(),
+            (Purpose::UseCopy, true) => vec![(to, Step::Activate)],
+            // The agent of a persistent volume removes it with its reservation, and a node that has left keeps what it has.
+            (Purpose::RemoveCopy, _)
+                if transfer.volumes.iter().any(|volume| volume.role.is_some() && volume.source.is_none())
+                    || self.nodes().get(&to.agent_id).is_none() =>
+            {
+                Vec::new()
+            }
+            (Purpose::RemoveCopy, _) => vec![(to, Step::RemoveCopy)],
+        };
+        let with_sources =
+            |(machine, step)| VolumeOrder { volumes: volumes.clone(), ..order(transfer, machine, step) };
+        steps.into_iter().map(with_sources).collect()
+    }
+
+    /// The volumes of a transfer. Unless it names their sources, these are their current copies.
+    pub(super) fn with_sources(&self, transfer: &Transfer) -> Vec<Volume> {
+        let with_source = |volume: &Volume| match volume.is_old_copy || volume.source.is_some() {
+            true => volume.clone(),
+            false => Volume {
+                source: self.current_copy(&volume.name).and_then(|current| current.stamp),
+                ..volume.clone()
+            },
+        };
+        transfer.volumes.iter().map(with_source).collect()
+    }
+
+    /// The task in which the hooks of a backup run.
+    pub(super) fn hook_task(&self, transfer: &Transfer) -> Option<String> {
+        let mut running = self.users_of(transfer).filter(|status| status.is_probed && !status.is_one_off());
+        running.next().map(|status| status.instance.task_id.clone())
+    }
+}
+
+pub(super) fn order(transfer: &Transfer, machine: &Machine, step: Step) -> VolumeOrder {
+    VolumeOrder {
+        epoch: transfer.epoch,
+        agent_id: machine.agent_id.clone(),
+        volumes: transfer.volumes.clone(),
+        step,
+    }
+}
+
+/// The images of an app that a node can get without a task: they need no login of the task, and no other platform.
+fn plain_images(app: &AppSpec) -> Vec<String> {
+    let needs_task = app.pod.is_some()
+        || app.instances() == 0
+        || !app.definition.fetch.is_empty()
+        || app
+            .definition
+            .container
+            .iter()
+            .flat_map(|container| &container.docker)
+            .any(|docker| docker.pull_config.is_some())
+        || app.parameters().any(|parameter| matches!(parameter, Parameter::Platform(_)));
+    app.images().filter(|_| !needs_task).map(str::to_owned).collect()
+}

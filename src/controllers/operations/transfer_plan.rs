@@ -1,0 +1,417 @@
+//! Checks the request for a transfer, and makes its record. Whatever can be known is refused here, before a service stops.
+
+use mesita_api::copies::CopyState;
+use mesita_api::jobs::Time;
+use mesita_api::marathon::MarathonError;
+use mesita_api::transfers::{
+    BackupFile, BackupStore, Hooks, MAX_BACKUPS, Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer,
+    TransferRequest, is_file_name, other_volume_problem,
+};
+use mesita_base::time::{Timestamp, rough_duration};
+
+use super::records::RecordsDraft;
+use super::volume_groups::VolumeGroup;
+use crate::{AgentAvailability, KnownAgent, View};
+
+/// Most transfers at the same time. Each takes a thread and a connection on two nodes.
+const MAX_OPEN_TRANSFERS: usize = 16;
+/// Number of ended transfers whose records stay.
+const MAX_ENDED_TRANSFERS: usize = 50;
+/// Most characters of a volume's name in that of its backup.
+const MAX_NAME_CHARACTERS: usize = 120;
+
+pub(super) fn refused<T>(problem: String) -> Result<T, MarathonError> {
+    Err(MarathonError::BadRequest(problem))
+}
+
+impl View {
+    /// The record of the transfer that a client wants.
+    pub(super) fn plan_transfer(
+        &self,
+        request: &TransferRequest,
+        now: Timestamp,
+    ) -> Result<Transfer, MarathonError> {
+        match request {
+            TransferRequest::Move { volume, to, leaves_host_paths } => {
+                let group = self.free_group(volume, true)?;
+                let problem = self.host_path_problem(&group.services).filter(|_| !leaves_host_paths);
+                if let Some(problem) =
+                    problem.or_else(|| group.volumes.iter().find_map(|one| self.undecided(&one.name)))
+                {
+                    return refused(problem);
+                }
+                if group.volumes.iter().any(|volume| self.is_outdated(volume)) {
+                    return refused(format!(
+                        "only an outdated copy of {volume} is left; to use it, make a backup of it and restore that"
+                    ));
+                }
+                let (from, to) = (self.readable_machine(&group)?, self.agent_named(to)?);
+                self.check_target(&group, to)?;
+                Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))
+            }
+            TransferRequest::Backup { volume, store, hooks, copy } => {
+                let group = match copy {
+                    Some(copy) => self.old_copy_group(volume, copy)?,
+                    None => self.free_group(volume, false)?,
+                };
+                let record = self.records().volume(volume);
+                if record.backups.len() >= MAX_BACKUPS {
+                    return refused(format!(
+                        "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
+                    ));
+                }
+                let schedule =
+                    record.schedules.first().map(|first| &first.schedule).filter(|_| store.is_none());
+                let hooks = hooks.as_ref().or_else(|| schedule?.hooks.as_ref()).filter(|_| copy.is_none());
+                self.plan_backup(
+                    group,
+                    store.as_ref().or_else(|| schedule.map(|schedule| &schedule.store)),
+                    hooks,
+                    None,
+                    now,
+                )
+            }
+            TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
+                let group =
+                    self.narrowed(self.free_group(volume, false)?, |one| !only || one.name == *volume);
+                let file = match file {
+                    Some(file) if !is_file_name(&file.name) => {
+                        return refused(format!("{:?} is not the name of a file", file.name));
+                    }
+                    Some(file) => file.clone(),
+                    None => self.find_backup(volume, *backup)?.file.clone(),
+                };
+                self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)
+            }
+            TransferRequest::UseCopy { volume, copy, only } => self.plan_choice(volume, copy, *only, now),
+            TransferRequest::RemoveCopy { volume, node } => self.plan_removal(volume, node, now),
+        }
+    }
+
+    /// Why the operator must first choose among the copies of a volume.
+    pub(super) fn undecided(&self, name: &str) -> Option<String> {
+        self.copy_hold(name)
+            .map(|problem| format!("{problem}; `mesita volume copies {name}` lists the copies"))
+    }
+
+    /// Why the machine of a volume has nothing that a backup could read.
+    pub(super) fn unreadable(&self, name: &str) -> Option<String> {
+        let record = self.records().volumes.get(name)?;
+        match record.current.as_ref().map(|current| current.state) {
+            Some(CopyState::Missing | CopyState::Outdated) => self.undecided(name),
+            None if self.has_copy_records() && !record.copies.is_empty() => {
+                Some(format!("{name} has only old copies; `--copy` names one of them"))
+            }
+            _ => None,
+        }
+    }
+
+    fn plan_restore(
+        &self,
+        group: VolumeGroup,
+        file: BackupFile,
+        to: Option<&str>,
+        refuses_other_volume: bool,
+        now: Timestamp,
+    ) -> Result<Transfer, MarathonError> {
+        let (to, mut warnings) = (self.replacement_target(&group, to)?, Vec::new());
+        let name = group.volumes.first().map_or("", |volume| &volume.name);
+        let known = self
+            .backups()
+            .into_iter()
+            .rfind(|one| one.file.name == file.name && one.file.store.is_same(&file.store));
+        if let Some(backup) = known {
+            let problem = other_volume_problem(name, &backup.volumes);
+            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
+                return refused(format!("{problem}; {OTHER_VOLUME_REMEDY}"));
+            }
+            warnings.extend(problem);
+            let is_lost = group.machine.as_ref().is_some_and(|from| !self.is_reachable(&from.agent_id));
+            let (number, age) = (backup.number, rough_duration(now.since(backup.time.0)));
+            warnings.extend(
+                is_lost.then(|| format!("the backup {number} is {age} old, and lacks all later writes")),
+            );
+        }
+        let store = match file.store {
+            BackupStore::Node { node, directory, .. } if node.is_empty() => {
+                BackupStore::Node { node, agent_id: to.agent_id.clone(), directory }
+            }
+            store => store,
+        };
+        let file = BackupFile { store: self.usable_store(&store)?, name: file.name };
+        let mut transfer =
+            self.new_replacement(Purpose::Restore { file, refuses_other_volume }, group, to, now);
+        transfer.warnings.splice(..0, warnings);
+        Ok(transfer)
+    }
+
+    /// The transfer that gives the services of a group other data, with the warnings about that.
+    pub(super) fn new_replacement(
+        &self,
+        purpose: Purpose,
+        group: VolumeGroup,
+        to: Machine,
+        now: Timestamp,
+    ) -> Transfer {
+        let from = group.machine.clone().unwrap_or_else(|| to.clone());
+        let (is_source_lost, mut warnings) = (!self.is_reachable(&from.agent_id), Vec::new());
+        if is_source_lost {
+            warnings.push(format!(
+                "{} does not answer. If it is only cut off, its services still take writes, which stay in a diverged copy there",
+                from.name
+            ));
+        }
+        for id in &group.services {
+            let left = self.other_volumes(id, &group.volumes).find(|(_, machine)| machine.host != to.host);
+            warnings.extend(left.map(|(name, machine)| {
+                format!(
+                    "{id} also needs {name}, which is on {}; it starts when that volume is on {}, too",
+                    machine.name, to.name
+                )
+            }));
+        }
+        Transfer { warnings, is_source_lost, ..self.new_transfer(purpose, group, from, to, now) }
+    }
+
+    /// Plans the backup of a group. Without a store, it goes to the machine of the data.
+    pub(super) fn plan_backup(
+        &self,
+        group: VolumeGroup,
+        store: Option<&BackupStore>,
+        hooks: Option<&Hooks>,
+        schedule: Option<u32>,
+        now: Timestamp,
+    ) -> Result<Transfer, MarathonError> {
+        let machine = self.readable_machine(&group)?;
+        let mut current = group.volumes.iter().filter(|volume| !volume.is_old_copy);
+        if let Some(problem) = current.find_map(|volume| self.unreadable(&volume.name)) {
+            return refused(problem);
+        }
+        let volume = group.volumes.first().map_or("", |volume| &volume.name);
+        let own = BackupStore::Node {
+            node: machine.name.clone(),
+            agent_id: machine.agent_id.clone(),
+            directory: None,
+        };
+        let store = self.usable_store(store.unwrap_or(&own))?;
+        let plain = volume
+            .chars()
+            .take(MAX_NAME_CHARACTERS)
+            .map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' });
+        let time: String = now
+            .rfc3339_millis()
+            .chars()
+            .take_while(|letter| *letter != '.')
+            .filter(char::is_ascii_alphanumeric)
+            .collect();
+        let name = format!("{}-{time}Z-{}.tar", plain.collect::<String>(), self.next_transfer_number());
+        let purpose = Purpose::Backup {
+            file: BackupFile { store, name },
+            hooks: hooks.cloned(),
+            is_scheduled: schedule.is_some(),
+            schedule,
+        };
+        Ok(self.new_transfer(purpose, group, machine.clone(), machine, now))
+    }
+
+    fn next_transfer_number(&self) -> u64 {
+        self.records().transfers.last_key_value().map_or(1, |(number, _)| number + 1)
+    }
+
+    pub(super) fn new_transfer(
+        &self,
+        purpose: Purpose,
+        group: VolumeGroup,
+        from: Machine,
+        to: Machine,
+        now: Timestamp,
+    ) -> Transfer {
+        Transfer {
+            number: self.next_transfer_number(),
+            purpose,
+            volumes: group.volumes,
+            services: group.services,
+            from,
+            to,
+            phase: Phase::Copying,
+            epoch: self.records().next_epoch(now),
+            interruptions: 0,
+            started: Time(now),
+            stopped: None,
+            released: None,
+            ended: None,
+            bytes: None,
+            problem: None,
+            progress: None,
+            warnings: Vec::new(),
+            is_source_lost: false,
+        }
+    }
+
+    /// The update that begins a transfer, and forgets the oldest ones.
+    pub(super) fn begin_transfer(&self, transfer: &Transfer) -> RecordsDraft {
+        let (mut draft, records) = (RecordsDraft::new(self.state()), self.records());
+        draft.put_transfer(transfer);
+        if transfer.phase == Phase::Done {
+            self.keep_current_copies(transfer, &mut draft);
+        }
+        let awaited = records.migration.as_ref().and_then(|migration| migration.transfer);
+        let ended = records
+            .transfers
+            .values()
+            .rev()
+            .filter(|one| !one.phase.is_open() && Some(one.number) != awaited);
+        ended.skip(MAX_ENDED_TRANSFERS).for_each(|one| draft.remove_transfer(one.number));
+        draft
+    }
+
+    pub(super) fn check_free(&self, volume: &str) -> Result<(), MarathonError> {
+        if let Some(open) = self.transfer_of(volume) {
+            let number = open.number;
+            return Err(MarathonError::Exists(format!(
+                "{open} goes on; wait for it, or end it with `mesita volume cancel {number}`"
+            )));
+        }
+        if self.records().open_transfers().count() >= MAX_OPEN_TRANSFERS {
+            return Err(MarathonError::Exists(format!(
+                "{MAX_OPEN_TRANSFERS} transfers go on, which is the limit; wait for one of them"
+            )));
+        }
+        Ok(())
+    }
+
+    /// The group of a volume, if a transfer of it can begin.
+    pub(super) fn free_group(&self, volume: &str, has_readers: bool) -> Result<VolumeGroup, MarathonError> {
+        let group = self.volume_group(volume, has_readers)?;
+        group.volumes.iter().try_for_each(|volume| self.check_free(&volume.name))?;
+        self.group_problem(&group).map_or(Ok(group), refused)
+    }
+
+    /// The machine with the data of a group, if it answers.
+    pub(super) fn readable_machine(&self, group: &VolumeGroup) -> Result<Machine, MarathonError> {
+        let name = group.volumes.first().map_or("", |volume| &volume.name);
+        match &group.machine {
+            Some(machine) if self.is_reachable(&machine.agent_id) => Ok(machine.clone()),
+            Some(machine) => refused(format!(
+                "{name} is on {}, which is down; start it. If it is lost, {}",
+                machine.name,
+                self.loss_advice(name)
+            )),
+            None => refused(format!("{name} has no data yet, because no instance has used it")),
+        }
+    }
+
+    /// Checks that the services of a group could go on with their data on an agent.
+    fn check_target(&self, group: &VolumeGroup, agent: &KnownAgent) -> Result<(), MarathonError> {
+        let (name, to) = (group.volumes.first().map_or("", |volume| &volume.name), agent.machine());
+        let has_engine_volume = group.volumes.iter().any(|volume| volume.role.is_none());
+        if group
+            .machine
+            .as_ref()
+            .is_some_and(|from| from.agent_id == to.agent_id || has_engine_volume && from.host == to.host)
+        {
+            return refused(format!("{name} is on {} already", to.name));
+        }
+        if !agent.is_reachable {
+            return refused(format!("{} is down; start it, or choose another node", to.name));
+        }
+        if agent.availability != AgentAvailability::Active {
+            return refused(format!(
+                "{0} takes no tasks; `mesita cluster reactivate {0}` changes that",
+                to.name
+            ));
+        }
+        // The agent would remove the new data together with the old.
+        let mut earlier = group.volumes.iter().flat_map(|volume| self.reservations_with(&volume.name));
+        if earlier.any(|one| one.is_released && one.agent_id == to.agent_id) {
+            return Err(MarathonError::Exists(format!(
+                "{} still removes an old copy of {name}; try again in two minutes",
+                to.name
+            )));
+        }
+        self.place_group(group, agent, &mut self.loads())
+            .or_else(|problem| refused(format!("{name} cannot go to {}, because {problem}", to.name)))
+    }
+
+    /// The machine on which a group gets other data.
+    pub(super) fn replacement_target(
+        &self,
+        group: &VolumeGroup,
+        typed: Option<&str>,
+    ) -> Result<Machine, MarathonError> {
+        let home = group.machine.as_ref().filter(|machine| self.is_reachable(&machine.agent_id));
+        // An earlier restore may have brought another volume of these services to a new machine.
+        let mut others = group.services.iter().flat_map(|id| self.other_volumes(id, &group.volumes));
+        let joined = others.find(|(_, machine)| home.is_none() && self.is_reachable(&machine.agent_id));
+        let agent =
+            match (typed.or_else(|| joined.as_ref().map(|(_, machine)| machine.agent_id.as_str())), home) {
+                (None, Some(home)) => return Ok(home.clone()),
+                (Some(typed), _) => self.agent_named(typed)?,
+                (None, None) => {
+                    let placed = self.place_group_among(
+                        group,
+                        &self.nodes().active().collect::<Vec<_>>(),
+                        &mut self.loads(),
+                    );
+                    self.agent_named(
+                        &placed
+                            .or_else(|problem| refused(format!("no node can take the data: {problem}")))?
+                            .agent_id,
+                    )?
+                }
+            };
+        if home.is_none_or(|home| home.agent_id != agent.id()) {
+            self.check_target(group, agent)?;
+            let reserved = group.volumes.iter().filter_map(|volume| self.reservation_of(&volume.name));
+            let mut all = reserved
+                .flat_map(|reservation| &reservation.local_volumes.volumes)
+                .map(|one| &one.persistence_id);
+            if let Some(left) = all.find(|name| group.volumes.iter().all(|volume| volume.name != **name)) {
+                return refused(format!(
+                    "{left} would stay behind, and the persistent volumes of an instance cannot part"
+                ));
+            }
+        }
+        Ok(agent.machine())
+    }
+
+    /// Checks a store, and fills in its agent.
+    pub(super) fn checked_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
+        match store {
+            BackupStore::Node { directory: Some(directory), .. } if !directory.starts_with('/') => {
+                refused(format!("the directory {directory:?} of a node must be an absolute path"))
+            }
+            BackupStore::Node { node, agent_id, directory } => {
+                let recorded = self.nodes().get(agent_id).filter(|agent| agent.is_reachable);
+                let Machine { name, agent_id, .. } =
+                    recorded.map_or_else(|| self.agent_named(node), Ok)?.machine();
+                Ok(BackupStore::Node { node: name, agent_id, directory: directory.clone() })
+            }
+            BackupStore::S3(bucket)
+                if !["http://", "https://"].iter().any(|scheme| bucket.endpoint.starts_with(scheme))
+                    || bucket.endpoint.contains('@') =>
+            {
+                refused(
+                    "the endpoint of a store must be a URL with http:// or https://, and without a password"
+                        .to_owned(),
+                )
+            }
+            BackupStore::S3(bucket) if self.state().secrets().get(&bucket.secret).is_none() => {
+                refused(format!(
+                    "there is no secret {0} for the store; give ACCESS_KEY:SECRET_KEY to `mesita secret set {0}`",
+                    bucket.secret
+                ))
+            }
+            BackupStore::S3(_) => Ok(store.clone()),
+        }
+    }
+
+    fn usable_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
+        match self.checked_store(store)? {
+            BackupStore::Node { node, agent_id, .. } if !self.is_reachable(&agent_id) => {
+                refused(format!("{node}, which keeps the backups, is down; start it"))
+            }
+            store => Ok(store),
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! The updates of the registry that take a transfer to its next phase, back to its first one, or to its end.
+
+use mesita_api::copies::{CopyState, KnownCopy, Stamp, copy_id};
+use mesita_api::jobs::Time;
+use mesita_api::marathon::MarathonError;
+use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, UPLOAD_PREFIX, Volume};
+use mesita_api::volume_orders::Step;
+use mesita_base::rng::Rng;
+use mesita_base::time::Timestamp;
+use mesita_definitions::{Reservation, VolumeLocation, ids};
+
+use super::backups::deletion;
+use super::copies::{break_history, is_same_place};
+use super::records::RecordsDraft;
+use super::transfer_orders::order;
+use crate::View;
+
+impl View {
+    /// The update after the last step of a phase.
+    pub(super) fn next_phase(&self, mut transfer: Transfer, rng: &mut Rng, now: Timestamp) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
+        transfer.is_source_lost |= transfer.replaces_data() && !self.is_reachable(&transfer.from.agent_id);
+        match (&transfer.purpose, transfer.phase) {
+            (Purpose::Backup { hooks, .. }, Phase::Copying) => {
+                let stops =
+                    !transfer.backs_up_old_copy() && (hooks.is_none() || self.hook_task(&transfer).is_none());
+                transfer.volumes = self.with_sources(&transfer);
+                (transfer.phase, transfer.stopped) = (Phase::Finishing, stops.then_some(Time(now)));
+            }
+            (Purpose::Backup { .. }, Phase::Finishing) => {
+                (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
+            }
+            (Purpose::Backup { .. }, _) => return self.end_transfer(transfer, Phase::Done, None, now),
+            (Purpose::RemoveCopy, _) => {
+                draft = self.end_transfer(transfer.clone(), Phase::Done, None, now);
+                transfer.volumes.iter().for_each(|volume| self.forget_copy(volume, &transfer.to, &mut draft));
+                return draft;
+            }
+            (_, Phase::Copying) => {
+                self.give_stamps(&mut transfer, &mut draft, rng);
+                (transfer.phase, transfer.stopped) = (Phase::Finishing, Some(Time(now)));
+            }
+            _ => {
+                transfer
+                    .volumes
+                    .iter()
+                    .for_each(|volume| self.switch_copy(&transfer, volume, &mut draft, now));
+                self.relocate(&transfer, &mut draft, rng);
+                (transfer.phase, transfer.released) = (Phase::Starting, Some(Time(now)));
+            }
+        }
+        draft.put_transfer(&transfer);
+        draft
+    }
+
+    /// Chooses the stamps of the copies that a transfer mounts. All its attempts use the same ones.
+    fn give_stamps(&self, transfer: &mut Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
+        let (id, records) = (copy_id(rng.bits()), self.records());
+        transfer.volumes = self.with_sources(transfer);
+        for volume in &mut transfer.volumes {
+            let record = draft.volume(records, &volume.name);
+            if self.has_copy_records() {
+                let identity = volume.source.as_ref().map_or(&id, |source| &source.identity).clone();
+                volume.stamp.get_or_insert_with(|| Stamp {
+                    identity,
+                    generation: record.next_generation(),
+                    id: id.clone(),
+                });
+            } else if volume.role.is_none()
+                && transfer.from.host != transfer.to.host
+                && record.copies.iter().all(|copy| copy.machine.host != transfer.to.host)
+            {
+                // From now on, the target may have a copy even if the transfer fails, and no survey finds it.
+                record.copies.push(KnownCopy { machine: transfer.to.clone(), ..KnownCopy::default() });
+            }
+        }
+    }
+
+    /// Records that the copy which a transfer has mounted is the current one, and that the one before is old.
+    fn switch_copy(&self, transfer: &Transfer, volume: &Volume, draft: &mut RecordsDraft, now: Timestamp) {
+        let (former, role) = (self.current_copy(&volume.name), volume.role.as_ref());
+        let identities = former.as_ref().and_then(|former| former.stamp.as_ref()).zip(volume.stamp.as_ref());
+        if identities.is_some_and(|(old, new)| old.identity != new.identity) {
+            self.retain_backups(&volume.name, draft);
+        }
+        let record = draft.volume(self.records(), &volume.name);
+        // The node sets a copy without a stamp aside, and its next survey finds that.
+        let is_gone = |copy: &KnownCopy| match &copy.stamp {
+            Some(stamp) => transfer.purpose == Purpose::UseCopy && volume.source.as_ref() == Some(stamp),
+            None => is_same_place(&copy.machine, &transfer.to, role),
+        };
+        let state = match transfer.purpose {
+            Purpose::Move => CopyState::Moved,
+            _ if transfer.is_source_lost => CopyState::Diverged,
+            _ => CopyState::Replaced,
+        };
+        if transfer.replaces_data() {
+            let is_choice = transfer.purpose == Purpose::UseCopy;
+            break_history(record, if is_choice { CopyState::Replaced } else { CopyState::Diverged });
+        }
+        let (since, replaced_in) = (Some(Time(now)), Some(transfer.epoch));
+        // Without records of copies, the reservation that a persistent volume leaves stands for its old copy.
+        let former = former.filter(|_| self.has_copy_records() || role.is_none());
+        record.copies.extend(former.map(|former| KnownCopy { state, since, replaced_in, ..former }));
+        record.copies.retain(|copy| !is_gone(copy));
+        if self.has_copy_records() {
+            let (machine, stamp) = (transfer.to.clone(), volume.stamp.clone());
+            record.current =
+                Some(KnownCopy { machine, stamp, since, state: CopyState::Current, ..KnownCopy::default() });
+            record.role.clone_from(&volume.role);
+        }
+    }
+
+    /// Records that the operator stays with the current copies of a transfer's volumes.
+    pub(super) fn keep_current_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft) {
+        for volume in &transfer.volumes {
+            let record = draft.volume(self.records(), &volume.name);
+            let open = record.copies.iter_mut().filter(|copy| copy.state.is_undecided());
+            open.for_each(|copy| copy.state = CopyState::Replaced);
+            record.awaited.clear();
+        }
+    }
+
+    /// Forgets a copy that was removed. The last one of a persistent volume on its agent takes the reservation along.
+    fn forget_copy(&self, volume: &Volume, machine: &Machine, draft: &mut RecordsDraft) {
+        let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
+        let copies = &mut draft.volume(self.records(), &volume.name).copies;
+        copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
+        if !copies.iter().any(is_there) {
+            let left = self.left_reservations(&volume.name).filter(|one| one.agent_id == machine.agent_id);
+            let released = left.map(|one| Reservation { is_released: true, ..Reservation::clone(one) });
+            draft.update.reservations.extend(released);
+        }
+    }
+
+    /// Records that an attempt has stopped the services in vain. The next launch undoes what its node has done meanwhile.
+    fn fence(&self, transfer: &Transfer, draft: &mut RecordsDraft) {
+        for volume in transfer
+            .volumes
+            .iter()
+            .filter(|volume| volume.stamp.is_some() && transfer.phase == Phase::Finishing)
+        {
+            draft.volume(self.records(), &volume.name).fence = transfer.epoch;
+        }
+    }
+
+    /// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.
+    fn relocate(&self, transfer: &Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
+        let Machine { agent_id, host, .. } = transfer.to.clone();
+        for name in transfer.names() {
+            let Some(old) = self.reservation_of(&name).cloned() else {
+                draft.update.volumes.push(VolumeLocation {
+                    name,
+                    host: host.clone(),
+                    agent_id: agent_id.clone(),
+                });
+                continue;
+            };
+            if draft.update.reservations.iter().any(|one| one.instance_id == old.instance_id) {
+                continue;
+            }
+            let earlier = self
+                .reservations_with(&name)
+                .find(|one| one.agent_id == agent_id && !one.is_released)
+                .cloned();
+            let new = earlier.map_or_else(
+                || Reservation {
+                    instance_id: format!("{}.instance-{}", ids::safe(&old.app_id), rng.uuid()),
+                    host: host.clone(),
+                    agent_id: agent_id.clone(),
+                    launches: 0,
+                    needs_resources: Some(true),
+                    ..Reservation::clone(&old)
+                },
+                |earlier| Reservation::clone(&earlier),
+            );
+            draft.update.reservations.push(Reservation { is_abandoned: true, ..Reservation::clone(&old) });
+            // The instance that has just ended returns to the reservation that was left last.
+            let last =
+                self.state().reservations().of_app(&old.app_id).map(|one| one.left_order).max().unwrap_or(0);
+            let is_wanted = self.awaited_reservations(&old.app_id).contains(&old) || self.is_in_use(&old);
+            let left_order = if is_wanted { last + 1 } else { old.left_order };
+            draft.update.reservations.push(Reservation {
+                is_abandoned: false,
+                has_run: true,
+                left_order,
+                ..new
+            });
+        }
+    }
+
+    /// The update that lets the services start on their old data, and begins another attempt.
+    pub(super) fn restart_transfer(&self, transfer: &Transfer, now: Timestamp) -> RecordsDraft {
+        let (epoch, interruptions) = (self.records().next_epoch(now), transfer.interruptions + 1);
+        let mut draft = RecordsDraft::new(self.state());
+        self.fence(transfer, &mut draft);
+        draft.put_transfer(&Transfer {
+            phase: Phase::Copying,
+            epoch,
+            interruptions,
+            stopped: None,
+            ..transfer.clone()
+        });
+        draft
+    }
+
+    /// The update that ends a transfer, and has the nodes remove what it leaves.
+    pub(super) fn end_transfer(
+        &self,
+        mut transfer: Transfer,
+        phase: Phase,
+        problem: Option<String>,
+        now: Timestamp,
+    ) -> RecordsDraft {
+        let mut draft = RecordsDraft::new(self.state());
+        self.fence(&transfer, &mut draft);
+        transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
+        let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
+        (transfer.problem, transfer.ended) = (problem, Some(Time(now)));
+        let unneeded = match &transfer.purpose {
+            Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
+            Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
+            Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
+        };
+        if transfer.purpose != Purpose::RemoveCopy {
+            draft.add_cleanup(order(&transfer, &transfer.to, Step::Discard), None, now);
+        }
+        unneeded.into_iter().for_each(|file| draft.add_cleanup(deletion(file), None, now));
+        self.note_backup(&transfer, &mut draft, now);
+        draft.put_transfer(&transfer);
+        draft
+    }
+
+    /// The update that cancels a transfer.
+    pub(super) fn cancel_transfer(
+        &self,
+        transfer: &Transfer,
+        now: Timestamp,
+    ) -> Result<RecordsDraft, MarathonError> {
+        if !transfer.phase.is_open() || transfer.phase == Phase::Starting {
+            return Err(MarathonError::Exists(format!("it is too late to cancel {transfer}")));
+        }
+        Ok(self.end_transfer(transfer.clone(), Phase::Cancelled, None, now))
+    }
+}

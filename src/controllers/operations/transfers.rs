@@ -1,0 +1,395 @@
+//! Carries transfers through their phases.
+//!
+//! | phase | move | backup | restore | choice of a copy |
+//! |---|---|---|---|---|
+//! | `Copying` | get the images, copy | copy to a snapshot | get the images, unpack and check | get the images |
+//! | `Finishing` | copy the rest, mount | copy the rest | mount | mount |
+//! | `Storing` | | write the archive | | |
+//! | `Starting` | the services start | | the services start | the services start |
+//!
+//! `Copying` begins with a survey of the machines. Each phase can be repeated from its first step. If `Finishing` is
+//! interrupted, the services start again on the old data, and another attempt begins with a new epoch.
+
+use std::time::Duration;
+
+use mesita_api::transfers::{OTHER_VOLUME_WARNING, Phase, Progress, Purpose, Transfer, Volume};
+use mesita_api::volume_orders::{OrderState, TransferError};
+#[cfg(planted)]
+use mesita_base::planted::{self, Bug};
+use mesita_base::time::{Mono, Now, rough_duration, seconds_capped};
+use mesita_definitions::ids;
+
+use super::progress::{Agenda, Operations};
+use super::records::RecordsDraft;
+use super::surveys::Surveys;
+use super::volume_groups::uses_any;
+use crate::{Command, InstanceView, Turn, View};
+
+/// Time from a failed order until the next attempt.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Interval at which the framework looks at a transfer even if nothing happens.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A transfer fails after so long without progress. A machine that restarts is back by then.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// Stopped services start again after so long without progress, or after the shorter time if the order fails.
+const STOPPED_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const STOPPED_FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
+/// A transfer fails when its services have stopped in vain so often.
+const MAX_INTERRUPTIONS: u32 = 3;
+/// It also fails when so many attempts of a phase have made progress and then failed.
+const MAX_BROKEN_ATTEMPTS: u32 = 20;
+/// How long a transfer waits for a one-off task or the run of a job, before it stops any service.
+const ONE_OFF_TIMEOUT: Duration = Duration::from_secs(3_600);
+/// How long the services may take to become healthy with their new data.
+const START_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// The work on one phase of one attempt.
+#[derive(Debug)]
+pub(super) struct TransferWork {
+    epoch: u64,
+    phase: Phase,
+    /// Number of steps that are done.
+    done: usize,
+    /// The order that has no answer yet.
+    pub(super) round: Option<u64>,
+    retry_at: Option<Mono>,
+    advanced_at: Mono,
+    progress: Option<Progress>,
+    /// Why the last order has failed, until the next one makes progress.
+    failure: Option<TransferError>,
+    broken_attempts: u32,
+    bytes: Option<u64>,
+    is_of_other_volume: bool,
+    /// The last round before the surveys for which the work waits.
+    awaits_surveys: Option<u64>,
+    /// Whether the old machine still had instances at this check.
+    has_leftovers: bool,
+    awaits_user_since: Option<Mono>,
+}
+
+impl TransferWork {
+    /// Begins the work on the present phase of a transfer.
+    pub(super) fn begin(
+        turn: &Turn<'_>,
+        agenda: &Agenda,
+        surveys: &mut Surveys,
+        transfer: &Transfer,
+    ) -> Self {
+        let needs_surveys = transfer.phase == Phase::Copying && turn.view.has_copy_records();
+        if needs_surveys {
+            surveys.request(&transfer.from.agent_id);
+            surveys.request(&transfer.to.agent_id);
+        }
+        let (epoch, phase) = (transfer.epoch, transfer.phase);
+        Self {
+            epoch,
+            phase,
+            done: 0,
+            round: None,
+            retry_at: None,
+            advanced_at: turn.now.mono,
+            progress: None,
+            failure: None,
+            broken_attempts: 0,
+            bytes: None,
+            is_of_other_volume: false,
+            awaits_surveys: needs_surveys.then_some(agenda.round),
+            has_leftovers: false,
+            awaits_user_since: None,
+        }
+    }
+
+    fn failure_reason(&self) -> Option<String> {
+        self.failure.as_ref().map(|failure| failure.reason.clone())
+    }
+
+    pub(super) fn on_answer(&mut self, state: OrderState, now: Mono) {
+        self.round = None;
+        match state {
+            OrderState::Working(progress)
+                if self.progress.as_ref() == Some(&progress) || progress == Progress::default() => {}
+            OrderState::Surveyed(_) => {}
+            OrderState::Working(progress) => {
+                (self.progress, self.failure, self.advanced_at) = (Some(progress), None, now)
+            }
+            OrderState::Done(size) => {
+                (self.done, self.bytes) = (self.done + 1, Some(size.bytes));
+                self.is_of_other_volume |= size.is_of_other_volume;
+                (self.progress, self.failure, self.advanced_at) = (None, None, now);
+            }
+            OrderState::Failed(error) => {
+                self.broken_attempts += u32::from(self.progress.take().is_some());
+                (self.failure, self.retry_at) = (Some(error), Some(now.after(RETRY_DELAY)));
+            }
+        }
+    }
+
+    /// Whether this is the work on the present attempt and phase of its transfer.
+    pub(super) fn is_for(&self, transfer: &Transfer) -> bool {
+        (self.epoch, self.phase) == (transfer.epoch, transfer.phase)
+    }
+
+    /// Ends the instances that a lost machine still has, once their data is elsewhere.
+    pub(super) fn end_leftovers(&mut self, turn: &mut Turn<'_>, transfer: &Transfer) {
+        if transfer.phase == Phase::Starting && !is_in_place(transfer) {
+            let users = turn.view.users_of(transfer).map(|status| status.instance);
+            let mut left = users.filter(|one| one.agent_id == transfer.from.agent_id).peekable();
+            self.has_leftovers = left.peek().is_some();
+            turn.commands.extend(left.cloned().map(Command::Kill));
+        }
+    }
+
+    pub(super) fn advance_transfer(
+        &mut self,
+        turn: &mut Turn<'_>,
+        agenda: &mut Agenda,
+        surveys: &Surveys,
+        transfer: &Transfer,
+    ) -> Option<RecordsDraft> {
+        let (view, now) = (turn.view, turn.now);
+        agenda.wake_at(now.mono.after(CHECK_INTERVAL));
+        if transfer.phase == Phase::Starting {
+            return view.follow_start(transfer, self, now);
+        }
+        if let Some(draft) = view.give_up(transfer, self, now) {
+            return Some(draft);
+        }
+        if let Some(round) = self.awaits_surveys {
+            let surveyed = surveys.is_surveyed(view, transfer, round);
+            self.failure = surveyed.clone().err();
+            self.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
+        }
+        let mut orders = view.orders(transfer);
+        if let Some(task) = view.awaited_user(transfer, self.done >= orders.len()) {
+            self.advanced_at = now.mono;
+            let (limit, problem) = match transfer.phase {
+                Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
+                _ => (view.stop_timeout(transfer), "does not stop"),
+            };
+            let problem = format!("{task} uses the data, and {problem} after {}", rough_duration(limit));
+            let is_late = now.mono.since(*self.awaits_user_since.get_or_insert(now.mono)) >= limit;
+            return is_late
+                .then(|| view.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall));
+        }
+        if self.done >= orders.len() {
+            let mut transfer = Transfer {
+                bytes: self.bytes.filter(|bytes| *bytes > 0).or(transfer.bytes),
+                ..transfer.clone()
+            };
+            if self.is_of_other_volume
+                && !transfer.warnings.iter().any(|text| text.starts_with(OTHER_VOLUME_WARNING))
+            {
+                transfer.warnings.push(format!(
+                    "{OTHER_VOLUME_WARNING} another volume than {}",
+                    transfer.names().join(", ")
+                ));
+            }
+            return Some(view.next_phase(transfer, &mut turn.rng, now.wall));
+        }
+        self.retry_at.take_if(|at| *at <= now.mono);
+        match self.retry_at {
+            Some(at) => agenda.wake_at(at),
+            None if self.round.is_none() => {
+                let round = *self.round.insert(agenda.next_round());
+                turn.commands.push(Command::OrderVolumes(round, Box::new(orders.swap_remove(self.done))));
+            }
+            None => {}
+        }
+        None
+    }
+}
+
+/// Whether a transfer gives the services other data on the machine that they have.
+pub(super) fn is_in_place(transfer: &Transfer) -> bool {
+    transfer.replaces_data() && transfer.from.agent_id == transfer.to.agent_id
+}
+
+impl Operations {
+    /// A transfer with what happens now.
+    pub(super) fn shown_transfer(&self, view: &View, transfer: &Transfer, now: Mono) -> Transfer {
+        let work = self.transfers.get(&transfer.number).filter(|work| work.phase == transfer.phase);
+        let Some(work) = work else { return transfer.clone() };
+        let waiting = |activity: String| Some(Progress { activity, ..Progress::default() });
+        let progress =
+            match (transfer.phase, view.awaited_user(transfer, work.done >= view.orders(transfer).len())) {
+                (Phase::Copying, Some(task)) => waiting(format!("waiting for the end of {task}")),
+                (_, Some(_)) => waiting(format!("stopping {}", transfer.services.join(", "))),
+                (Phase::Starting, _) => waiting(format!("starting {}", transfer.services.join(", "))),
+                _ => work.progress.clone(),
+            };
+        let is_late =
+            transfer.phase == Phase::Starting && now.since(work.advanced_at) >= STOPPED_FAILURE_TIMEOUT;
+        let late =
+            view.unstarted_service(transfer).filter(|_| is_late).and_then(|id| view.reasons(id, now).pop());
+        let problem = view.loss(transfer).or_else(|| work.failure_reason()).or(late);
+        Transfer { progress, problem, ..transfer.clone() }
+    }
+}
+
+impl View {
+    /// How long the services of a transfer may take to stop. Each may need its grace period, one after another.
+    fn stop_timeout(&self, transfer: &Transfer) -> Duration {
+        let periods =
+            transfer.services.iter().filter_map(|id| self.app(id)?.definition.task_kill_grace_period_seconds);
+        seconds_capped(periods.sum(), ONE_OFF_TIMEOUT) + STOPPED_STALL_TIMEOUT
+    }
+
+    /// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.
+    fn awaited_user(&self, transfer: &Transfer, is_copied: bool) -> Option<String> {
+        #[cfg(planted)]
+        if planted::has(Bug::MoveWhileRunning) {
+            return None;
+        }
+        let task_of = |status: InstanceView<'_>| status.instance.task_id.clone();
+        if transfer.phase == Phase::Copying {
+            return self
+                .users_of(transfer)
+                .find(|status| {
+                    is_copied
+                        && !transfer.backs_up_old_copy()
+                        && status.is_one_off()
+                        && !status.is_unreachable
+                })
+                .map(task_of);
+        }
+        if !transfer.holds_services() {
+            return None;
+        }
+        // A restore on another machine does not wait for one that is lost.
+        let counts = |status: &InstanceView<'_>| {
+            !status.is_unreachable || !transfer.replaces_data() || is_in_place(transfer)
+        };
+        let launching = self
+            .launching()
+            .find(|instance| uses_any(instance, &transfer.volumes))
+            .map(|instance| instance.task_id.clone());
+        let is_of_service = |task: &&String| {
+            transfer.services.iter().any(|id| task.starts_with(&format!("{}.", ids::safe(id))))
+        };
+        let unknown = self
+            .unknown_tasks()
+            .iter()
+            .filter(|(_, agent_id)| **agent_id == transfer.from.agent_id)
+            .map(|(task, _)| task);
+        self.users_of(transfer)
+            .find(counts)
+            .map(task_of)
+            .or(launching)
+            .or_else(|| unknown.into_iter().find(is_of_service).cloned())
+    }
+
+    /// Names a machine that the transfer needs and that is down.
+    fn loss(&self, transfer: &Transfer) -> Option<String> {
+        let reads = matches!(transfer.purpose, Purpose::Move).then_some(&transfer.from);
+        let lost =
+            reads.into_iter().chain([&transfer.to]).find(|machine| !self.is_reachable(&machine.agent_id))?;
+        Some(format!("{} is down", lost.name))
+    }
+
+    /// Why a transfer can never succeed.
+    fn lasting_problem(&self, transfer: &Transfer, work: &TransferWork) -> Option<String> {
+        let is_move = transfer.purpose == Purpose::Move;
+        let needs_volumes = (is_move || transfer.volumes.iter().any(|volume| volume.role.is_some()))
+            && transfer.phase != Phase::Storing
+            && transfer.purpose != Purpose::RemoveCopy
+            && !transfer.backs_up_old_copy();
+        let is_removed =
+            |name: &String| !self.state().volumes().contains_key(name) && self.reservation_of(name).is_none();
+        if let Some(name) = transfer.names().into_iter().find(|name| needs_volumes && is_removed(name)) {
+            return Some(format!("{name} was removed meanwhile"));
+        }
+        if is_move && transfer.volumes.iter().any(|volume| self.is_outdated(volume)) {
+            return Some(format!("the data on {} was given up meanwhile", transfer.from.name));
+        }
+        let unfit = |volume: &Volume| match transfer.purpose {
+            Purpose::Move => self.undecided(&volume.name),
+            Purpose::Backup { .. } if !volume.is_old_copy => self.unreadable(&volume.name),
+            _ => None,
+        };
+        if let Some(problem) =
+            transfer.volumes.iter().filter(|_| transfer.phase == Phase::Copying).find_map(unfit)
+        {
+            return Some(problem);
+        }
+        let is_final =
+            |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
+        if let Some(failure) = work.failure.as_ref().filter(is_final) {
+            return Some(failure.reason.clone());
+        }
+        // The cluster may notice the loss only after a user has asked for the restore.
+        let lost =
+            self.loss(transfer).filter(|_| transfer.phase == Phase::Copying && is_in_place(transfer))?;
+        Some(match transfer.purpose {
+            Purpose::UseCopy => lost,
+            _ => format!("{lost}; restore again, and another node gets the data"),
+        })
+    }
+
+    /// Ends the transfer or its attempt, if it cannot go on.
+    fn give_up(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
+        let fail =
+            |problem: String| self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall);
+        if let Some(problem) = self.lasting_problem(transfer, work) {
+            return Some(fail(problem));
+        }
+        let (stalled, lost) = (now.mono.since(work.advanced_at), self.loss(transfer));
+        let patience = if work.failure.is_some() { STOPPED_FAILURE_TIMEOUT } else { STOPPED_STALL_TIMEOUT };
+        let is_interrupted = lost.is_some() || stalled >= patience;
+        let problem =
+            lost.or_else(|| work.failure_reason()).unwrap_or_else(|| "the copy makes no progress".to_owned());
+        match transfer.phase {
+            // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
+            Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
+                let is_late =
+                    stalled >= STOPPED_STALL_TIMEOUT || self.nodes().get(&transfer.to.agent_id).is_none();
+                is_late.then(|| fail(format!("the services keep their data, because {problem}")))
+            }
+            Phase::Finishing if transfer.holds_services() && is_interrupted => {
+                Some(match transfer.interruptions + 1 < MAX_INTERRUPTIONS {
+                    true => self.restart_transfer(transfer, now.wall),
+                    false => fail(format!(
+                        "the services have stopped {MAX_INTERRUPTIONS} times in vain, the last time because {problem}"
+                    )),
+                })
+            }
+            _ => (stalled >= STALL_TIMEOUT).then(|| {
+                fail(format!("nothing has happened for {} minutes: {problem}", STALL_TIMEOUT.as_secs() / 60))
+            }),
+        }
+    }
+
+    /// Ends the transfer when its services are healthy.
+    fn follow_start(&self, transfer: &Transfer, work: &TransferWork, now: Now) -> Option<RecordsDraft> {
+        let Some(id) = self.unstarted_service(transfer) else {
+            return Some(self.end_transfer(transfer.clone(), Phase::Done, None, now.wall));
+        };
+        (now.mono.since(work.advanced_at) >= START_TIMEOUT && !work.has_leftovers).then(|| {
+            let (to, minutes) = (&transfer.to.name, START_TIMEOUT.as_secs() / 60);
+            let problem = format!("the data is on {to} now, but {id} is not healthy after {minutes} minutes; `mesita explain {id}` says why");
+            self.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall)
+        })
+    }
+
+    fn unstarted_service<'a>(&'a self, transfer: &'a Transfer) -> Option<&'a String> {
+        let users = self.users_of(transfer).filter(|status| !status.is_one_off());
+        let lacks_user = |id: &&String| {
+            // The other instances of an app with volumes for each may wait for anything.
+            let is_shared = self.app(id).is_some_and(|app| app.named_volumes().next().is_some());
+            // An instance counts as missing only when the registry has forgotten the one before.
+            let is_missing = self.missing_ignoring_delay(id) > 0
+                || self.has_unrecorded(id)
+                || self.statuses(id).any(|status| status.removal_proposed);
+            let mut others = self.other_volumes(id, &transfer.volumes);
+            let is_blocked = others
+                .any(|(name, machine)| machine.host != transfer.to.host || self.copy_hold(name).is_some());
+            is_missing
+                && !is_blocked
+                && (is_shared || self.users_of(transfer).all(|status| status.instance.app_id != **id))
+        };
+        users
+            .filter(|status| !status.is_ready)
+            .map(|status| &status.instance.app_id)
+            .next()
+            .or_else(|| transfer.services.iter().find(lacks_user))
+    }
+}

@@ -1,0 +1,36 @@
+//! The names and the numbers of the containers of a service.
+
+use mesita_api::task_labels::{CONTAINER_NAME, ONE_OFF, PROJECT, SERVICE};
+use mesita_definitions::{AppSpec, Instance};
+
+/// The name of a service or a one-off task in its project.
+pub(super) fn name_of(app: &AppSpec) -> &str {
+    let labels = &app.definition.labels;
+    match (app.kept.as_ref().and_then(|kept| kept.one_off.as_ref()), labels.get(SERVICE)) {
+        (Some(one_off), _) => &one_off.name,
+        (None, Some(service)) if !is_one_off(app) => service,
+        (None, _) => app.id().rsplit('/').next().unwrap_or_default(),
+    }
+}
+
+pub(super) fn is_one_off(app: &AppSpec) -> bool {
+    app.definition.labels.contains_key(ONE_OFF)
+}
+
+pub(super) fn is_create_only(app: &AppSpec) -> bool {
+    app.kept.as_ref().is_some_and(|kept| kept.is_create_only)
+}
+
+/// The number of containers of a service, also while it is stopped.
+pub(super) fn scale_of(app: &AppSpec) -> u32 {
+    match app.definition.instances {
+        0 => app.kept.as_ref().and_then(|kept| kept.stopped_scale).unwrap_or(0),
+        instances => instances,
+    }
+}
+
+/// The name of the container of an instance. `None` if it has no number.
+pub fn container_name(app: &AppSpec, instance: &Instance) -> Option<String> {
+    let label = |name: &str| app.definition.labels.get(name).map(String::as_str);
+    Some(app.kept.as_ref()?.name(label(PROJECT)?, label(SERVICE)?, label(CONTAINER_NAME), instance.number?))
+}

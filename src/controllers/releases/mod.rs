@@ -1,0 +1,28 @@
+//! Compose projects. Each change of one is a release, which the framework carries through without its client.
+//!
+//! 1. `planning` turns a request into one plan for the registry: new versions of
+//!    apps, and an order that says what the release must achieve. A dry run stops here.
+//! 2. The service framework deploys these apps as any others. A stopped service is an app without instances.
+//! 3. `progress` looks at the open releases after each change. `verdict` says whether one has succeeded or failed, and `pruning`
+//!    has agents remove the containers, networks and volumes that the project no longer needs.
+//! 4. `monitoring` delays the success of a release until its services have stayed healthy. If such a release fails, `rollback`
+//!    plans the next one from the definitions that `history` has put into the record of the last success. `probation` is
+//!    the short form of that for `mesita up`.
+//!
+//! A new leader finds the open releases in the registry, and goes on with them.
+
+mod containers;
+mod history;
+mod monitoring;
+mod planning;
+mod probation;
+mod progress;
+mod pruning;
+mod rollback;
+mod start_stop;
+mod status;
+mod verdict;
+
+pub use containers::container_name;
+pub use planning::PlannedRelease;
+pub use progress::{OpenRelease, Releases};

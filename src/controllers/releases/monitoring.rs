@@ -1,0 +1,111 @@
+//! Monitored releases, which succeed only after their services have stayed healthy for a while, and always reach a verdict.
+//!
+//! The periods count on the clock of the leader, so a new leader begins them anew.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::projects::{Apply, FailureCause, Monitoring, ReleaseFailure, ServiceAction, Verdict};
+use mesita_api::releases::{DEFAULT_MONITOR_PERIOD, monitor_ms, wants_rollback};
+use mesita_base::time::{Mono, Now};
+use mesita_definitions::AppSpec;
+
+use super::containers::name_of;
+use super::history::{differences, recorded_services};
+use super::planning::ReleaseDraft;
+use super::progress::{OpenRelease, Releases};
+use crate::View;
+
+/// Time in which the services of a monitored release must become healthy, unless the request names one.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// How long a monitored release has been open, and how long its services have been healthy.
+#[derive(Debug)]
+pub(super) struct MonitorClock {
+    opened: Mono,
+    /// The monitored services that are as the release wants them, each with the time since which it is.
+    healthy_since: BTreeMap<String, Mono>,
+}
+
+impl ReleaseDraft<'_> {
+    /// How the cluster monitors the release. `None` if neither the request nor a service asks for that, or if nothing changes.
+    pub(super) fn monitoring(&self, apply: &Apply) -> Option<Monitoring> {
+        let mut services = self.services();
+        services.retain(|app| self.order.started.contains(app.id()));
+        let labels = || services.iter().map(|app| &app.definition.labels);
+        // Docker Compose ignores `update_config`.
+        let reads_labels = !apply.stops_first;
+        let rolls_back =
+            apply.rolls_back || reads_labels && labels().any(|labels| wants_rollback(labels) == Some(true));
+        // A release that repeats a failed one changes nothing, but its services have not proved themselves either.
+        let last = self.state.projects().last_success(self.project);
+        let proven = last.and_then(|release| recorded_services(release).ok()).unwrap_or_default();
+        let is_new = |app: &AppSpec| {
+            let is_proven = proven.iter().any(|old| old.id() == app.id() && differences(old, app).is_empty());
+            !is_proven || self.actions.get(name_of(app)) == Some(&ServiceAction::Recreate)
+        };
+        let default = u64::try_from(DEFAULT_MONITOR_PERIOD.as_millis()).ok().filter(|_| rolls_back);
+        let period = |app: &AppSpec| {
+            let own = monitor_ms(&app.definition.labels).filter(|_| reads_labels);
+            Some((app.id().to_owned(), apply.monitor_ms.or(own).or(default)?))
+        };
+        let monitoring = Monitoring {
+            periods_ms: services.iter().filter(|app| is_new(app)).filter_map(|app| period(app)).collect(),
+            timeout_seconds: apply.timeout_seconds,
+            rolls_back,
+            ignores_labels: apply.rolls_back,
+        };
+        (!monitoring.periods_ms.is_empty()).then_some(monitoring)
+    }
+}
+
+impl Releases {
+    /// Turns the verdict that the tasks of a release justify at this moment into the one that its monitoring allows.
+    pub(super) fn monitored(
+        &mut self,
+        view: &View,
+        release: &OpenRelease,
+        verdict: Option<Verdict>,
+        now: Now,
+    ) -> Option<Verdict> {
+        let Some(monitoring) = &release.order.monitoring else { return verdict };
+        if verdict.as_ref().is_some_and(|verdict| *verdict != Verdict::Succeeded) {
+            return verdict;
+        }
+        let new = || MonitorClock { opened: now.mono, healthy_since: BTreeMap::new() };
+        let clock = self.clocks.entry(release.key()).or_insert_with(new);
+        let mut is_stable = true;
+        for (id, period_ms) in &monitoring.periods_ms {
+            if !view.has_reached(id, release.order.goal, now) {
+                clock.healthy_since.remove(id);
+                is_stable = false;
+                continue;
+            }
+            let since = *clock.healthy_since.entry(id.clone()).or_insert(now.mono);
+            // A service whose tasks have all completed cannot fail any more.
+            let runs =
+                view.statuses(id).any(|one| one.instance.end.as_ref().is_none_or(|end| !end.succeeded));
+            is_stable &= !runs || now.mono.since(since) >= Duration::from_millis(*period_ms);
+        }
+        let timeout = monitoring.timeout_seconds.map_or(DEFAULT_TIMEOUT, Duration::from_secs);
+        let is_late = now.mono.since(clock.opened) >= timeout;
+        match verdict {
+            None if is_late => Some(Verdict::Failed(view.timeout_failure(release, timeout, now))),
+            verdict => verdict.filter(|_| is_stable),
+        }
+    }
+}
+
+impl View {
+    fn timeout_failure(&self, release: &OpenRelease, timeout: Duration, now: Now) -> ReleaseFailure {
+        let order = &release.order;
+        let late = || order.started.iter().filter(|id| !self.has_reached(id, order.goal, now));
+        // Services that only wait for another one are not to blame.
+        let is_first = |id: &&String| !self.waits_for_others(id);
+        let id = late().find(is_first).or_else(|| late().next()).or_else(|| order.removed.first());
+        let id = id.map_or("", String::as_str);
+        let reason = self.reasons(id, now.mono).pop().map(|reason| format!("; {reason}")).unwrap_or_default();
+        let message = format!("it is not ready after {} s{reason}", timeout.as_secs());
+        self.failure(id, None, FailureCause::TimedOut, message)
+    }
+}

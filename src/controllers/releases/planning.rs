@@ -1,0 +1,449 @@
+//! Decides what a change of a project does with each of its services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mesita_api::jobs::SCHEDULE;
+use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
+use mesita_api::marathon::{App, MarathonError};
+use mesita_api::projects::{
+    Apply, Goal, ProjectChange, Receipt, Recreate, Removal, ServiceAction, ServiceDefinition,
+};
+use mesita_api::releases::{FAILURE_ACTION, MONITOR};
+use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
+use mesita_base::time::Timestamp;
+use mesita_definitions::{
+    AppSpec, AppVersion, Apps, GroupChanges, NewRelease, Operation, Plan, ReleaseOrder, ReleaseRecord, State,
+    check_change, ids, project_group,
+};
+use serde_json::json;
+
+use super::containers::{is_one_off, name_of, scale_of};
+use crate::{View, plan};
+
+/// Number of releases of one project that may be without a verdict. More are refused.
+const MAX_OPEN_RELEASES: usize = 500;
+
+/// A release that the registry can record.
+#[derive(Clone, Debug)]
+pub struct PlannedRelease {
+    /// The change of the registry.
+    pub plan: Plan,
+    /// What it does, for the client.
+    pub receipt: Receipt,
+}
+
+/// Collects the parts of a release.
+pub(super) struct ReleaseDraft<'a> {
+    pub(super) view: &'a View,
+    pub(super) state: &'a State,
+    pub(super) project: &'a str,
+    now: Timestamp,
+    version_ns: i64,
+    /// All apps before the change.
+    pub(super) before: Apps,
+    /// All apps after the change.
+    pub(super) apps: Apps,
+    pub(super) versions: BTreeMap<String, AppVersion>,
+    pub(super) order: ReleaseOrder,
+    pub(super) actions: BTreeMap<String, ServiceAction>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl View {
+    /// Plans a change of a project. `state` may be newer than the one that the framework has processed. The apps of an
+    /// [`Apply`] must be valid and in canonical form.
+    ///
+    /// # Errors
+    /// The project does not exist, is being deleted, or the apps do not belong to it or do not fit together.
+    pub fn plan_release(
+        &self,
+        state: &State,
+        project: &str,
+        change: &ProjectChange,
+        author: &str,
+        deployment_id: String,
+        now: Timestamp,
+    ) -> Result<PlannedRelease, MarathonError> {
+        check_name(project)?;
+        let (apps, newest) = self.definitions_in(state);
+        let newest = newest.max(state.groups().newest_change().map_or(0, Timestamp::nanos));
+        // Versions have milliseconds, as `/v2` shows them, and are later than all existing ones.
+        let version_ns = (now.nanos() / 1_000_000 * 1_000_000).max(newest + 1_000_000);
+        let (versions, actions, warnings) = Default::default();
+        let (before, order) =
+            (apps.clone(), ReleaseOrder { author: author.to_owned(), ..ReleaseOrder::default() });
+        let mut draft = ReleaseDraft {
+            view: self,
+            state,
+            project,
+            now,
+            version_ns,
+            before,
+            apps,
+            versions,
+            order,
+            actions,
+            warnings,
+        };
+        draft.check_turn(change)?;
+        match change {
+            ProjectChange::Apply(apply) => draft.apply(apply)?,
+            ProjectChange::Start(selection) => {
+                draft.start(selection, Operation::Start);
+                draft.restore_removed(selection)?;
+            }
+            ProjectChange::Restart(selection) => draft.start(selection, Operation::Restart),
+            ProjectChange::Stop(selection) => draft.stop(selection),
+            ProjectChange::Remove(removal) => draft.remove_selected(removal, Operation::Remove),
+            ProjectChange::Delete(removal) => draft.remove_selected(removal, Operation::Delete),
+            ProjectChange::Rollback(rollback) => draft.roll_back(rollback)?,
+        }
+        let is_patient = matches!(change, ProjectChange::Apply(apply) if apply.waits_its_turn);
+        draft.finish(deployment_id, !is_patient)
+    }
+}
+
+impl ReleaseDraft<'_> {
+    fn check_turn(&self, change: &ProjectChange) -> Result<(), MarathonError> {
+        let (project, record) = (self.project, self.state.projects().get(self.project));
+        if !matches!(change, ProjectChange::Apply(_)) && record.is_none() && self.members().is_empty() {
+            return Err(MarathonError::NotFound(format!("the cluster has no project {project}")));
+        }
+        let open = record.iter().flat_map(|record| &record.releases).filter(|one| one.verdict.is_none());
+        if open.count() >= MAX_OPEN_RELEASES {
+            let problem =
+                format!("{project} has {MAX_OPEN_RELEASES} releases without a verdict; try again later");
+            return Err(MarathonError::Unavailable(problem));
+        }
+        let adds_services = matches!(change, ProjectChange::Apply(_) | ProjectChange::Rollback(_));
+        if adds_services { self.check_no_removal() } else { Ok(()) }
+    }
+
+    /// Refuses new services while a release removes some.
+    pub(super) fn check_no_removal(&self) -> Result<(), MarathonError> {
+        let project = self.project;
+        if self.state.projects().is_removing(project) {
+            let problem =
+                format!("services of {project} are still being removed; try again when they have ended");
+            return Err(MarathonError::Exists(problem));
+        }
+        Ok(())
+    }
+
+    /// The services and one-off tasks that the project has so far, as they are after the change.
+    fn members(&self) -> Vec<Arc<AppSpec>> {
+        let apps = self.state.apps_below(&project_group(self.project)).filter_map(|id| self.apps.get(id));
+        let is_own =
+            |app: &&Arc<AppSpec>| app.definition.labels.get(PROJECT).is_some_and(|own| own == self.project);
+        apps.filter(is_own).cloned().collect()
+    }
+
+    /// All services that the project has after the change, also new ones.
+    pub(super) fn services(&self) -> Vec<Arc<AppSpec>> {
+        let new = self.versions.keys().filter(|id| !self.state.apps().contains_key(*id));
+        let new = new.filter_map(|id| self.apps.get(id)).filter(|app| !is_one_off(app));
+        self.selected(None).into_iter().chain(new.cloned()).collect()
+    }
+
+    pub(super) fn selected(&self, names: Option<&BTreeSet<String>>) -> Vec<Arc<AppSpec>> {
+        let mut members = self.members();
+        members.retain(|app| names.map_or_else(|| !is_one_off(app), |names| names.contains(name_of(app))));
+        members
+    }
+
+    fn apply(&mut self, apply: &Apply) -> Result<(), MarathonError> {
+        self.order.goal = apply.goal;
+        self.order.stop_timeout_seconds = apply.stop_timeout_seconds;
+        let mut replaced = Vec::new();
+        for service in &apply.services {
+            let app = self.read(service)?;
+            let id = app.id.clone();
+            if !self.order.started.insert(id.clone()) {
+                return Err(MarathonError::BadRequest(format!(
+                    "the request lists the app {id} twice; list it once"
+                )));
+            }
+            let has_failed = self.view.ended(&id).any(|ended| !ended.end.succeeded);
+            let action = self.apply_service(app, service, apply, digest(&service.inputs), None);
+            if action == ServiceAction::Recreate || action == ServiceAction::Start && has_failed {
+                replaced.push(id);
+            }
+        }
+        // Docker Compose leaves the services alone that the user has not selected.
+        self.restart_followers(replaced, apply.stops_first);
+        for app in self.selected(None) {
+            let is_orphan = apply.remove_all_but.as_ref().is_some_and(|names| !names.contains(name_of(&app)));
+            if is_orphan && !self.order.started.contains(app.id()) {
+                self.remove(&app);
+            }
+        }
+        self.order.monitoring = self.monitoring(apply);
+        self.order.probation_ms = self.probation_ms(apply);
+        Ok(())
+    }
+
+    /// The app of a service, with its service ports.
+    fn read(&self, service: &ServiceDefinition) -> Result<App, MarathonError> {
+        let mut app: App = serde_json::from_value(service.app.clone())
+            .map_err(|error| MarathonError::BadRequest(format!("an app cannot be read: {error}")))?;
+        let (project, group) = (self.project, project_group(self.project));
+        let has_labels =
+            app.labels.get(PROJECT).is_some_and(|own| own == project) && app.labels.contains_key(SERVICE);
+        let is_pod = self.apps.get(&app.id).is_some_and(|stored| stored.pod.is_some());
+        if !has_labels || ids::parent(&app.id) != Some(&group) || is_pod {
+            return Err(MarathonError::BadRequest(format!(
+                "{} is no service of {project}: that is an app directly in {group}, with the labels {PROJECT}={project} and {SERVICE}",
+                app.id
+            )));
+        }
+        if service.one_off.is_some() {
+            app.labels.insert(ONE_OFF.to_owned(), "true".to_owned());
+        }
+        self.apps.assign_service_ports(app).map_err(MarathonError::Invalid)
+    }
+
+    /// Gives a service the definition `app`. `restored_image` is for new containers.
+    pub(super) fn apply_service(
+        &mut self,
+        mut app: App,
+        service: &ServiceDefinition,
+        apply: &Apply,
+        inputs_hash: String,
+        restored_image: Option<RestoredImage>,
+    ) -> ServiceAction {
+        let stored = self.apps.get(&app.id).cloned();
+        let mut kept = stored.as_ref().and_then(|stored| stored.kept.as_deref().cloned()).unwrap_or_default();
+        let is_recreated = match (&stored, service.recreate) {
+            (None, _) | (_, Recreate::Always) => true,
+            (Some(stored), Recreate::IfChanged) => {
+                // The inputs of a service that was deployed through `/v2` are not known.
+                stored.kept.is_some() && kept.inputs_hash != inputs_hash
+                    || !has_same_containers(&stored.definition, &app)
+                    || self.has_changed_secret(&app.id)
+            }
+            (Some(stored), Recreate::Never) => {
+                let needed = app.labels.remove_entry(DEPENDS_ON);
+                app = App { instances: app.instances, ..stored.definition.clone() };
+                app.labels.remove(DEPENDS_ON);
+                app.labels.extend(needed);
+                false
+            }
+        };
+        if is_recreated || kept.hash.is_empty() {
+            kept.hash = digest(&format!("{} {}", app.id, self.version_ns));
+            (kept.inputs_hash, kept.restored_image) = (inputs_hash, restored_image);
+            kept.volumes_generation += u64::from(is_recreated && service.renews_volumes && stored.is_some());
+            kept.renews_volumes = service.renews_volumes;
+            if stored.is_none() && apply.stops_first {
+                // As with Docker Compose, a new service does not find the unnamed volumes that a removed one has left.
+                kept.volumes_generation = self.version_ns.unsigned_abs() / 1_000_000;
+            }
+        }
+        let keeps_others = !is_recreated
+            && apply.goal != Goal::Created
+            && stored
+                .as_ref()
+                .is_some_and(|stored| self.relaunch_ended(stored, None, service.stays_completed));
+        let action = match &stored {
+            None => ServiceAction::Create,
+            Some(_) if is_recreated => ServiceAction::Recreate,
+            Some(stored) => {
+                let is_down = !keeps_others && self.is_down(stored, service.stays_completed);
+                action_in_same_containers(stored, &app, is_down, apply)
+            }
+        };
+        if !matches!(action, ServiceAction::Keep | ServiceAction::Scale) {
+            let waits_for_client = service.one_off.as_ref().is_some_and(|one_off| one_off.ends_with_client);
+            kept.is_create_only = apply.goal == Goal::Created || waits_for_client;
+            kept.restarts_in_parallel = false;
+        }
+        if action != ServiceAction::Keep {
+            kept.stops_first = apply.stops_first;
+            kept.is_rollback = self.order.operation == Operation::Rollback;
+            kept.takes_over_before = apply.takes_over.then(|| self.now.nanos() / 1_000_000_000 + 1);
+        }
+        if stored.as_ref().is_some_and(|stored| app.instances < scale_of(stored)) {
+            self.order.pruned.get_or_insert_default();
+        }
+        (kept.identity, kept.one_off, kept.stopped_scale) =
+            (service.identity.clone(), service.one_off.clone(), None);
+        let name = self.put(app, Some(kept), action);
+        if keeps_others && action == ServiceAction::Keep {
+            self.actions.insert(name, ServiceAction::Start);
+        }
+        action
+    }
+
+    /// Whether an instance has an earlier value of a secret that the project stores as `PROJECT/SECRET`.
+    fn has_changed_secret(&self, id: &str) -> bool {
+        let is_own = |name: &str| name.split_once('/').is_some_and(|(folder, _)| folder == self.project);
+        self.view.changed_secrets(id).iter().any(|name| is_own(name))
+    }
+
+    /// Restarts the services that follow those whose containers are replaced (`restart: true` in `depends_on`).
+    pub(super) fn restart_followers(&mut self, mut replaced: Vec<String>, only_selected: bool) {
+        while let Some(id) = replaced.pop() {
+            let followers: Vec<Arc<AppSpec>> =
+                self.apps.followers(&id).filter_map(|other| self.apps.get(other).cloned()).collect();
+            for app in followers {
+                let is_renewed = |version: &AppVersion| version.last_config_change_ns == self.version_ns;
+                let is_excluded = only_selected && !self.order.started.contains(app.id());
+                if app.instances() > 0 && !is_excluded && !self.versions.get(app.id()).is_some_and(is_renewed)
+                {
+                    self.put(app.definition.clone(), app.kept.as_deref().cloned(), ServiceAction::Restart);
+                    self.order.started.insert(app.id().to_owned());
+                    replaced.push(app.id().to_owned());
+                }
+            }
+        }
+    }
+
+    fn remove_selected(&mut self, removal: &Removal, operation: Operation) {
+        self.order.operation = operation;
+        self.order.stop_timeout_seconds = removal.stop_timeout_seconds;
+        self.order.pruned = Some(removal.leftovers.clone());
+        for app in self.selected(removal.services.as_ref()) {
+            if removal.keeps_definitions && !is_one_off(&app) {
+                self.order.kept_definitions.insert(app.id().to_owned(), json!(app.definition).to_string());
+            }
+            self.remove(&app);
+        }
+        for app in self.members().iter().filter(|app| removal.leftovers.one_offs && is_one_off(app)) {
+            self.remove(app);
+        }
+        self.order.ends_project = operation == Operation::Delete && self.members().is_empty();
+    }
+
+    pub(super) fn remove(&mut self, app: &AppSpec) {
+        self.apps.remove(app.id());
+        self.versions.remove(app.id());
+        self.order.removed.insert(app.id().to_owned());
+        self.order.pruned.get_or_insert_default();
+        self.actions.insert(name_of(app).to_owned(), ServiceAction::Remove);
+    }
+
+    /// Gives an app a new version, unless nothing changes. Its tasks are replaced unless they only change in number. Returns
+    /// the name of the service.
+    pub(super) fn put(&mut self, mut app: App, kept: Option<KeptContainer>, action: ServiceAction) -> String {
+        app.labels.extend(kept.map(|kept| (KEPT_CONTAINER.to_owned(), json!(kept).to_string())));
+        let keeps_tasks = matches!(action, ServiceAction::Keep | ServiceAction::Scale | ServiceAction::Stop);
+        let is_same = self.apps.get(&app.id).is_some_and(|stored| stored.definition == app);
+        let (id, definition, spec) = (app.id.clone(), json!(app).to_string().into_bytes(), AppSpec::new(app));
+        let name = name_of(&spec).to_owned();
+        self.actions.insert(name.clone(), action);
+        if keeps_tasks && is_same {
+            return name;
+        }
+        let stored = self.state.apps().get(&id).filter(|_| keeps_tasks);
+        let version = AppVersion {
+            id: id.clone(),
+            version_ns: self.version_ns,
+            last_scaling_ns: self.version_ns,
+            last_config_change_ns: stored
+                .map_or(self.version_ns, |entry| entry.current.last_config_change_ns),
+            definition,
+            is_pod: None,
+        };
+        self.versions.insert(id.clone(), version);
+        self.apps.insert(id, Arc::new(spec));
+        name
+    }
+
+    fn finish(mut self, deployment_id: String, force: bool) -> Result<PlannedRelease, MarathonError> {
+        let groups = self.state.groups().created();
+        let changed = self.versions.keys().map(String::as_str);
+        check_change(&self.apps, groups, changed, std::iter::empty()).map_err(MarathonError::Invalid)?;
+        let kind = |version: &AppVersion| {
+            let has_tasks = self.apps.get(&version.id).is_some_and(|app| app.instances() > 0);
+            let is_replaced = version.last_config_change_ns == self.version_ns && has_tasks;
+            if is_replaced && self.state.apps().contains_key(&version.id) {
+                "RestartApplication"
+            } else {
+                "ScaleApplication"
+            }
+        };
+        let kinds = self.versions.iter().map(|(id, version)| (id.clone(), kind(version))).collect();
+        let removed: Vec<String> = self.order.removed.iter().cloned().collect();
+        self.order.changes = self.changes();
+        let (number, definitions) =
+            (self.state.projects().next_number(self.project), self.restorable_definitions());
+        let release = ReleaseRecord {
+            number,
+            time_ns: self.now.nanos(),
+            order: json!(self.order).to_string(),
+            is_deployment: Some(!definitions.is_empty()),
+            definitions,
+            ..ReleaseRecord::default()
+        };
+        let version = Timestamp::from_nanos(self.version_ns);
+        let plan = Plan {
+            deployment_id: deployment_id.clone(),
+            version,
+            steps: plan(&self.apps, groups, &kinds, &removed),
+            apps: self.versions.into_values().collect(),
+            removed,
+            force,
+            create: false,
+            group_changes: Some(GroupChanges::default()),
+            release: Some(NewRelease { project: self.project.to_owned(), release, ends: None }),
+        };
+        let receipt = Receipt {
+            release: number,
+            deployment_id,
+            version: version.rfc3339_millis(),
+            actions: self.actions,
+            changes: self.order.changes,
+            restores: self.order.restores,
+            monitoring: self.order.monitoring,
+            warnings: self.warnings,
+        };
+        Ok(PlannedRelease { plan, receipt })
+    }
+}
+
+fn action_in_same_containers(stored: &AppSpec, app: &App, is_down: bool, apply: &Apply) -> ServiceAction {
+    let before = &stored.definition;
+    if app.instances > 0 && is_down {
+        ServiceAction::Start
+    } else if !apply.stops_first && app.instances > 0 && (before.cpus, before.mem) != (app.cpus, app.mem) {
+        // Only a new task has other resources.
+        ServiceAction::Restart
+    } else if scale_of(stored) != app.instances {
+        ServiceAction::Scale
+    } else {
+        ServiceAction::Keep
+    }
+}
+
+fn check_name(project: &str) -> Result<(), MarathonError> {
+    let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
+    if project.starts_with(is_plain)
+        && project.chars().all(|letter| is_plain(letter) || "-_".contains(letter))
+    {
+        return Ok(());
+    }
+    Err(MarathonError::BadRequest(format!(
+        "the project name {project:?} is not valid: use lower-case letters, digits, `-` and `_`, with a letter or digit first"
+    )))
+}
+
+/// Whether the containers of one definition can serve the other. Their number, what they wait for, and what is set aside for
+/// them are no part of a container.
+fn has_same_containers(stored: &App, app: &App) -> bool {
+    let essence = |one: &App| {
+        let generated_ports = stored.generated_ports.clone();
+        let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
+        essence.labels.remove(mesita_api::deploy_policy::DEPLOY_POLICY);
+        essence.labels.retain(|name, _| ![FAILURE_ACTION, MONITOR, SCHEDULE].contains(&name.as_str()));
+        essence.labels.retain(|name, _| name != KEPT_CONTAINER && name != DEPENDS_ON);
+        essence
+    };
+    essence(stored) == essence(app)
+}
+
+/// A number that follows from a text, in hexadecimal digits (FNV-1a with 128 bits).
+pub(super) fn digest(text: &str) -> String {
+    let add = |hash: u128, byte: u8| (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b);
+    format!("{:032x}", text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, add))
+}

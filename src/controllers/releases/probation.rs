@@ -1,0 +1,118 @@
+//! Releases with [`Apply::min_run_ms`], for whose verdict a person waits.
+//!
+//! A program that cannot start usually runs for a moment, and without a health check that looks like a success. So its service
+//! is on probation until it has run for a while. Such a release also fails as soon as a service needs the user.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesita_api::projects::{Apply, FailureCause, MAX_RERUN_WAIT_MS, Verdict};
+use mesita_base::time::{Mono, Now};
+
+use super::planning::ReleaseDraft;
+use super::progress::OpenRelease;
+use crate::View;
+
+/// The probation of a service that has crashed during the release. A busy machine needs seconds to report the next crash.
+const MIN_RUN_AFTER_CRASH: Duration = Duration::from_secs(5);
+/// Number of crashes after which the release fails. Crashes while another service still starts do not count.
+const MAX_EARLY_CRASHES: u32 = 3;
+/// Time in which a release can remove what has blocked a service before it, such as a missing image.
+const BLOCKED_GRACE: Duration = Duration::from_millis(1_500);
+
+/// What this leader has seen of such a release.
+#[derive(Debug)]
+pub(super) struct Probation {
+    opened: Mono,
+    /// How often the tasks of each service had ended before the release.
+    ends_before: BTreeMap<String, u32>,
+    /// The same when all services last ran. Empty from a crash until they do again.
+    ends_when_all_ran: BTreeMap<String, u32>,
+    crashes: u32,
+    /// When the release succeeds if no task ends.
+    pub(super) end: Option<Mono>,
+}
+
+impl ReleaseDraft<'_> {
+    /// The services on probation, each with its time. Monitoring is stricter, and takes its place.
+    pub(super) fn probation_ms(&self, apply: &Apply) -> Option<BTreeMap<String, u64>> {
+        let min_run_ms = apply.min_run_ms.filter(|_| self.order.monitoring.is_none())?;
+        let periods = self.services().into_iter().filter_map(|app| {
+            let id = self.order.started.get(app.id())?;
+            let completed = self.view.ended(id).filter(|ended| ended.end.succeeded).count();
+            // Nothing in its definition says that it ends again: a server, too, may have exited with 0.
+            if self.view.app(id).is_some_and(|before| completed > 0 && completed == before.instances()) {
+                return Some((id.clone(), MAX_RERUN_WAIT_MS));
+            }
+            let is_unproven = app.health_checks.is_empty() && self.versions.contains_key(id);
+            (is_unproven && min_run_ms > 0).then(|| (id.clone(), min_run_ms))
+        });
+        Some(periods.collect())
+    }
+}
+
+impl Probation {
+    pub(super) fn new(services: &View, release: &OpenRelease, now: Mono) -> Self {
+        let ends_before = end_counts(services, release.order.started.iter(), now);
+        Self { opened: now, ends_before, ends_when_all_ran: BTreeMap::new(), crashes: 0, end: None }
+    }
+
+    /// The verdict on a release whose services have these periods of probation. `None` while it is open.
+    pub(super) fn verdict(
+        &mut self,
+        services: &View,
+        release: &OpenRelease,
+        periods_ms: &BTreeMap<String, u64>,
+        now: Now,
+    ) -> Option<Verdict> {
+        self.end = None;
+        let all_run = match services.verdict(release, &self.ends_before, now) {
+            Some(Verdict::Succeeded) => true,
+            None => false,
+            ended => return ended,
+        };
+        let ends = end_counts(services, periods_ms.keys(), now.mono);
+        let has_ended_since =
+            |then: &BTreeMap<String, u32>, id: &String| then.get(id).is_some_and(|count| ends[id] > *count);
+        if let Some(id) = ends.keys().find(|id| has_ended_since(&self.ends_when_all_ran, id)) {
+            self.ends_when_all_ran.clear();
+            self.crashes += 1;
+            if self.crashes >= MAX_EARLY_CRASHES {
+                let message = "its tasks end again and again".to_owned();
+                return Some(Verdict::Failed(services.failure(id, None, FailureCause::CrashLoop, message)));
+            }
+        }
+        if !all_run {
+            return blocked(services, release, now).filter(|_| now.mono.since(self.opened) >= BLOCKED_GRACE);
+        }
+        for (id, period_ms) in periods_ms {
+            let least =
+                if has_ended_since(&self.ends_before, id) { MIN_RUN_AFTER_CRASH } else { Duration::ZERO };
+            let period = Duration::from_millis(*period_ms).max(least);
+            let running = services.statuses(id).filter(|status| status.instance.end.is_none());
+            let last_start = running.map(|status| status.running_since.unwrap_or(self.opened)).max();
+            self.end =
+                self.end.max(last_start.map(|start| start.after(period)).filter(|end| *end > now.mono));
+        }
+        self.ends_when_all_ran = ends;
+        self.end.is_none().then_some(Verdict::Succeeded)
+    }
+}
+
+fn end_counts<'a>(
+    services: &View,
+    ids: impl Iterator<Item = &'a String>,
+    now: Mono,
+) -> BTreeMap<String, u32> {
+    ids.map(|id| (id.clone(), services.recent_end_count(id, now))).collect()
+}
+
+/// The failure of a service that cannot start until the user acts.
+fn blocked(services: &View, release: &OpenRelease, now: Now) -> Option<Verdict> {
+    release.order.started.iter().filter(|id| !services.has_reached(id, release.order.goal, now)).find_map(
+        |id| {
+            let reason = services.blocked(id, now.mono)?;
+            Some(Verdict::Failed(services.failure(id, None, FailureCause::NotStarted, reason)))
+        },
+    )
+}

@@ -1,0 +1,269 @@
+//! Follows the open releases until each has a verdict, and ends one-off tasks whose clients are gone.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesita_api::jobs::JOB;
+use mesita_api::projects::{FailureCause, LEASE_SECONDS, Verdict};
+use mesita_base::time::Mono;
+use mesita_definitions::{AppSpec, EndRelease, Plan, ProjectRecord, ReleaseOrder, State, ids, project_group};
+use serde_json::json;
+
+use super::containers::{is_create_only, is_one_off, scale_of};
+use super::monitoring::MonitorClock;
+use super::probation::Probation;
+use super::pruning::Pruning;
+use super::rollback::roll_back_failure;
+use crate::command::Proposal;
+use crate::{Turn, View, plan};
+
+/// Interval at which the framework looks at unfinished work of projects even if nothing happens.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A release without a verdict.
+#[derive(Clone, Debug)]
+pub struct OpenRelease {
+    pub(super) project: String,
+    pub(super) number: u64,
+    pub(super) time_ns: i64,
+    /// What it must achieve.
+    pub order: ReleaseOrder,
+}
+
+/// The unfinished work of projects. Projects are named by the paths of their groups.
+#[derive(Debug, Default)]
+pub struct Releases {
+    /// The open releases, without those whose verdict the framework has proposed.
+    open: BTreeMap<(String, u64), Arc<OpenRelease>>,
+    /// The apps of one-off tasks, each with the end of its lease. `None` until the framework has looked at it.
+    one_offs: BTreeMap<String, Option<Mono>>,
+    pub(super) pruning: Pruning,
+    /// The clocks of the open releases that are monitored.
+    pub(super) clocks: BTreeMap<(String, u64), MonitorClock>,
+    probations: BTreeMap<(String, u64), Probation>,
+    /// The failed releases whose rollback the framework has proposed, each with the number of that rollback. If another release
+    /// gets this number first, the framework decides again.
+    rollbacks: BTreeMap<(String, u64), u64>,
+    needs_check: bool,
+    next_check: Option<Mono>,
+}
+
+impl OpenRelease {
+    /// The group of its project, and its number.
+    pub(super) fn key(&self) -> (String, u64) {
+        (project_group(&self.project), self.number)
+    }
+}
+
+impl Releases {
+    /// Notes that an app changed in some way, which may decide a release.
+    pub fn note_change(&mut self) {
+        self.needs_check = true;
+    }
+
+    /// When the next check is due even if nothing happens.
+    pub fn next_deadline(&self) -> Option<Mono> {
+        self.next_check
+    }
+
+    fn of_group<'a>(
+        &'a self,
+        group: &str,
+    ) -> impl DoubleEndedIterator<Item = &'a Arc<OpenRelease>> + use<'a> {
+        self.open.range((group.to_owned(), 0)..=(group.to_owned(), u64::MAX)).map(|(_, release)| release)
+    }
+
+    /// The time that the tasks of an app get to end, if an open release overrides that of the app.
+    pub fn stop_timeout_seconds(&self, app_id: &str) -> Option<u32> {
+        let concerns = |release: &&Arc<OpenRelease>| {
+            let ReleaseOrder { started, stopped, removed, .. } = &release.order;
+            [started, stopped, removed].iter().any(|apps| apps.contains(app_id))
+        };
+        self.of_group(ids::parent(app_id)?).rfind(concerns)?.order.stop_timeout_seconds
+    }
+
+    /// Notes a new definition of an app, or its removal.
+    pub fn note_definition(&mut self, id: &str, before: Option<&AppSpec>, after: Option<&AppSpec>) {
+        // A job records the end of its task before it removes the app.
+        let own = after.filter(|app| !app.definition.labels.contains_key(JOB));
+        if own.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.one_off.is_some())) {
+            self.one_offs.entry(id.to_owned()).or_default();
+        } else {
+            self.one_offs.remove(id);
+        }
+        // Requests to `/v2` also leave containers without a use.
+        let before = before.filter(|app| app.kept.is_some() && !is_one_off(app));
+        let kept = after.filter(|app| app.kept.is_some()).map_or(0, scale_of);
+        if let Some(group) = ids::parent(id).filter(|_| before.is_some_and(|app| kept < scale_of(app))) {
+            self.pruning.request(group);
+        }
+    }
+
+    /// Takes over the changes of the projects' records. Returns the releases that have opened.
+    pub fn on_state(&mut self, old: &State, new: &State) -> Vec<Arc<OpenRelease>> {
+        let mut opened = Vec::new();
+        for (group, before, after) in old.projects().by_group().changes(new.projects().by_group()) {
+            let known = before.and_then(|record| record.releases.last()).map_or(0, |release| release.number);
+            let Some(record) = after else { continue };
+            for release in &record.releases {
+                let key = (group.clone(), release.number);
+                if release.verdict.is_some() {
+                    self.open.remove(&key);
+                    self.clocks.remove(&key);
+                    self.rollbacks.remove(&key);
+                } else if release.number > known {
+                    let (project, order) = (record.name.clone(), ReleaseOrder::of(release));
+                    let open = Arc::new(OpenRelease {
+                        project,
+                        number: release.number,
+                        time_ns: release.time_ns,
+                        order,
+                    });
+                    opened.push(Arc::clone(&open));
+                    self.open.insert(key, open);
+                }
+            }
+            self.note_change();
+        }
+        opened
+    }
+
+    /// The ids of the apps for whose start an open release waits.
+    pub fn awaited_apps(&self) -> impl Iterator<Item = &String> {
+        self.open.values().flat_map(|release| &release.order.started)
+    }
+
+    /// Begins a check, if one is due. Each returned release needs [`Releases::advance`], and then [`Releases::end_check`] follows.
+    pub fn begin_check(&mut self, state: &State, now: Mono) -> Option<Vec<Arc<OpenRelease>>> {
+        let is_due = std::mem::take(&mut self.needs_check) || self.next_check.is_some_and(|at| at <= now);
+        let undecided = is_due.then(|| self.undecided_releases(state))?;
+        let kept = undecided.iter().filter_map(|release| self.probations.remove_entry(&release.key()));
+        self.probations = kept.collect();
+        Some(undecided)
+    }
+
+    /// Proposes the verdict on a release if it is reached.
+    pub fn advance(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) {
+        let (view, now) = (turn.view, turn.now);
+        let verdict = match &release.order.probation_ms {
+            Some(periods_ms) => {
+                let new = || Probation::new(view, release, now.mono);
+                self.probations
+                    .entry(release.key())
+                    .or_insert_with(new)
+                    .verdict(view, release, periods_ms, now)
+            }
+            None => view.verdict(release, &BTreeMap::new(), now),
+        };
+        let verdict = match self.monitored(view, release, verdict, now) {
+            Some(Verdict::Succeeded) if release.order.pruned.is_some() => {
+                self.pruning.prune_for(turn, release)
+            }
+            verdict => verdict,
+        };
+        if let Some(verdict) = verdict {
+            self.end_release(turn, release, verdict);
+        }
+    }
+
+    /// Does what projects wait for apart from their releases.
+    pub fn end_check(&mut self, turn: &mut Turn<'_>) {
+        let now = turn.now.mono;
+        self.pruning.prune_requested(turn, |group| self.open.keys().all(|(busy, _)| busy != group));
+        self.end_one_offs(turn);
+        let soon = (!self.open.is_empty() || !self.one_offs.is_empty()).then(|| now.after(CHECK_INTERVAL));
+        let ends = self.probations.values().filter_map(|probation| probation.end);
+        self.next_check = ends.chain(soon).chain(self.pruning.next_attempt(now)).min();
+    }
+
+    /// The open releases, without those that wait for the record of their rollback.
+    pub fn undecided_releases(&self, state: &State) -> Vec<Arc<OpenRelease>> {
+        let is_undecided = |(key, release): &(&(String, u64), &Arc<OpenRelease>)| {
+            let next = state.projects().next_number(&release.project);
+            self.rollbacks.get(*key).is_none_or(|rollback| *rollback < next)
+        };
+        self.open.iter().filter(is_undecided).map(|(_, release)| Arc::clone(release)).collect()
+    }
+
+    /// Proposes the verdict on a release, with its rollback if it asks for one.
+    pub fn end_release(&mut self, turn: &mut Turn<'_>, release: &OpenRelease, mut verdict: Verdict) {
+        let OpenRelease { project, number, .. } = release;
+        let group = project_group(project);
+        // What stays on an agent says nothing against the new definitions.
+        if let Verdict::Failed(failure) = &mut verdict
+            && failure.cause != FailureCause::NotRemoved
+        {
+            match roll_back_failure(turn, release, failure) {
+                Ok(Some(rollback)) => {
+                    self.rollbacks.insert((group, *number), rollback);
+                    return;
+                }
+                Ok(None) => {}
+                Err(problem) => failure.message.push_str(&format!("; it is not rolled back: {problem}")),
+            }
+        }
+        self.pruning.forget_release(&group, *number);
+        self.open.remove(&(group, *number));
+        let end =
+            EndRelease { project: project.clone(), number: *number, verdict: json!(verdict).to_string() };
+        turn.propose(Proposal::EndRelease(end));
+    }
+
+    /// The client of a one-off task still runs. A task that was deployed through `/v2` has a lease only from its first renewal,
+    /// because clients of earlier versions send none.
+    pub fn renew_lease(&mut self, app_id: &str, now: Mono) {
+        let end = now.after(Duration::from_secs(LEASE_SECONDS));
+        if self.one_offs.insert(app_id.to_owned(), Some(end)).is_none() {
+            self.note_change();
+        }
+    }
+
+    /// Removes the apps of one-off tasks that have ended, or whose clients have.
+    fn end_one_offs(&mut self, turn: &mut Turn<'_>) {
+        let (view, now) = (turn.view, turn.now);
+        let mut removed = Vec::new();
+        for id in self.one_offs.keys().cloned().collect::<Vec<_>>() {
+            if self.one_offs.get(&id) == Some(&None) {
+                self.renew_lease(&id, now.mono);
+            }
+            let (Some(app), Some(group)) = (view.app(&id), ids::parent(&id)) else { continue };
+            let one_off = app.kept.as_ref().and_then(|kept| kept.one_off.as_ref());
+            let has_client = one_off.is_none_or(|one_off| one_off.ends_with_client);
+            let is_abandoned = has_client && self.one_offs[&id].is_some_and(|end| end <= now.mono);
+            let has_run = !is_create_only(app)
+                && view.ended(&id).any(|one| Some(one.instance.version_ns) >= view.config_ns(&id));
+            let is_stopped = app.instances() == 0 && view.statuses(&id).next().is_none();
+            let is_awaited = self.of_group(group).any(|release| release.order.started.contains(&id));
+            // A client of `/v2` removes its app itself.
+            if is_abandoned || (has_run || is_stopped) && !is_awaited && one_off.is_some() {
+                removed.push(id);
+            }
+        }
+        for id in removed {
+            self.one_offs.remove(&id);
+            let removed = vec![id];
+            let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
+            let (deployment_id, version) = (turn.rng.uuid().to_string(), now.wall);
+            let (apps, group_changes, release) = (Vec::new(), None, None);
+            let plan = Plan {
+                deployment_id,
+                version,
+                apps,
+                removed,
+                steps,
+                force: true,
+                create: false,
+                group_changes,
+                release,
+            };
+            turn.propose(Proposal::Put(Box::new(plan)));
+        }
+    }
+}
+
+impl View {
+    pub(super) fn record_of(&self, group: &str) -> Option<&Arc<ProjectRecord>> {
+        self.state().projects().by_group().get(group)
+    }
+}

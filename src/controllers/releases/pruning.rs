@@ -1,0 +1,190 @@
+//! Has agents remove the containers, networks and volumes that a project no longer needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesita_api::projects::{FailureCause, Leftovers, Prune, Pruned, ReleaseFailure, Verdict};
+use mesita_base::time::Mono;
+use mesita_definitions::{Operation, project_group};
+
+use super::containers::{is_one_off, name_of, scale_of};
+use super::progress::{OpenRelease, Releases};
+use crate::command::Proposal;
+use crate::{Command, Turn, View};
+
+/// Pause before an agent that did not answer is asked again. An agent needs a moment to connect to a new leader.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Time after which the framework stops asking an agent that does not answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The requests to agents that are due or under way.
+#[derive(Debug, Default)]
+pub(super) struct Pruning {
+    /// The groups of projects that may have containers without a use.
+    requested: BTreeSet<String>,
+    rounds: BTreeMap<u64, Round>,
+    last_round: u64,
+}
+
+/// One request to all agents of a project.
+#[derive(Debug)]
+struct Round {
+    group: String,
+    /// The release that waits for it.
+    release: Option<u64>,
+    /// The apps that it stops.
+    stopped: BTreeSet<String>,
+    networks: bool,
+    leftovers: Leftovers,
+    /// The agents that have not done it yet, each with the time of the next attempt. `None` while one is under way.
+    agents: BTreeMap<String, Option<Mono>>,
+    deadline: Mono,
+    problems: Vec<String>,
+}
+
+impl Pruning {
+    pub(super) fn request(&mut self, group: &str) {
+        self.requested.insert(group.to_owned());
+    }
+
+    pub(super) fn forget_release(&mut self, group: &str, number: u64) {
+        self.rounds.retain(|_, round| round.group != group || round.release != Some(number));
+    }
+
+    /// When an agent is asked again.
+    pub(super) fn next_attempt(&self, now: Mono) -> Option<Mono> {
+        let attempts = self.rounds.values().flat_map(|round| round.agents.values().flatten());
+        attempts.copied().filter(|at| *at > now).min()
+    }
+
+    /// Prunes for a release whose tasks are as they should be. Returns its verdict once all agents have answered.
+    pub(super) fn prune_for(&mut self, turn: &mut Turn<'_>, release: &OpenRelease) -> Option<Verdict> {
+        let (view, now) = (turn.view, turn.now);
+        let group = project_group(&release.project);
+        let is_own =
+            |(_, round): &(&u64, &Round)| round.group == group && round.release == Some(release.number);
+        let number = match self.rounds.iter().find(is_own) {
+            Some((number, _)) => *number,
+            None => self.begin_round(view, &group, Some(release), now.mono),
+        };
+        self.ask_agents(turn, number);
+        let round = self.rounds.get(&number).filter(|round| round.agents.is_empty())?;
+        if round.problems.is_empty() {
+            return Some(Verdict::Succeeded);
+        }
+        let (cause, message) = (FailureCause::NotRemoved, round.problems.join("; "));
+        Some(Verdict::Failed(ReleaseFailure {
+            service: String::new(),
+            container: None,
+            is_dependency: false,
+            cause,
+            message,
+        }))
+    }
+
+    /// Prunes the projects that have lost containers without a release, once `is_idle` says that no release will do that.
+    pub(super) fn prune_requested(&mut self, turn: &mut Turn<'_>, is_idle: impl Fn(&str) -> bool) {
+        let (view, now) = (turn.view, turn.now);
+        for group in self.requested.clone() {
+            let is_ending = |id: &str| view.statuses(id).any(|one| one.killing || view.app(id).is_none());
+            if is_idle(&group) && !view.apps_in(&group).any(is_ending) {
+                self.begin_round(view, &group, None, now.mono);
+            }
+        }
+        let rounds = &mut self.rounds;
+        rounds.retain(|_, round| round.release.is_some() || !round.agents.is_empty());
+        let own = rounds.iter().filter(|(_, round)| round.release.is_none());
+        for number in own.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.ask_agents(turn, number);
+        }
+    }
+
+    fn begin_round(&mut self, view: &View, group: &str, release: Option<&OpenRelease>, now: Mono) -> u64 {
+        let agents = view.record_of(group).into_iter().flat_map(|record| &record.agent_ids);
+        let round = Round {
+            group: group.to_owned(),
+            release: release.map(|release| release.number),
+            stopped: release.map(|release| release.order.stopped.clone()).unwrap_or_default(),
+            networks: release.is_some_and(|release| release.order.operation == Operation::Delete),
+            leftovers: release.and_then(|release| release.order.pruned.clone()).unwrap_or_default(),
+            agents: agents.map(|id| (id.clone(), Some(now))).collect(),
+            deadline: now.after(ANSWER_TIMEOUT),
+            problems: Vec::new(),
+        };
+        self.requested.remove(group);
+        self.last_round += 1;
+        self.rounds.insert(self.last_round, round);
+        self.last_round
+    }
+
+    /// Sends the requests of a round that are due. Each says what the project has at this moment.
+    fn ask_agents(&mut self, turn: &mut Turn<'_>, number: u64) {
+        let (view, now) = (turn.view, turn.now.mono);
+        let Some(round) = self.rounds.get_mut(&number) else { return };
+        let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
+        let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
+        let (group, networks, leftovers) = (round.group.clone(), round.networks, round.leftovers.clone());
+        let stopped = round.stopped.clone();
+        let stopped = stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);
+        let stopped: BTreeSet<String> = stopped.map(|app| name_of(app).to_owned()).collect();
+        for agent_id in due {
+            let (spared, mut leftovers) = (view.spared_volumes(&agent_id), leftovers.clone());
+            leftovers.volumes.retain(|name| !spared.contains(&name));
+            leftovers.all_volumes &= spared.is_empty();
+            let request = Prune {
+                project: view.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
+                framework_id: view.state().framework_id().unwrap_or_default().to_owned(),
+                kept: view.kept_containers(&group),
+                stopped: stopped.clone(),
+                networks,
+                leftovers,
+            };
+            turn.commands.push(Command::Prune(number, agent_id, Box::new(request)));
+        }
+    }
+}
+
+impl Releases {
+    /// Handles the answer of an agent, or the reason why there is none.
+    pub fn on_pruned(
+        &mut self,
+        turn: &mut Turn<'_>,
+        number: u64,
+        agent_id: &str,
+        result: Result<Pruned, String>,
+    ) {
+        let (view, now) = (turn.view, turn.now);
+        self.note_change();
+        // The next volume of this name may be on any machine.
+        for name in result.iter().flat_map(|pruned| &pruned.volumes) {
+            if view.state().volumes().get(name).is_some_and(|location| location.agent_id == agent_id) {
+                turn.propose(Proposal::ForgetVolume { name: name.clone() });
+            }
+        }
+        let Some(round) = self.pruning.rounds.get_mut(&number) else { return };
+        round.agents.remove(agent_id);
+        match result {
+            Ok(pruned) => round.problems.extend(pruned.problems),
+            Err(_) if now.mono < round.deadline => {
+                round.agents.insert(agent_id.to_owned(), Some(now.mono.after(RETRY_INTERVAL)));
+            }
+            Err(problem) => round.problems.push(format!(
+                "containers and volumes may stay on the agent {agent_id}: {problem}; repeat the command when it is back"
+            )),
+        }
+    }
+}
+
+impl View {
+    fn kept_containers(&self, group: &str) -> BTreeMap<String, u32> {
+        let apps = self.apps_in(group).filter_map(|id| self.app(id)).filter(|app| !is_one_off(app));
+        let highest = apps.map(|app| {
+            let numbers = self.statuses(app.id()).filter(|status| !status.removal_proposed);
+            let numbers = numbers.filter_map(|status| status.instance.number);
+            let own = if app.kept.is_some() { numbers.fold(scale_of(app), u32::max) } else { 0 };
+            (name_of(app).to_owned(), own)
+        });
+        highest.collect()
+    }
+}

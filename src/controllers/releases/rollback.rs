@@ -1,0 +1,153 @@
+//! Returns a project to the definitions of an earlier release: at the request of a user, or because a release has failed.
+
+use std::collections::BTreeSet;
+
+use mesita_api::archives::SnapshotPath;
+use mesita_api::kept_container::{RestoredImage, compose_labels};
+use mesita_api::marathon::{App, MarathonError};
+use mesita_api::projects::{
+    Apply, Goal, Monitoring, ProjectChange, ReleaseFailure, Rollback, ServiceAction, ServiceDefinition,
+    Verdict,
+};
+use mesita_api::releases::wants_rollback;
+use mesita_definitions::{AppSpec, DependencyCondition, EndRelease, Operation, ReleaseRecord, project_group};
+use serde_json::json;
+
+use super::containers::{name_of, scale_of};
+use super::history::{differences, recorded_services};
+use super::planning::{PlannedRelease, ReleaseDraft};
+use super::progress::OpenRelease;
+use crate::Turn;
+use crate::command::Proposal;
+
+/// The author of a rollback that the cluster has decided.
+const CLUSTER_AUTHOR: &str = "mesita";
+
+impl<'a> ReleaseDraft<'a> {
+    /// Gives each service the definition that it had after a release, and removes the services that came later.
+    pub(super) fn roll_back(&mut self, rollback: &Rollback) -> Result<(), MarathonError> {
+        let target = self.rollback_target(rollback.release)?;
+        let services = recorded_services(target).map_err(|error| {
+            let (number, project) = (target.number, self.project);
+            MarathonError::BadRequest(format!("the release {number} of {project} cannot be read: {error}"))
+        })?;
+        (self.order.operation, self.order.goal) = (Operation::Rollback, Goal::Settled);
+        self.order.restores = Some(target.number);
+        let (mut replaced, mut monitoring) = (Vec::new(), Monitoring::default());
+        for service in &services {
+            let action = self.restore(service)?;
+            if action == ServiceAction::Recreate {
+                replaced.push(service.id().to_owned());
+                self.warn_of_mounts(service);
+            }
+            if action != ServiceAction::Keep {
+                monitoring.periods_ms.insert(service.id().to_owned(), 0);
+            }
+        }
+        self.restart_followers(replaced, false);
+        let restored: BTreeSet<&str> = services.iter().map(AppSpec::id).collect();
+        for app in self.selected(None).iter().filter(|app| !restored.contains(app.id())) {
+            self.remove(app);
+        }
+        self.order.monitoring = Some(monitoring);
+        Ok(())
+    }
+
+    fn rollback_target(&self, number: Option<u64>) -> Result<&'a ReleaseRecord, MarathonError> {
+        let (project, projects) = (self.project, self.state.projects());
+        let found = match number {
+            Some(number) => projects.release(project, number).filter(|one| !one.definitions.is_empty()),
+            None => projects.previous_release(project),
+        };
+        found.ok_or_else(|| {
+            let kept: Vec<String> = projects.restorable(project).map(|one| one.number.to_string()).collect();
+            let problem = match number {
+                Some(number) => format!("the cluster has no definitions of a release {number} of {project}"),
+                None => format!("{project} has no earlier release that has succeeded"),
+            };
+            MarathonError::NotFound(match kept.is_empty() {
+                true => problem,
+                false => format!("{problem}; it can return to {}", kept.join(", ")),
+            })
+        })
+    }
+
+    /// Applies the recorded definition of one service. It runs afterwards, even if it was stopped then.
+    fn restore(&mut self, service: &AppSpec) -> Result<ServiceAction, MarathonError> {
+        let app = App { instances: scale_of(service), ..service.definition.clone() };
+        let app = self.apps.assign_service_ports(app).map_err(MarathonError::Invalid)?;
+        let recorded = service.kept.as_deref().cloned().unwrap_or_default();
+        let mut identity = recorded.identity;
+        // An earlier migration may refuse the schema that a later one has left. That must not keep the services down.
+        let awaited = service.depends_on.iter().filter(|one| one.condition == DependencyCondition::Completed);
+        identity.extras.optional_dependencies.extend(awaited.map(|one| one.app_id.clone()));
+        let present = self.apps.get(service.id()).and_then(|present| image_id(present));
+        let image = image_id(service).map(|id| RestoredImage {
+            id: id.to_owned(),
+            replaced_id: present.filter(|present| *present != id).map(str::to_owned),
+        });
+        let definition =
+            ServiceDefinition { identity, stays_completed: true, ..ServiceDefinition::default() };
+        let apply = Apply { goal: Goal::Settled, ..Apply::default() };
+        self.order.started.insert(service.id().to_owned());
+        Ok(self.apply_service(app, &definition, &apply, recorded.inputs_hash, image))
+    }
+
+    /// Names the files that a service reads in place. The cluster has no earlier content of them.
+    fn warn_of_mounts(&mut self, service: &AppSpec) {
+        let volumes = service.definition.container.iter().flat_map(|container| &container.volumes);
+        let paths = volumes.filter_map(|volume| volume.host_path.as_deref());
+        let paths: Vec<&str> = paths.filter(|path| SnapshotPath::parse(path).is_none()).collect();
+        if !paths.is_empty() {
+            let (name, paths) = (name_of(service), paths.join(", "));
+            self.warnings
+                .push(format!("{name} mounts {paths} from its machine, which a rollback does not change"));
+        }
+    }
+}
+
+/// The id that the image of a service had on the machine that deployed it.
+fn image_id(app: &AppSpec) -> Option<&str> {
+    app.kept.as_ref()?.identity.labels.get(compose_labels::IMAGE).map(String::as_str)
+}
+
+/// Proposes the rollback of a failed release, if that asks for one. One command records the verdict and the rollback, so that
+/// no change of leader comes between them. Returns the number of the rollback.
+///
+/// # Errors
+/// Why the release stays, although it asks for a rollback.
+pub(super) fn roll_back_failure(
+    turn: &mut Turn<'_>,
+    release: &OpenRelease,
+    failure: &ReleaseFailure,
+) -> Result<Option<u64>, String> {
+    let (view, now) = (turn.view, turn.now);
+    let Some(monitoring) = release.order.monitoring.as_ref().filter(|one| one.rolls_back) else {
+        return Ok(None);
+    };
+    let group = project_group(&release.project);
+    let objects = |app: &AppSpec| {
+        name_of(app) == failure.service && wants_rollback(&app.definition.labels) == Some(false)
+    };
+    if !monitoring.ignores_labels && view.apps_in(&group).filter_map(|id| view.app(id)).any(objects) {
+        return Ok(None);
+    }
+    let target =
+        view.state().projects().last_success(&release.project).ok_or("no release has succeeded so far")?;
+    let services = recorded_services(target).map_err(|error| error.to_string())?;
+    let is_same =
+        |old: &AppSpec| view.stored_apps().get(old.id()).is_some_and(|new| differences(old, new).is_empty());
+    if services.iter().all(is_same) && release.order.started.len() <= services.len() {
+        return Err(format!("the services have the definitions of release {} already", target.number));
+    }
+    let change = ProjectChange::Rollback(Rollback { release: Some(target.number) });
+    let id = turn.rng.uuid().to_string();
+    let planned = view.plan_release(view.state(), &release.project, &change, CLUSTER_AUTHOR, id, now.wall);
+    let PlannedRelease { mut plan, receipt } = planned.map_err(|error| error.to_string())?;
+    if let Some(new) = &mut plan.release {
+        let verdict = json!(Verdict::Failed(failure.clone())).to_string();
+        new.ends = Some(EndRelease { project: release.project.clone(), number: release.number, verdict });
+    }
+    turn.propose(Proposal::Put(Box::new(plan)));
+    Ok(Some(receipt.release))
+}

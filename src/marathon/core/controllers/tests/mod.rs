@@ -1,0 +1,11 @@
+//! Tests of the controllers together with the services.
+
+mod autoscaling;
+mod backups;
+mod copies;
+mod jobs;
+mod operations;
+mod probation;
+mod releases;
+mod rollback;
+mod start_stop;

@@ -1,0 +1,253 @@
+//! Tests of monitored releases, of the history of a project, and of rollbacks.
+
+use mesita_api::archives::{ArchiveId, SnapshotPath};
+use mesita_api::kept_container::{RestoredImage, compose_labels};
+use mesita_api::marathon::MarathonError;
+use mesita_api::projects::{
+    Apply, FailureCause, Goal, ProjectChange, Release, Rollback, Selection, ServiceDefinition, Verdict,
+};
+use mesita_api::releases::{FAILURE_ACTION, MONITOR};
+use mesita_api::v1::TaskState;
+use mesita_definitions::{Reply, shown_release};
+use serde_json::json;
+
+use super::releases::service;
+use crate::core::script_tests::{Script, seconds};
+
+/// A service that is restarted when it ends.
+fn web(command: &str, labels: &[(&str, &str)]) -> ServiceDefinition {
+    let mut web = service("web", 1, "");
+    web.app["cmd"] = command.into();
+    for (name, value) in labels.iter().chain(&[("mesita/restart", "always")]) {
+        web.app["labels"][name] = json!(value);
+    }
+    web
+}
+
+fn deployment(services: &[ServiceDefinition], rolls_back: bool) -> ProjectChange {
+    let services = services.to_vec();
+    ProjectChange::Apply(Apply { services, goal: Goal::Settled, rolls_back, ..Apply::default() })
+}
+
+fn rollback(release: Option<u64>) -> ProjectChange {
+    ProjectChange::Rollback(Rollback { release })
+}
+
+impl Script {
+    fn deploy(&mut self, change: &ProjectChange) -> u64 {
+        let number = self.release(change).release;
+        self.start_all();
+        number
+    }
+
+    fn shown(&self, number: u64) -> Release {
+        shown_release(self.state.projects().release("shop", number).expect("recorded"))
+    }
+
+    fn cause(&self, number: u64) -> Option<FailureCause> {
+        let Verdict::Failed(failure) = self.verdict(number)? else { return None };
+        Some(failure.cause)
+    }
+
+    /// The commands that the tasks of web run.
+    fn commands(&self) -> Vec<String> {
+        let apps = self.core.instances_of("/shop/web").filter_map(|(_, status)| status.app.as_ref());
+        apps.filter_map(|app| app.definition.cmd.clone()).collect()
+    }
+
+    /// Lets web crash, and start again after its delay.
+    fn crash(&mut self) {
+        self.exit(&self.tasks_of("/shop/web")[0], 1);
+        self.commit();
+        self.run_for(seconds(3));
+        self.start_all();
+    }
+}
+
+#[test]
+fn a_crash_loop_after_the_start_rolls_back_where_the_flag_or_the_file_asks_for_it() {
+    for (labels, flag, command) in [
+        (vec![], true, "good"),
+        (vec![(FAILURE_ACTION, "rollback")], false, "good"),
+        (vec![(FAILURE_ACTION, "pause")], true, "good"),
+        (vec![(MONITOR, "10000")], false, "bad"),
+    ] {
+        let mut script = Script::with_project(&[web("good", &[])]);
+        let bad = script.deploy(&deployment(&[web("bad", &labels)], flag));
+        for _ in 0..3 {
+            script.run_for(seconds(8));
+            assert_eq!((script.verdict(bad), script.commands()), (None, vec!["bad".to_owned()]));
+            script.crash();
+        }
+        assert_eq!(script.cause(bad), Some(FailureCause::CrashLoop));
+        assert_eq!(script.commands(), [command], "{labels:?}");
+        if command == "good" {
+            assert_eq!(script.shown(bad).rolled_back_by, Some(3));
+            assert_eq!((script.shown(3).restores, script.verdict(3)), (Some(1), Some(Verdict::Succeeded)));
+        }
+    }
+}
+
+#[test]
+fn a_release_succeeds_once_it_has_been_healthy_for_its_period_under_one_leader() {
+    let mut script = Script::with_project(&[web("1", &[])]);
+    let release = script.deploy(&deployment(&[web("2", &[(MONITOR, "20000")])], true));
+    script.crash();
+    script.run_for(seconds(19));
+    script.new_term();
+    script.subscribe();
+    script.update(&script.tasks()[0], TaskState::TaskRunning);
+    script.run_for(seconds(19));
+    assert_eq!(script.verdict(release), None);
+    script.run_for(seconds(2));
+    assert_eq!(
+        (script.verdict(release), script.commands()),
+        (Some(Verdict::Succeeded), vec!["2".to_owned()])
+    );
+    assert_eq!(script.release(&deployment(&[web("2", &[(MONITOR, "20000")])], true)).monitoring, None);
+}
+
+#[test]
+fn a_release_that_never_starts_is_rolled_back_by_the_next_leader() {
+    let mut script = Script::with_project(&[web("good", &[])]);
+    let release = script.release(&deployment(&[web("huge", &[])], true)).release;
+    script.wait(seconds(601));
+    assert!(!script.proposed.is_empty() && script.verdict(release).is_none());
+    script.new_term();
+    script.run_for(seconds(601));
+    assert_eq!((script.cause(release), script.shown(3).restores), (Some(FailureCause::TimedOut), Some(1)));
+}
+
+#[test]
+fn a_failed_migration_fails_the_release_and_the_earlier_one_cannot_block_the_rollback() {
+    let services = |version: &str| {
+        let (mut migrate, mut web) = (service("migrate", 1, ""), web(version, &[]));
+        (migrate.inputs, web.app["labels"]["mesita/depends-on"]) =
+            (version.to_owned(), json!("migrate=completed"));
+        [migrate, web]
+    };
+    let migrate = |script: &mut Script, code| {
+        script.exit(&script.tasks_of("/shop/migrate")[0], code);
+        script.commit();
+        script.start_all();
+    };
+    let mut script = Script::new();
+    script.subscribe();
+    script.deploy(&deployment(&services("1"), false));
+    migrate(&mut script, 0);
+    let [second, _] = services("2");
+    let alone = script.deploy(&deployment(&[second], false));
+    assert_eq!(script.verdict(alone), None, "the migration still runs");
+    migrate(&mut script, 1);
+    assert_eq!(script.cause(alone), Some(FailureCause::Exited(1)));
+    script.deploy(&deployment(&services("3"), false));
+    migrate(&mut script, 0);
+    assert_eq!(script.commands(), ["3"]);
+    assert_eq!(script.release(&rollback(None)).restores, Some(1));
+    script.start_all();
+    migrate(&mut script, 1);
+    assert_eq!(script.commands(), ["1"]);
+}
+
+#[test]
+fn a_rollback_returns_the_whole_project_and_leaves_unchanged_services_alone() {
+    let with_image = |command: &str, id: &str| {
+        let mut web = ServiceDefinition { inputs: id.to_owned(), ..web(command, &[]) };
+        web.identity.labels.insert(compose_labels::IMAGE.to_owned(), id.to_owned());
+        web
+    };
+    let mut script =
+        Script::with_project(&[service("db", 1, ""), service("old", 1, ""), with_image("1", "a")]);
+    let database = script.tasks_of("/shop/db");
+    let mut second = with_image("2", "b");
+    second.app["env"]["PASSWORD"] = "hunter2".into();
+    let services = vec![service("db", 1, ""), service("new", 1, ""), second];
+    let remove_all_but = Some(["db", "new", "web"].map(str::to_owned).into());
+    script.deploy(&ProjectChange::Apply(Apply { services, remove_all_but, ..Apply::default() }));
+    let shown = script.shown(2);
+    assert_eq!(
+        (shown.author.as_str(), Vec::from_iter(shown.changes.keys().map(String::as_str))),
+        ("ada", vec!["new", "old", "web"])
+    );
+    assert_eq!(
+        shown.changes["web"].differences,
+        ["content of the image or of a file", "cmd", "env.PASSWORD"]
+    );
+
+    script.deploy(&rollback(None));
+    assert_eq!(Vec::from_iter(script.state.apps().keys()), ["/shop/db", "/shop/old", "/shop/web"]);
+    assert_eq!((script.commands(), script.tasks_of("/shop/db")), (vec!["1".to_owned()], database));
+    let kept = script.core.app("/shop/web").and_then(|app| app.kept.clone()).expect("kept");
+    assert_eq!(
+        kept.restored_image,
+        Some(RestoredImage { id: "a".to_owned(), replaced_id: Some("b".to_owned()) })
+    );
+}
+
+#[test]
+fn each_rollback_goes_further_back_and_skips_what_never_succeeded() {
+    let mut script = Script::with_project(&[web("1", &[])]);
+    script.deploy(&deployment(&[web("2", &[])], false));
+    let overtaken = script.release(&deployment(&[web("3", &[])], false)).release;
+    script.deploy(&deployment(&[web("4", &[])], false));
+    assert_eq!(script.verdict(overtaken), Some(Verdict::Superseded));
+    for wanted in ["2", "1"] {
+        script.deploy(&rollback(None));
+        assert_eq!(script.commands(), [wanted]);
+    }
+    for number in [None, Some(overtaken)] {
+        let Err(MarathonError::NotFound(problem)) = script.try_release(&rollback(number)) else {
+            panic!("{number:?}")
+        };
+        assert!(problem.ends_with("it can return to 1, 2, 4, 5, 6"), "{problem}");
+    }
+    script.deploy(&rollback(Some(4)));
+    assert_eq!(script.commands(), ["4"]);
+}
+
+#[test]
+fn the_history_is_bounded_and_keeps_the_last_success_with_its_files() {
+    let archive = |number: u8| ArchiveId { digest: [number; 32], size_bytes: 1 };
+    let version = |number: u8| {
+        let mut web = service("web", 1, "");
+        web.app["cmd"] =
+            SnapshotPath { archive: archive(number), name: "conf".to_owned() }.to_string().into();
+        web
+    };
+    let mut script = Script::with_project(&[version(1)]);
+    for number in 2..=30 {
+        script.deploy(&deployment(&[version(number)], false));
+    }
+    let needed = script.state.needed_archives();
+    assert_eq!(Vec::from_iter(needed), Vec::from_iter((21..=30).map(archive)));
+    for number in 31..=45 {
+        let monitored =
+            Apply { services: vec![version(number)], monitor_ms: Some(1_000), ..Apply::default() };
+        script.deploy(&ProjectChange::Apply(monitored));
+        script.exit(script.tasks().last().expect("a task"), 1);
+        script.commit();
+    }
+    for _ in 0..60 {
+        script.deploy(&ProjectChange::Start(Selection::default()));
+    }
+    assert!(script.state.projects().get("shop").expect("recorded").releases.len() <= 50);
+    assert_eq!(
+        Vec::from_iter(script.state.needed_archives()),
+        Vec::from_iter([30].into_iter().chain(36..=45).map(archive))
+    );
+    assert_eq!(script.release(&rollback(None)).restores, Some(30));
+}
+
+#[test]
+fn a_rollback_never_undoes_a_deployment_that_came_first() {
+    let mut script = Script::with_project(&[web("good", &[])]);
+    let failed = script.release(&deployment(&[web("huge", &[])], true)).release;
+    script.wait(seconds(601));
+    let (_, late) = script.proposed.pop().expect("the rollback");
+    script.deploy(&deployment(&[web("fixed", &[])], false));
+    assert_eq!(script.state.apply(late, script.now.wall), Reply::Outdated);
+    assert_eq!(
+        (script.verdict(failed), script.commands()),
+        (Some(Verdict::Superseded), vec!["fixed".to_owned()])
+    );
+}

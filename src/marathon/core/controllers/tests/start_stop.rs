@@ -1,0 +1,146 @@
+//! Tests of starts and stops, also of those that a user makes with other tools.
+
+use std::collections::BTreeSet;
+
+use mesita_api::docker::{RESTARTED_BY_ENGINE, STOPPED_BY_USER};
+use mesita_api::marathon::MarathonError;
+use mesita_api::projects::{
+    ProjectChange, Pruned, Removal, Selection, ServiceAction, ServiceDefinition, Verdict,
+};
+use mesita_api::v1::{self, TaskState};
+
+use super::releases::{apply, service};
+use crate::core::script_tests::{Script, seconds};
+
+fn endless(name: &str, instances: u32) -> ServiceDefinition {
+    let mut service = service(name, instances, "");
+    service.app["labels"]["mesita/restart"] = "always".into();
+    service
+}
+
+fn names(names: &[&str]) -> Option<BTreeSet<String>> {
+    Some(names.iter().map(|name| (*name).to_owned()).collect())
+}
+
+impl Script {
+    fn task_of(&self, container: &str) -> String {
+        let status = self.core.view().project_status("shop", self.now.mono).expect("a project");
+        let mut tasks = status.services.into_values().flat_map(|service| service.tasks);
+        tasks.find(|task| task.container.as_deref() == Some(container)).expect("a task").task_id
+    }
+
+    fn end_with_label(&mut self, container: &str, state: TaskState, label: &str) {
+        let labels = vec![v1::Label { key: label.to_owned(), value: None }];
+        self.update_with(&self.task_of(container), state, |status| {
+            (status.labels, status.uuid) = (Some(v1::Labels { labels }), Some(vec![1; 16]));
+        });
+        self.commit();
+    }
+
+    fn remove_services(&mut self, services: &[&str], keeps_definitions: bool) {
+        let removal = Removal { services: names(services), keeps_definitions, ..Removal::default() };
+        let release = self.release(&ProjectChange::Remove(removal)).release;
+        self.start_all();
+        self.answer_prunes(&Ok(Pruned::default()));
+        assert_eq!(self.verdict(release), Some(Verdict::Succeeded));
+    }
+
+    fn removed(&self) -> Vec<(String, u32)> {
+        self.core
+            .view()
+            .project_status("shop", self.now.mono)
+            .expect("a project")
+            .removed
+            .into_iter()
+            .collect()
+    }
+}
+
+#[test]
+fn a_container_that_its_user_has_stopped_stays_stopped_until_a_start_names_it() {
+    let mut script = Script::with_project(&[endless("web", 3)]);
+    let first = script.task_of("shop-web-1");
+    for container in ["shop-web-2", "shop-web-3"] {
+        script.end_with_label(container, TaskState::TaskKilled, STOPPED_BY_USER);
+    }
+    script.new_term();
+    script.subscribe();
+    script.update(&first, TaskState::TaskRunning);
+    script.run_for(seconds(5));
+    script.launch_all();
+    assert_eq!((script.take_launches().len(), script.core.ended("/shop/web").count()), (0, 2));
+    assert!(script.state.apps().get("/shop/web").expect("the app").last_failure.is_none());
+
+    let start = Selection { containers: names(&["shop-web-3"]), ..Selection::default() };
+    let release = script.release(&ProjectChange::Start(start)).release;
+    script.start_all();
+    let ended: Vec<String> = script.core.ended("/shop/web").map(|one| one.instance.task_id.clone()).collect();
+    assert_eq!(
+        (script.verdict(release), ended),
+        (Some(Verdict::Succeeded), vec![script.task_of("shop-web-2")])
+    );
+
+    let receipt = script.release(&apply(&[endless("web", 3)]));
+    script.start_all();
+    assert_eq!(
+        (receipt.actions["web"], script.verdict(receipt.release)),
+        (ServiceAction::Start, Some(Verdict::Succeeded))
+    );
+    assert_eq!((script.core.counts("/shop/web").running, script.task_of("shop-web-1")), (3, first));
+}
+
+#[test]
+fn a_task_waits_for_the_engine_at_once_and_a_start_replaces_it() {
+    let mut script = Script::with_project(&[endless("web", 1)]);
+    script.end_with_label("shop-web-1", TaskState::TaskFailed, RESTARTED_BY_ENGINE);
+    script.launch_all();
+    let waiting = script.take_launches();
+    assert_eq!(waiting.len(), 1, "the framework adds no delay of its own");
+    assert_eq!(
+        script.release(&ProjectChange::Start(Selection::default())).actions["web"],
+        ServiceAction::Start
+    );
+    assert_eq!(script.take_kills(), waiting);
+}
+
+#[test]
+fn on_one_machine_a_stop_also_ends_containers_without_a_task() {
+    let mut script = Script::with_project(&[endless("db", 1), endless("web", 1)]);
+    script.core.has_one_node = true;
+    let stop = ProjectChange::Stop(Selection { services: names(&["web"]), ..Selection::default() });
+    let release = script.release(&stop).release;
+    script.start_all();
+    assert_eq!(script.verdict(release), None);
+    let problems = vec!["the container shop-web-1 still runs".to_owned()];
+    let requests = script.answer_prunes(&Ok(Pruned { problems, ..Pruned::default() }));
+    assert_eq!((Some(requests[0].stopped.clone()), requests[0].kept["web"]), (names(&["web"]), 1));
+    assert!(matches!(script.verdict(release), Some(Verdict::Failed(_))));
+}
+
+#[test]
+fn a_start_brings_back_only_what_a_removal_has_kept() {
+    let mut script = Script::with_project(&[endless("db", 1), endless("web", 2), endless("old", 1)]);
+    let before = script.containers();
+    script.remove_services(&["old"], false);
+    script.remove_services(&["db", "web"], true);
+    assert_eq!(script.removed(), [("db".to_owned(), 1), ("web".to_owned(), 2)]);
+
+    let start = Selection { services: names(&["web", "old"]), ..Selection::default() };
+    let receipt = script.release(&ProjectChange::Start(start));
+    script.start_all();
+    assert_eq!(Vec::from_iter(receipt.actions), [("web".to_owned(), ServiceAction::Create)]);
+    assert_eq!((script.containers().len(), &script.containers()["shop-web-2"]), (2, &before["shop-web-2"]));
+
+    script.remove_services(&["web"], false);
+    assert_eq!(script.removed(), [("db".to_owned(), 1)], "the last removal of a service counts");
+    let release = script.release(&ProjectChange::Delete(Removal::default())).release;
+    let refused = script.try_release(&apply(&[endless("web", 1)]));
+    assert!(matches!(refused, Err(MarathonError::Exists(_))), "{refused:?}");
+    script.answer_prunes(&Ok(Pruned::default()));
+    assert_eq!(script.verdict(release), Some(Verdict::Succeeded));
+    assert_eq!(
+        script.release(&ProjectChange::Start(Selection::default())).actions.len(),
+        0,
+        "`down` forgets them"
+    );
+}
