@@ -107,7 +107,7 @@ pub fn config_hash(hashed_text: &str) -> String {
 ///
 /// # Errors
 /// The engine does not answer.
-pub(crate) async fn user_of(engine: &Engine, named: Option<&str>, image: &str) -> Result<String, String> {
+pub async fn user_of(engine: &Engine, named: Option<&str>, image: &str) -> Result<String, String> {
     if let Some(user) = named.filter(|user| !user.is_empty()) {
         return Ok(user.to_owned());
     }

@@ -16,8 +16,10 @@ use mesita_compose::apps::{self, Options};
 use mesita_compose::reader::model::FileContent;
 use mesita_compose::reader::{Loaded, summaries};
 use mesita_definitions::{AppSpec, is_in_group};
+use mesita_docker::engine::Engine;
 use mesita_images::known;
 use mesita_kubernetes::{File, Input, MAX_MOUNT_BYTES, ProjectPath, convert};
+use mesita_project::compose_apps::user_of;
 use mesita_project::sources::{Sources, no_definitions};
 use serde_json::{Value, json};
 
@@ -156,7 +158,12 @@ async fn add_project(
         printer.warning(&format!("the images of {services} are not here, so their own health checks, ports and volumes are not exported"));
     }
     input.local_images = apps::unpublished_images(&project);
+    let engine = Engine::default();
     for (name, service) in &project.services {
+        if let Some(image) = images.get(name) {
+            let user = user_of(&engine, None, &image.id).await.map_err(ClientError::new)?;
+            input.image_users.insert(apps::app_id(&project.name, name), user);
+        }
         let mut ports = exposed_ports(&apps::extras(&project.name, service));
         let of_image = images.get(name).into_iter().flat_map(|image| &image.exposed_ports);
         ports.extend(of_image.map(|port| (port.container_port, port.protocol.name().to_owned())));
