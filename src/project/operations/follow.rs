@@ -169,8 +169,7 @@ pub fn described(failure: &ReleaseFailure, container: Option<&str>, must_complet
 }
 
 fn engine_time() -> String {
-    let nanos = SystemClock::new().now().wall.nanos();
-    format!("{}.{:09}", nanos / 1_000_000_000, nanos % 1_000_000_000)
+    mesita_docker::engine::time_parameter(SystemClock::new().now().wall)
 }
 
 /// Reports the lines that the engine's events make true. If the engine sends none, the verdict decides alone.

@@ -183,11 +183,10 @@ impl AppTask<'_> {
                 return Ok(task);
             }
             if poll.is_multiple_of(POLLS_PER_EXPLANATION) {
-                let explained = self.services.explain(self.id).await?;
-                if let Some(reason) = explained["blocked"].as_str() {
+                let explained = self.services.explanation(self.id).await?;
+                if let Some(reason) = explained.blocked {
                     let error = ClientError::new(format!("the task cannot start: {reason}"));
-                    let remedy = explained["remedy"].as_str().map(str::to_owned);
-                    return Err(ClientError { hint: remedy, ..error });
+                    return Err(ClientError { hint: explained.remedy, ..error });
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -198,9 +197,9 @@ impl AppTask<'_> {
     async fn not_placed(&self, timeout: Duration) -> ClientError {
         let message = format!("the task did not start within {} s", timeout.as_secs());
         // If this request fails, the message simply has no reason.
-        let explained = self.services.explain(self.id).await.unwrap_or_default();
-        let reasons = explained["reasons"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let message = reasons.fold(message, |message, reason| format!("{message}\n  {reason}"));
+        let explained = self.services.explanation(self.id).await.unwrap_or_default();
+        let message =
+            explained.reasons.iter().fold(message, |message, reason| format!("{message}\n  {reason}"));
         ClientError::with(Exit::CannotBePlaced, message).hint("--timeout waits longer")
     }
 }

@@ -1,9 +1,10 @@
 //! Requests that only read.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesita_api::marathon::{Embed, MarathonError, Request, Response, Selector, TaskStatus};
+use mesita_api::marathon::{
+    Embed, Explanation, MarathonError, Request, Response, Selector, TaskOnAgent, TaskStatus,
+};
 use mesita_api::v1::TaskState;
 use mesita_definitions::Deployment;
 use mesita_registry::core::Standing;
@@ -53,7 +54,7 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
         Request::Leader => json!({ "leader": context.address }),
         Request::Explain { id } => {
             find_service(context, &id, true)?;
-            explanation(&id, context, &cluster_agents(context.registry))
+            json!(explanation(&id, context, &cluster_agents(context.registry)))
         }
         Request::ExplainAll => {
             let (ids, agents) = (context.state.apps().keys(), cluster_agents(context.registry));
@@ -84,13 +85,8 @@ pub(super) fn read(request: Request, context: RequestContext<'_>) -> Result<Resp
     Ok(Response::ok(body))
 }
 
-/// Why an app does not run as it should. `recentEnds` says how often its tasks ended lately although the app still
-/// needed them, and `lastEnded` names the last one. `ended` lists the tasks that are not started again. `blocked` says
-/// why the app cannot reach its desired state until the user acts. `earlierLaunches` has the launches of instances with
-/// persistent volumes that were no restarts, by the ids of the instances. `remedy` says what the user can do if that is because
-/// no agent can run the app, or because a secret is missing. `changedSecrets` lists the secrets of which an instance has
-/// an earlier value.
-pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -> Value {
+/// Why an app does not run as it should.
+pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) -> Explanation {
     let (core, now) = (context.core, context.now.mono);
     let (blocked, remedy) = match core.blocked(id, now) {
         Some(reason) => (Some(reason), None),
@@ -100,18 +96,22 @@ pub(super) fn explanation(id: &str, context: RequestContext<'_>, agents: &[Clust
         }
     };
     let last_ended = core.last_ended_task(id, now);
-    json!({
-        "id": id,
-        "reasons": core.reasons(id, now),
-        "autoscaling": core.operations.autoscaling_notes(core, id, context.now),
-        "blocked": blocked,
-        "remedy": remedy,
-        "changedSecrets": core.changed_secrets(id),
-        "recentEnds": core.recent_end_count(id, now),
-        "earlierLaunches": core.earlier_launches(id).collect::<BTreeMap<&str, u32>>(),
-        "ended": core.ended(id).map(|ended| show::ended(&ended)).collect::<Vec<_>>(),
-        "lastEnded": last_ended.map(|(task_id, agent_id)| json!({ "taskId": task_id, "slaveId": agent_id })),
-    })
+    Explanation {
+        id: id.to_owned(),
+        reasons: core.reasons(id, now),
+        autoscaling: core.operations.autoscaling_notes(core, id, context.now),
+        blocked,
+        remedy,
+        changed_secrets: core.changed_secrets(id).into_iter().map(str::to_owned).collect(),
+        recent_ends: core.recent_end_count(id, now),
+        earlier_launches: core
+            .earlier_launches(id)
+            .map(|(id, count)| (id.to_owned(), count.into()))
+            .collect(),
+        ended: core.ended(id).map(|ended| show::ended(&ended)).collect(),
+        last_ended: last_ended
+            .map(|(task, agent)| TaskOnAgent { task_id: task.into(), slave_id: agent.into() }),
+    }
 }
 
 /// The agents that belong to the cluster, or may return to it.

@@ -270,19 +270,19 @@ fn readiness(core: &Services, id: &str) -> Value {
 }
 
 /// Returns the JSON of a task that ended and is not started again.
-pub(super) fn ended(ended: &EndedInstance<'_>) -> Value {
+pub(super) fn ended(ended: &EndedInstance<'_>) -> mesita_api::marathon::EndedInstance {
     let (instance, end) = (ended.instance, ended.end);
-    json!({
-        "taskId": instance.task_id,
-        "slaveId": instance.agent_id,
-        "host": instance.host,
-        "succeeded": end.succeeded,
-        "exitCode": end.exit_code,
-        "signal": end.signal,
-        "message": end.message,
-        "status": describe(end),
-        "endedAt": stamp(end.time_ns),
-    })
+    mesita_api::marathon::EndedInstance {
+        task_id: instance.task_id.clone(),
+        slave_id: instance.agent_id.clone(),
+        host: instance.host.clone(),
+        succeeded: end.succeeded,
+        exit_code: end.exit_code,
+        signal: end.signal,
+        message: end.message.clone(),
+        status: describe(end),
+        ended_at: stamp(end.time_ns),
+    }
 }
 
 fn health_result(result: &HealthResult<'_>, instance_id: &str) -> Value {

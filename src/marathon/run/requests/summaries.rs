@@ -89,16 +89,15 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
 /// Adds why a service does not run as it should.
 fn explain(id: &str, service: &mut Value, context: RequestContext<'_>, agents: &[ClusterAgent<'_>]) {
     let mut explanation = read::explanation(id, context, agents);
-    if let Some(reasons) = explanation["reasons"].as_array_mut() {
-        reasons.truncate(MAX_REASONS);
-    }
-    for member in ["reasons", "blocked", "remedy", "recentEnds"] {
-        service[member] = explanation[member].take();
-    }
+    explanation.reasons.truncate(MAX_REASONS);
+    service["reasons"] = json!(explanation.reasons);
+    service["blocked"] = json!(explanation.blocked);
+    service["remedy"] = json!(explanation.remedy);
+    service["recentEnds"] = json!(explanation.recent_ends);
     // The page offers the rollback beside a failure, but not while a deployment makes progress.
     let has_failed = ["failed", "unhealthy", "outdated"].iter().any(|status| service["status"] == *status)
-        || service["recentEnds"].as_u64() > Some(0)
-        || service["blocked"].is_string();
+        || explanation.recent_ends > 0
+        || explanation.blocked.is_some();
     let previous =
         service["project"].as_str().and_then(|name| context.state.projects().previous_release(name));
     if let Some(previous) = previous.filter(|_| has_failed) {
