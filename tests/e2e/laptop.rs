@@ -60,6 +60,8 @@ fn a_stop_and_a_start_with_other_tools_concern_one_container_and_stay_in_effect(
     let second = state(&shop, "web-2")["StartedAt"].take();
     await_status(&shop, "web", "running", 2);
     assert_eq!(state(&shop, "web-2")["StartedAt"], second, "the task keeps the container as it runs");
+    let listed: Value = serde_json::from_str(&shop.says(&["ps", "--json"])).expect("JSON");
+    assert_eq!(listed["services"][0]["restarts"], 0, "{listed}");
     docker(&shop, "POST", "web-2/kill");
     await_status(&shop, "web", "stopped", 1);
     shop.says(&["compose", "up", "-d"]);

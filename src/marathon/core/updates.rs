@@ -265,7 +265,8 @@ impl Services {
         let free_id = FreeInstanceId {
             instance_id: instance.instance_id.clone(),
             launches: instance.incarnation,
-            version_ns: instance.version_ns,
+            // Only a user starts a task again that has ended for good. That is no restart, so it only leaves its place.
+            version_ns: if instance.end.is_some() { i64::MIN } else { instance.version_ns },
             failures: status.failures,
             earlier_launches: instance.earlier_launches,
             data_location: status.ended.and_then(|ended| DataLocation::new(status, ended)),
