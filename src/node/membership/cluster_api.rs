@@ -32,6 +32,8 @@ use super::{NodeReports, drains};
 const MAX_USED_TOKENS: usize = 100;
 /// How long the masters may take to agree that one of them leaves.
 const RETIRE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that the other masters get to show that they are alive, before the removal of one is refused.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between checks that a removed master has left the Raft group.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -128,14 +130,23 @@ impl ClusterOperations {
         if !is_member(&status) {
             return Ok(());
         }
-        let others: Vec<_> =
-            status.members.iter().filter(|member| member.is_voter && member.id != node.get()).collect();
-        let alive = others.iter().filter(|member| member.is_active).count();
-        if alive * 2 <= others.len() {
-            return Err(ApiError::Conflict(format!(
-                "without the master {node} nobody could lead: {alive} of {} other master(s) that vote are alive. Look at mesita cluster status, and wait until the others vote and are alive",
-                others.len()
-            )));
+        // A leader that has just taken over may not have heard from all others yet.
+        let deadline = tokio::time::Instant::now() + FIRST_ANSWER_TIMEOUT;
+        loop {
+            self.check_leads()?;
+            let mut others = self.registry.status().await.map_err(|error| unavailable(&error))?.members;
+            others.retain(|member| member.is_voter && member.id != node.get());
+            let alive = others.iter().filter(|member| member.is_active).count();
+            if alive * 2 > others.len() {
+                break;
+            }
+            if tokio::time::Instant::now() >= deadline {
+                return Err(ApiError::Conflict(format!(
+                    "without the master {node} nobody could lead: {alive} of {} other master(s) that vote are alive. Look at mesita cluster status, and wait until the others vote and are alive",
+                    others.len()
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if node == self.registry.id() {
             self.registry.hand_over().map_err(|error| unavailable(&error))?;
