@@ -418,6 +418,9 @@ impl Reading {
                         cursor.advance(bytes);
                         self.end.get_or_insert(chunk.size);
                         self.unread.extend(bytes);
+                        if cursor.number == 0 && cursor.offset >= chunk.size {
+                            break;
+                        }
                         continue;
                     }
                 }
