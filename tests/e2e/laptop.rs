@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::compose_folder::ComposeFolder;
 use crate::engine::engine;
 use crate::harness::needs::Need;
-use crate::support::{own_run_id, processes_of, signal_process, wait_for};
+use crate::support::{own_run_id, processes_of, request, signal_process, wait_for};
 
 const SLEEP: &str = "exec sleep 1000";
 
@@ -223,4 +223,27 @@ fn up_and_the_cluster_agree_that_a_crash_loop_has_failed() {
     );
     shop.says(&["up", "-d", "--remove-orphans"]);
     assert!(verdicts(&shop).contains(&(json!("succeeded"), Value::Null)), "`up` returns with the verdict");
+}
+
+#[test]
+fn up_fails_if_its_deployment_is_cancelled_although_the_old_version_then_runs() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    shop.save(&json!({ "services": { "web": shop.service(SLEEP, json!({})) } }));
+    let started: Value = serde_json::from_str(&shop.says(&["up", "-d", "--json"])).expect("JSON");
+    let address = started["address"].as_str().expect("an address");
+    let check =
+        json!({ "healthcheck": { "test": ["CMD-SHELL", "exit 1"], "interval": "1s", "retries": 5000 } });
+    shop.save(&json!({ "services": { "web": shop.service(SLEEP, check) } }));
+    let output = std::thread::scope(|scope| {
+        let up = scope.spawn(|| shop.run(&["up", "-d"]));
+        let id = wait_for("the deployment", || {
+            let list: Value =
+                serde_json::from_slice(&request(address, "GET", "/v2/deployments", &[], b"").1).ok()?;
+            list[0]["id"].as_str().map(str::to_owned)
+        });
+        assert_eq!(request(address, "DELETE", &format!("/v2/deployments/{id}"), &[], b"").0, 200);
+        up.join().expect("it ends")
+    });
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(5) && said.contains("ended without success"), "{said}");
 }
