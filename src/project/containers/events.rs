@@ -9,10 +9,9 @@ use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_base::time::Timestamp;
 use mesita_client::ClientError;
+use mesita_docker::engine::time_parameter;
 
 use super::list::{ProjectContainers, ServiceContainer, engine_error};
-
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Something that has happened to a container.
 #[derive(Clone, Debug)]
@@ -48,13 +47,10 @@ impl ProjectContainers {
         since: Option<Timestamp>,
         until: Option<Timestamp>,
     ) -> BoxStream<'static, Result<ContainerEvent, ClientError>> {
-        let text = |time: Timestamp| {
-            let nanos = time.nanos().max(0);
-            format!("{}.{:09}", nanos / NANOS_PER_SECOND, nanos % NANOS_PER_SECOND)
-        };
         // The engine cannot select containers that have either of two labels, so this function does that.
         let filters = Some(HashMap::from([("type".to_owned(), vec!["container".to_owned()])]));
-        let options = EventsOptions { since: since.map(text), until: until.map(text), filters };
+        let options =
+            EventsOptions { since: since.map(time_parameter), until: until.map(time_parameter), filters };
         let project = self.project.clone();
         let own = move |message| {
             let event = ContainerEvent::read(message);

@@ -48,7 +48,7 @@ pub(in crate::containerizer) async fn grant(client: &Docker, container: &str, sp
 
 async fn try_grant(client: &Docker, container: &str, spec: &LaunchSpec) -> Result<(), String> {
     let has_volumes =
-        docker_info(spec)?.parameters.iter().any(|one| ["mount", "volume"].contains(&one.key.as_str()));
+        docker_info(spec)?.parameters.iter().any(|one| ["mount", "volume", "v"].contains(&one.key.as_str()));
     if !has_volumes && !needs_sandbox(spec) && spec.mounts.is_empty() {
         return Ok(());
     }
