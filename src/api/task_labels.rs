@@ -262,6 +262,12 @@ pub struct AddressRange {
     pub aux_addresses: BTreeMap<String, String>,
 }
 
+/// Time between the stop signal and SIGKILL, in whole seconds, if the task has a kill policy.
+#[must_use]
+pub fn grace_seconds(task: &v1::TaskInfo) -> Option<i64> {
+    Some(task.kill_policy?.grace_period?.nanoseconds.saturating_add(999_999_999) / 1_000_000_000)
+}
+
 impl TaskLabels {
     /// Reads the labels of a task.
     ///
@@ -290,7 +296,6 @@ impl TaskLabels {
         let count = find(CONTAINER_COUNT).map(|text| json(CONTAINER_COUNT, text)).transpose()?;
         let health = find(HEALTH).map(health).transpose()?;
         let health_check = task.health_check.as_ref().and_then(|check| for_engine(check, health.as_ref()?));
-        let grace = task.kill_policy.and_then(|policy| policy.grace_period);
         Ok(Self {
             health,
             networks: find(NETWORKS).map(networks).transpose()?.unwrap_or_default(),
@@ -306,8 +311,7 @@ impl TaskLabels {
                 number: number.unwrap_or(1),
                 count,
                 health_check,
-                grace_seconds: grace
-                    .map(|grace| grace.nanoseconds.saturating_add(999_999_999) / 1_000_000_000),
+                grace_seconds: grace_seconds(task),
                 hooks,
                 endless_restart: EndlessRestart::of(find(RESTART), find(DEPLOY_POLICY)),
             }),

@@ -85,6 +85,7 @@ impl Agent {
             published_ports: BTreeSet::new(),
             keeps_logs: false,
             volume_claims: Vec::new(),
+            grace_seconds: None,
             fetch_cache: std::path::PathBuf::new(),
             host_addresses: BTreeMap::new(),
             networks: BTreeMap::new(),

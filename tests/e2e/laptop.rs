@@ -247,3 +247,17 @@ fn up_fails_if_its_deployment_is_cancelled_although_the_old_version_then_runs() 
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(5) && said.contains("ended without success"), "{said}");
 }
+
+#[test]
+fn the_engine_knows_the_grace_period_of_services_and_of_apps() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    shop.save(&json!({ "services": { "web": shop.service(SLEEP, json!({ "stop_grace_period": "2s" })) } }));
+    shop.says(&["up", "-d"]);
+    let app = json!({
+        "id": format!("/{}/app", shop.name), "cmd": SLEEP, "cpus": 0.01, "mem": 32, "taskKillGracePeriodSeconds": 1,
+        "container": { "type": "DOCKER", "docker": { "image": shop.name } }, "portDefinitions": [],
+    });
+    std::fs::write(shop.path().join("app.json"), app.to_string()).expect("written");
+    shop.says(&["deploy", "app.json"]);
+    assert_eq!(["web", "app"].map(|name| shop.containers(name)[0]["Config"]["StopTimeout"].clone()), [2, 1]);
+}

@@ -85,6 +85,7 @@ impl LauncherFixture {
             published_ports: std::collections::BTreeSet::new(),
             keeps_logs: false,
             volume_claims: Vec::new(),
+            grace_seconds: None,
             fetch_cache: std::path::PathBuf::new(),
             host_addresses: std::collections::BTreeMap::new(),
             networks: std::collections::BTreeMap::new(),
@@ -384,6 +385,26 @@ fn one_launcher_for_a_directory_and_none_when_there_is_nothing_to_do() {
     wait_for("the launcher's end", || processes_in(&fixture.launcher).is_empty().then_some(()));
     let agent = fixture.agent();
     assert_eq!(ended(&fixture.recover(&agent, &[&spec])), Some(Exit::Code(5)));
+}
+
+#[test]
+fn a_task_that_a_shutdown_has_ended_is_lost_and_not_completed() {
+    let fixture = LauncherFixture::new();
+    let mut agent = fixture.agent();
+    let (before, during) =
+        (fixture.spec("before", "exit 0"), fixture.spec("during", &fixture.gated("gate", 0)));
+    fixture.launch(&agent, &during);
+    fixture.launch(&agent, &before);
+    assert_eq!(fixture.next(&mut agent), ("before".to_owned(), Exit::Code(0)));
+    drop(agent);
+    signal_process(fixture.launcher_pid(), "TERM");
+    fixture.open("gate");
+    wait_for("the launcher's end", || processes_in(&fixture.launcher).is_empty().then_some(()));
+    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("an id");
+    fs::write(fixture.launcher.join("exits"), fixture.exits().replace(boot.trim(), "earlier"))
+        .expect("written");
+    let survivors = fixture.recover(&fixture.agent(), &[&before, &during]);
+    assert_eq!((ended(&survivors[..1]), ended(&survivors[1..])), (Some(Exit::Code(0)), Some(Exit::Lost)));
 }
 
 #[test]

@@ -86,6 +86,8 @@ pub struct LaunchSpec {
     pub keeps_logs: bool,
     /// The copies of its volumes on which the container may start.
     pub volume_claims: Vec<VolumeClaim>,
+    /// The grace period of the task, for an engine that stops the container itself, as at a shutdown.
+    pub grace_seconds: Option<i64>,
 }
 
 impl LaunchSpec {

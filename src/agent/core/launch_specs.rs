@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use mesita_api::resources::{Resources, Scalar};
-use mesita_api::task_labels::TaskLabels;
+use mesita_api::task_labels::{TaskLabels, grace_seconds};
 use mesita_api::v1;
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
@@ -198,6 +198,7 @@ fn base(
         secrets: ContainerSecrets::default(),
         keeps_logs: false,
         volume_claims: Vec::new(),
+        grace_seconds: None,
         fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
     }
 }
@@ -240,6 +241,7 @@ fn with_task(config: &Config, spec: LaunchSpec, info: &v1::TaskInfo) -> LaunchSp
         service: labels.service,
         keeps_logs: labels.keeps_logs,
         volume_claims: labels.volume_claims,
+        grace_seconds: grace_seconds(info),
         secrets: secrets::of_task(&config.work_dir, &spec.container_id, info),
         ..with_resources(spec, &info.resources)
     }

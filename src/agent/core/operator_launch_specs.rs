@@ -74,6 +74,7 @@ pub(super) fn of_launch(
         fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
         keeps_logs: parent.is_some_and(|parent| parent.keeps_logs),
         volume_claims: Vec::new(),
+        grace_seconds: None,
     };
     let spec = with_resources(spec, launch)?;
     let environment = environment::of_container(config, None, launch.command.as_ref(), &spec);

@@ -42,6 +42,7 @@ fn spec(docker: DockerInfo) -> LaunchSpec {
         secrets: Default::default(),
         keeps_logs: false,
         volume_claims: Vec::new(),
+        grace_seconds: None,
         fetch_cache: std::path::PathBuf::new(),
     }
 }

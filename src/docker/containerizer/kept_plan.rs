@@ -54,7 +54,6 @@ pub(super) fn complete(spec: &LaunchSpec, plan: &mut ContainerPlan, chosen: &[Ip
     let sandboxes = spec.sandbox.ancestors().find(|path| path.ends_with(spec.agent_id.as_str()));
     own.extend(sandboxes.map(|path| (labels::SANDBOXES.to_owned(), path.display().to_string())));
     plan.body.healthcheck = Some(health_config(service.health_check.as_ref()));
-    plan.body.stop_timeout = plan.body.stop_timeout.or(service.grace_seconds);
     for mount in plan.host.mounts.iter_mut().flatten() {
         complete_volume(mount, service, kept);
     }

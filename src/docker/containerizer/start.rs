@@ -147,6 +147,7 @@ impl Shared {
         networks.services.extend(guard);
         let digest = kept_plan::complete(&spec, &mut plan, &chosen);
         // These are no part of the digest, so that they replace no container of an earlier version.
+        plan.body.stop_timeout = plan.body.stop_timeout.or(spec.grace_seconds);
         plan.host.restart_policy =
             self.restart_policy(&spec, !links.is_empty()).await.or(plan.host.restart_policy);
         if self.config.sharing >= EngineSharing::WithUser && digest.is_some() {

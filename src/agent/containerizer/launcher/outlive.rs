@@ -161,7 +161,11 @@ impl Server {
         let mut live = Records::<ProcessRecord>::open(Path::new(TASKS_FILE), false)?;
         remains::end(live.entries(), &groups_of(Path::new(".")))?;
         live.remove(|_| true)?;
-        let exits = Records::open(Path::new(EXITS_FILE), true)?;
+        let (mut exits, boot) =
+            (Records::<ExitRecord>::open(Path::new(EXITS_FILE), true)?, processes::boot());
+        // A shutdown has ended these tasks, so their exit codes say nothing about their work. Without a record, they are lost.
+        let removed = exits.remove(|end| end.stopping_boot.as_ref().is_some_and(|then| *then != boot));
+        log_failure("deleting exit records", removed);
         let group = if settings.cgroup { LauncherGroup::enter() } else { None };
         let groups = if settings.cgroup { TaskGroups::create() } else { TaskGroups::default() };
         let directories: BTreeSet<&Path> =
@@ -180,7 +184,7 @@ impl Server {
             live,
             exits,
             group,
-            boot: processes::boot(),
+            boot,
             clock: SystemClock::new(),
             settings,
             record_at: Mono::default(),
@@ -256,7 +260,8 @@ impl Server {
         let at = self.clock.now().wall.nanos();
         let (exits, live, mut events) = (&mut self.exits, &mut self.live, Vec::new());
         self.tasks.reap(|end| {
-            let ended = end.record(at);
+            let ended =
+                ExitRecord { stopping_boot: self.is_stopping.then(|| self.boot.clone()), ..end.record(at) };
             // If writing fails, the record is still in memory, and the agent still gets the event.
             log_failure("recording the end of a task", exits.add(ended));
             log_failure("recording the running tasks", live.remove(|task| task.id == end.id));

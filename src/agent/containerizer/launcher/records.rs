@@ -38,6 +38,9 @@ pub(in crate::containerizer) struct ExitRecord {
     /// See `LauncherEvent::Exited`.
     #[serde(default)]
     pub(in crate::containerizer) out_of_memory: bool,
+    /// Id of the boot of the system, if the launcher had been told to end before the task did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::containerizer) stopping_boot: Option<String>,
 }
 
 /// A file of records.
@@ -147,6 +150,7 @@ mod tests {
             status: 256,
             at: 1,
             out_of_memory: false,
+            stopping_boot: None,
         }
     }
 

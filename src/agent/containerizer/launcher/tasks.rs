@@ -119,7 +119,7 @@ impl EndedTask {
     /// The exit record, which the launcher keeps until the agent has recorded the end.
     pub(super) fn record(&self, at: i64) -> ExitRecord {
         let Self { pid, start, status, out_of_memory, .. } = *self;
-        ExitRecord { id: self.id.clone(), pid, start, status, at, out_of_memory }
+        ExitRecord { id: self.id.clone(), pid, start, status, at, out_of_memory, stopping_boot: None }
     }
 
     /// The event for the agent. `at` is in nanoseconds since 1970.
