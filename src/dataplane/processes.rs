@@ -102,7 +102,10 @@ impl Location {
     fn fingerprint(&self) -> io::Result<String> {
         let file = std::fs::metadata(&self.program)?;
         let program = (env!("CARGO_PKG_VERSION"), file.ino(), file.len(), file.mtime(), file.mtime_nsec());
-        let all = serde_json::to_vec(&(program, self.credentials.name().to_string(), &self.settings))?;
+        // A service does not keep the process of a start by hand, which has the limits and the session of a shell.
+        let origin = (std::env::var_os("NOTIFY_SOCKET").is_some(), mesita_os::host::open_files());
+        let all =
+            serde_json::to_vec(&(program, origin, self.credentials.name().to_string(), &self.settings))?;
         Ok(hex(digest(&SHA256, &all).as_ref()))
     }
 

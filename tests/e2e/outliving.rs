@@ -408,6 +408,19 @@ fn a_task_that_a_shutdown_has_ended_is_lost_and_not_completed() {
 }
 
 #[test]
+fn a_launcher_without_tasks_ends_with_its_agent() {
+    let fixture = LauncherFixture::new();
+    fs::create_dir(&fixture.launcher).expect("made");
+    let mut launcher = Command::new(env!("CARGO_BIN_EXE_mesita"));
+    launcher.args(["launcher", "--outlive"]).arg(&fixture.launcher).args(["--idle-end-ms", "3600000"]);
+    let mut launcher = launcher.stdout(Stdio::piped()).spawn().expect("the program starts");
+    assert_eq!(lines_of(&mut launcher).recv_timeout(DEADLINE).as_deref(), Ok("ready"));
+    drop(fixture.agent());
+    wait_for("the launcher's end", || processes_in(&fixture.launcher).is_empty().then_some(()));
+    assert!(launcher.wait().expect("our own child").success());
+}
+
+#[test]
 fn a_later_agent_drives_an_earlier_launcher() {
     let fixture = LauncherFixture::new();
     let agent = fixture.agent();

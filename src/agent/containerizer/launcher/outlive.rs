@@ -36,7 +36,7 @@ pub(in crate::containerizer) const SOCKET_FILE: &str = "socket";
 pub(in crate::containerizer) const READY_LINE: &str = "ready";
 /// The reason if another launcher already serves the directory.
 pub(in crate::containerizer) const TAKEN_MESSAGE: &str = "another launcher serves here";
-/// The launcher exits after this time without running tasks, exit records and a connected agent.
+/// The launcher exits after this time without running tasks, exit records and a connected agent, or at once if its agent has left.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the agent may take to write or read a frame. The launcher must handle ended tasks even if the agent
 /// hangs.
@@ -301,6 +301,8 @@ impl Server {
         let Some(agent) = &mut self.agent else { return false };
         let Ok(Some(frame)) = read_frame(agent) else {
             self.agent = None;
+            // The next agent may have other limits and another control group, as after a first start by hand.
+            self.settings.idle_timeout = Duration::ZERO;
             return false;
         };
         match serde_json::from_slice(&frame) {
