@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesita_api::config::{AGENT_PORT, MARATHON_PORT, MASTER_PORT, PEER_PORT};
+use mesita_api::config::{AGENT_PORT, HTTP_PORT, HTTPS_PORT, MARATHON_PORT, MASTER_PORT, PEER_PORT};
 use mesita_api::interfaces::cluster::{ClusterStatus, PATH};
 use mesita_api::node_health::DiskStatus;
 use mesita_base::clock::SystemClock;
@@ -53,7 +53,9 @@ pub(super) async fn collect(
     let (cgroups, ports, disk, certificate) = of_machine.map_err(failed)?;
     let is_hidden = |one: &PortFacts| matches!(one.state, PortState::Hidden { mesita: Some(_), .. });
     let has_hidden_peer_port = ports.iter().any(|one| one.port == PEER_PORT && is_hidden(one));
-    let checking = move || firewall::check(cluster_ports.as_ref(), has_hidden_peer_port);
+    let ingress = [(&settings::INGRESS_HTTP_ADDR, HTTP_PORT), (&settings::INGRESS_HTTPS_ADDR, HTTPS_PORT)]
+        .map(|(key, port)| settings.address(key).map_or(port, |address| address.port()));
+    let checking = move || firewall::check(&ingress, cluster_ports.as_ref(), has_hidden_peer_port);
     let firewall = tokio::task::spawn_blocking(checking).await.map_err(failed)?;
     let now = SystemClock::new().now().wall;
     Ok(Facts { now, engine, cgroups, ports, firewall, disk, certificate, cluster })

@@ -277,7 +277,10 @@ fn firewall(facts: &FirewallFacts) -> Vec<Finding> {
         FirewallFacts::NoPorts => Vec::new(),
         FirewallFacts::Unknown(problem) => vec![ok("firewall", format!("it was not checked: {problem}"))],
         FirewallFacts::Checked(ports) if ports.is_empty() => {
-            vec![ok("firewall", "no rule of this machine closes the peer port or a published port")]
+            vec![ok(
+                "firewall",
+                "no rule of this machine closes the peer port, the ingress or a published port",
+            )]
         }
         FirewallFacts::Checked(ports) => ports.iter().map(blocked).collect(),
     }

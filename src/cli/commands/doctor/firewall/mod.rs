@@ -1,7 +1,7 @@
 //! Finds out whether the firewall of this machine blocks the ports on which mesita serves other machines.
 //!
 //! The ports of Docker's containers bypass the rules for incoming connections, but those on which the node itself
-//! listens do not: the peer port, and a published port while no instance of its service runs on this machine.
+//! listens do not: the peer port, the ingress, and a published port while no instance of its service runs on this machine.
 //!
 //! `ports` lists those ports. `iptables` and `nftables` read the firewall's rules into a `rules::Firewall`, which follows
 //! a new IPv4 connection through them. Nothing here changes a rule.
@@ -27,8 +27,12 @@ pub(super) use self::ports::{ClusterPorts, published};
 const CONTAINER_INTERFACES: [&str; 5] = ["docker", "br-", "veth", "podman", "cni"];
 
 /// Checks the ports of this machine's node. `cluster` is none if no master answers here. Blocks.
-pub(super) fn check(cluster: Option<&ClusterPorts>, has_hidden_peer_port: bool) -> FirewallFacts {
-    let ports = ports::served(&port_holder::listeners_of(super::PROGRAM), cluster);
+pub(super) fn check(
+    ingress: &[u16],
+    cluster: Option<&ClusterPorts>,
+    has_hidden_peer_port: bool,
+) -> FirewallFacts {
+    let ports = ports::served(&port_holder::listeners_of(super::PROGRAM), ingress, cluster);
     if ports.is_empty() && !has_hidden_peer_port {
         return FirewallFacts::NoPorts;
     }

@@ -53,8 +53,13 @@ pub(crate) fn published(answer: &Value) -> Vec<ServedPort> {
     ports
 }
 
-/// Chooses the ports to check. `listeners` are those of mesita's processes, each with whether it is for UDP.
-pub(super) fn served(listeners: &[(SocketAddr, bool)], cluster: Option<&ClusterPorts>) -> Vec<ServedPort> {
+/// Chooses the ports to check. `listeners` are those of mesita's processes, each with whether it is for UDP. `ingress` has
+/// the ports of the ingress, which listens only while it has a route.
+pub(super) fn served(
+    listeners: &[(SocketAddr, bool)],
+    ingress: &[u16],
+    cluster: Option<&ClusterPorts>,
+) -> Vec<ServedPort> {
     let outer = listeners.iter().filter(|(address, _)| !address.ip().is_loopback());
     let listening = outer.filter_map(|&(address, is_udp)| {
         let port = address.port();
@@ -63,8 +68,15 @@ pub(super) fn served(listeners: &[(SocketAddr, bool)], cluster: Option<&ClusterP
         // Without a master to ask, every other port counts as published. The APIs may be closed on purpose.
         let is_other =
             [MASTER_PORT, AGENT_PORT, DNS_PORT].contains(&port) || (is_udp && port >= CLIENT_PORTS_BEGIN);
-        let purpose = if is_for_nodes { "for other nodes" } else { "on which this node listens" };
-        (is_for_nodes || (cluster.is_none() && !is_other)).then(|| ServedPort {
+        let is_ingress = !is_udp && ingress.contains(&port);
+        let purpose = if is_for_nodes {
+            "for other nodes"
+        } else if is_ingress {
+            "the ingress"
+        } else {
+            "on which this node listens"
+        };
+        (is_for_nodes || is_ingress || (cluster.is_none() && !is_other)).then(|| ServedPort {
             address,
             is_udp,
             is_for_nodes,
@@ -73,7 +85,7 @@ pub(super) fn served(listeners: &[(SocketAddr, bool)], cluster: Option<&ClusterP
     });
     let mut ports: Vec<ServedPort> = listening.collect();
     // Without other nodes, only the engine listens on published ports.
-    if let Some(cluster) = cluster.filter(|_| !ports.is_empty()) {
+    if let Some(cluster) = cluster.filter(|_| ports.iter().any(|port| port.is_for_nodes)) {
         ports.extend(cluster.published.iter().filter(|port| !port.address.ip().is_loopback()).cloned());
     }
     ports
@@ -90,7 +102,7 @@ mod tests {
         let numbers = |listeners: &[&str], cluster: Option<&ClusterPorts>| -> Vec<u16> {
             let listeners: Vec<_> =
                 listeners.iter().map(|one| (one.parse().expect("an address"), false)).collect();
-            served(&listeners, cluster).iter().map(|port| port.address.port()).collect()
+            served(&listeners, &[80, 443], cluster).iter().map(|port| port.address.port()).collect()
         };
         let listeners = ["127.0.0.1:8080", "0.0.0.0:5051", "10.0.0.1:7000", "0.0.0.0:8000"];
         assert_eq!(numbers(&listeners, None), [7000, 8000]);
@@ -100,6 +112,7 @@ mod tests {
         let published = published(&json!({ "apps": [app(json!({ SERVICE: "a" })), app(json!({}))] }));
         let cluster = ClusterPorts { peers: vec![7000], published };
         assert_eq!(numbers(&listeners, Some(&cluster)), [7000, 81, 81]);
+        assert_eq!(numbers(&["0.0.0.0:80", "127.0.0.1:443"], Some(&cluster)), [80]);
         assert!(numbers(&listeners[..1], Some(&cluster)).is_empty(), "a cluster of one machine");
     }
 }
