@@ -158,9 +158,7 @@ async fn dispatch(
         Command::Rebalance(flags) => Box::pin(rebalance::run(&flags, &any_cluster(global)?, printer)).await,
         Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
-        Command::Node(arguments) => {
-            Box::pin(node::node(arguments, &layers.effective(NodeCommand::Node), printer)).await
-        }
+        Command::Node(arguments) => Box::pin(run_node(arguments, global, layers, printer)).await,
         Command::Context(command) => show(printer, &context::context(command, || any_cluster(global)).await?),
         Command::Config { command } => show(printer, &config::config(&command, layers)?),
         Command::Completion(shell) => show(printer, &completion::completion(&shell, documented_program())?),
@@ -179,6 +177,20 @@ async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> 
         true => ps::watch(arguments, &global, target, global.printer()).await,
         false => show(global.printer(), &ps::ps(arguments, &global, target).await?),
     }
+}
+
+async fn run_node(
+    arguments: node::NodeArgs,
+    global: &Global,
+    layers: &Layers,
+    printer: Printer,
+) -> Result<Exit, ClientError> {
+    let settings = layers.effective(NodeCommand::Node);
+    if arguments.action.is_none() {
+        return Box::pin(node::node(arguments, &settings, printer)).await;
+    }
+    let target = node::install(&arguments, &settings, printer)?.map_or_else(|| any_cluster(global), Ok);
+    Box::pin(doctor::doctor(global, layers, target, printer)).await
 }
 
 /// The target of a command that is about a cluster, and must work although that cluster does not list its services.

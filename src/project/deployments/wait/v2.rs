@@ -1,5 +1,5 @@
 //! Judges a change for which the cluster has no verdict: one of Marathon's files, or one in a cluster of an earlier version.
-//! For releases, `marathon` has the same rules in its module `probation`.
+//! For releases, `controllers` has the same rules in its module `probation`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -5,13 +5,14 @@
 //! tasks end, and the agents leave the cluster.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mesita_api::config::{Begin, DataDir, Listen, NodeConfig, PEER_PORT, PeerConfig};
 use mesita_base::spawn::Fatal;
 use mesita_base::text;
+use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, Announcement, RunningCluster};
 use mesita_client::local::project::Project;
 use mesita_client::{ClientError, Exit};
@@ -24,9 +25,14 @@ use crate::options::flags::{Flags, NodeKeys};
 use crate::output::Printer;
 use crate::own_cluster::{ready, setup};
 
+mod install;
+
 /// Arguments of `node`.
 #[derive(Debug, Args)]
 pub(crate) struct NodeArgs {
+    /// `install` makes the node a service of systemd with these settings, starts it, and runs `mesita doctor`.
+    #[arg(value_parser = ["install"], conflicts_with = "fault")]
+    pub(crate) action: Option<String>,
     /// Read this configuration file instead of the system, user and project files.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -81,6 +87,25 @@ pub(crate) async fn node(
         printer.error(&ClientError::not_cleaned_up(&left));
     }
     outcome.map(|()| Exit::Ok)
+}
+
+/// Runs `mesita node install` up to its checks, and returns the master of the new node if it has one.
+pub(crate) fn install(
+    arguments: &NodeArgs,
+    settings: &Settings,
+    printer: Printer,
+) -> Result<Option<Target>, ClientError> {
+    let config = resolve(arguments, settings)?;
+    let begin = begin(arguments, settings, &config.data_dir)?;
+    // Ctrl-C ends `systemctl`. This process must still remove the arguments of the first start.
+    let _interrupt = Interrupt::install()?;
+    install::Systemd::of_this_machine().install(settings, &begin, is_member(&config.data_dir))?;
+    printer.note("the node runs, and starts with this machine; `journalctl -u mesita` shows its log");
+    let mut master = config.master.address;
+    if master.ip().is_unspecified() {
+        master.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    Ok((config.masters > 0).then(|| Target::at(format!("http://{master}"))))
 }
 
 /// Runs the hidden command `data-plane`.
