@@ -189,7 +189,10 @@ async fn run_node(
     if arguments.action.is_none() {
         return Box::pin(node::node(arguments, &settings, printer)).await;
     }
-    let target = node::install(&arguments, &settings, printer)?.map_or_else(|| any_cluster(global), Ok);
+    let target = match node::install(&arguments, &settings, printer)? {
+        Some(master) => global.cluster.token().map(|token| master.with_token(token)),
+        None => any_cluster(global),
+    };
     Box::pin(doctor::doctor(global, layers, target, printer)).await
 }
 
