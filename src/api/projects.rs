@@ -20,6 +20,22 @@ pub const LEASE_SECONDS: u64 = 10;
 /// Longest time for which a release with [`Apply::min_run_ms`] waits for the end of a service that had completed before it.
 pub const MAX_RERUN_WAIT_MS: u64 = 10_000;
 
+/// The limits by which the cluster, and a client that gets no verdict, recognise a crash loop.
+#[doc(hidden)]
+pub mod crash_loop {
+    use std::time::Duration;
+
+    /// Number of times that the tasks of a service may end while a change waits for it. Services that only end until their
+    /// database is ready need fewer.
+    pub const MAX_ENDS: u32 = 10;
+    /// Number of crashes within the minimal run time at which a change fails. Those while another service starts do not count.
+    pub const MAX_EARLY_CRASHES: u32 = 3;
+    /// The minimal run time after a crash. A busy machine needs seconds to report the next one.
+    pub const MIN_RUN_AFTER_CRASH: Duration = Duration::from_secs(5);
+    /// The reason of such a failure.
+    pub const CRASH_LOOP: &str = "its tasks end again and again";
+}
+
 /// A decoded request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProjectRequest {

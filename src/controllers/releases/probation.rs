@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use mesita_api::projects::crash_loop::{CRASH_LOOP, MAX_EARLY_CRASHES, MIN_RUN_AFTER_CRASH};
 use mesita_api::projects::{Apply, FailureCause, MAX_RERUN_WAIT_MS, Verdict};
 use mesita_base::time::{Mono, Now};
 
@@ -13,10 +14,6 @@ use super::planning::ReleaseDraft;
 use super::progress::OpenRelease;
 use crate::View;
 
-/// The probation of a service that has crashed during the release. A busy machine needs seconds to report the next crash.
-const MIN_RUN_AFTER_CRASH: Duration = Duration::from_secs(5);
-/// Number of crashes after which the release fails. Crashes while another service still starts do not count.
-const MAX_EARLY_CRASHES: u32 = 3;
 /// Time in which a release can remove what has blocked a service before it, such as a missing image.
 const BLOCKED_GRACE: Duration = Duration::from_millis(1_500);
 
@@ -78,7 +75,7 @@ impl Probation {
             self.ends_when_all_ran.clear();
             self.crashes += 1;
             if self.crashes >= MAX_EARLY_CRASHES {
-                let message = "its tasks end again and again".to_owned();
+                let message = CRASH_LOOP.to_owned();
                 return Some(Verdict::Failed(services.failure(id, None, FailureCause::CrashLoop, message)));
             }
         }

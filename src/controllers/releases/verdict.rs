@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::projects::crash_loop::MAX_ENDS;
 use mesita_api::projects::{FailureCause, Goal, ReleaseFailure, Verdict};
 use mesita_api::v1::TaskState;
 use mesita_base::time::Now;
@@ -11,10 +12,6 @@ use super::containers::{container_name, is_create_only, name_of};
 use super::progress::OpenRelease;
 use crate::instances::exit_code;
 use crate::{Health, InstanceView, View, describe};
-
-/// Number of times that the tasks of a service may end while a release waits for it. Services that only end until their
-/// database is ready need fewer.
-const MAX_ENDS: u32 = 10;
 
 /// Number of times that the tasks of a monitored service may end, besides once for each instance.
 const MAX_MONITORED_ENDS: u32 = 2;

@@ -4,7 +4,6 @@
 //! read. `generated_files` removes them. It also records a digest of each content and the time of its last change. Each app
 //! gets the latest of its times as a label, by which `services::changed_inputs` finds the instances to replace.
 
-use std::fmt::Write as _;
 use std::fs::{Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
@@ -141,11 +140,7 @@ fn copy_path(state: &Path, service: &str, original: &Path) -> PathBuf {
 }
 
 pub(super) fn sha256(bytes: &[u8]) -> String {
-    digest(&SHA256, bytes).as_ref().iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    mesita_base::text::hex(digest(&SHA256, bytes).as_ref())
 }
 
 /// The content of a small file. `None` if this user may not read it.

@@ -2,24 +2,14 @@
 //! For releases, `controllers` has the same rules in its module `probation`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use mesita_api::marathon::Explanation;
+use mesita_api::projects::crash_loop::{CRASH_LOOP, MAX_EARLY_CRASHES, MAX_ENDS, MIN_RUN_AFTER_CRASH};
 use mesita_client::services::client::Wanted;
 use mesita_client::services::names::with_short_names;
 
 use super::failure::DeploymentFailure;
 use super::progress::{POLL_INTERVAL, Progress};
-
-/// Number of times that tasks of a service may end while a command waits for it. Services that only end until their
-/// database is ready need fewer.
-const MAX_ENDS: u32 = 10;
-/// Number of times that a service may end within the time that it must run.
-const MAX_EARLY_CRASHES: u32 = 3;
-/// That time after a crash. A busy machine needs seconds to report the next one.
-const MIN_RUN_AFTER_CRASH: Duration = Duration::from_secs(5);
-/// The reason of a failure after so many ends.
-const CRASH_LOOP: &str = "its tasks end again and again";
 
 /// Waits until the deployment has ended and its services run. A wait that `is_patient` outlasts crash loops.
 pub(super) async fn settled(progress: &mut Progress<'_>, is_patient: bool) -> Result<(), DeploymentFailure> {
