@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bollard::errors::Error;
 use bollard::models::ContainerConfig;
-use bollard::query_parameters::CommitContainerOptions;
+use bollard::query_parameters::{CommitContainerOptions, EventsOptions};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_agent::containerizer::Archive;
+use mesita_base::time::Timestamp;
 use mesita_client::{ClientError, Exit};
 use mesita_docker::containerizer::TaskContainer;
-use mesita_docker::engine::explain;
+use mesita_docker::engine::{explain, is_absent, time_parameter};
 
 use super::list::{ProjectContainers, ServiceContainer, engine_error};
 use super::unowned::ContainerChange;
@@ -102,11 +103,38 @@ impl ProjectContainers {
     /// The engine does not answer.
     pub async fn await_exit(&self, id: &str) -> Result<Option<i64>, ClientError> {
         match self.client.wait_container(id, None).boxed().next().await.transpose() {
+            Ok(Some(exit)) if exit.status_code == 0 => self.confirm_success(id).await,
             Ok(exit) => Ok(exit.map(|exit| exit.status_code)),
             // The client library reports every code but 0 as an error.
             Err(Error::DockerContainerWaitError { code, .. }) => Ok(Some(code)),
             Err(error) => Err(engine_error(error)),
         }
+    }
+
+    /// The exit code of a container whose wait has returned 0. Docker before 23 also returns that if its restart policy was
+    /// quicker than the answer (moby/moby#39352).
+    async fn confirm_success(&self, id: &str) -> Result<Option<i64>, ClientError> {
+        let state = match self.client.inspect_container(id, None).await {
+            Ok(found) if found.restart_count > Some(0) => found.state.unwrap_or_default(),
+            Err(error) if !is_absent(&error) => return Err(engine_error(error)),
+            _ => return Ok(Some(0)),
+        };
+        if state.running != Some(true) || state.restarting == Some(true) {
+            return Ok(state.exit_code);
+        }
+        let Some(started) = state.started_at.and_then(|text| Timestamp::parse_rfc3339(&text).ok()) else {
+            return Ok(None);
+        };
+        let filters = [("container", id), ("event", "die")]
+            .map(|(key, value)| (key.to_owned(), vec![value.to_owned()]));
+        let options = EventsOptions {
+            since: Some("0".to_owned()),
+            until: Some(time_parameter(started)),
+            filters: Some(filters.into()),
+        };
+        let mut ends: Vec<_> =
+            self.client.events(Some(options)).boxed().try_collect().await.map_err(engine_error)?;
+        Ok(ends.pop().and_then(|end| end.actor?.attributes?.get("exitCode")?.parse().ok()))
     }
 
     /// The files of a container, as a tar archive.
