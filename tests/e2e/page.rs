@@ -109,8 +109,11 @@ fn only_visible_rows_of_long_lists_exist() {
     ] {
         browser.evaluate(&format!("location.hash = '{view}'"));
         browser.wait_for_text(&first);
-        browser.evaluate("window.scrollTo(0, document.body.scrollHeight)");
-        browser.wait_for_text(&[last]);
+        // A new view scrolls to its top, and its table gets its height a frame after its text.
+        wait_for(&format!("{last} at the end of {view}"), || {
+            browser.evaluate("window.scrollTo(0, document.body.scrollHeight)");
+            browser.text().contains(last).then_some(())
+        });
         let rows = browser.evaluate("document.querySelectorAll('[role=row]').length");
         assert!(rows.as_u64() < Some(150), "{rows} rows of {view} exist");
     }
