@@ -5,7 +5,7 @@
 //! neither with the firewall of the machine nor with other DNS servers.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddrV4};
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::{Arc, Weak};
 use std::{fmt, io};
 
@@ -13,6 +13,7 @@ use async_trait::async_trait;
 use mesita_api::discovery::{DNS_PORT, EngineNetwork};
 use mesita_api::interfaces::{ContainerDns, ContainerNameServers};
 use mesita_api::network_ranges;
+use mesita_base::address::Subnet;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_os::virtual_host::{AddressClaim, VirtualHost};
 use tokio::net::{TcpListener, UdpSocket};
@@ -21,6 +22,9 @@ use tokio::sync::Mutex;
 use super::server::{Listeners, NameServer};
 use super::upstream::servers_for_containers;
 use crate::core::MAX_SERVERS;
+
+/// The addresses of servers outside of the engine's networks. No network on the internet has them (RFC 2544).
+const ROUTED_RANGE: (Ipv4Addr, u8) = (Ipv4Addr::new(198, 18, 16, 0), 20);
 
 /// The DNS server of a node, in the networks of its containers.
 pub struct ContainerListeners {
@@ -33,7 +37,7 @@ pub struct ContainerListeners {
 #[derive(Default)]
 struct State {
     /// The listeners that containers keep, by the bridges of their networks.
-    listeners: BTreeMap<String, Weak<NetworkListener>>,
+    listeners: BTreeMap<Option<String>, Weak<NetworkListener>>,
     /// Whether the log says why containers do not know the names.
     has_warned: bool,
 }
@@ -53,9 +57,10 @@ impl ContainerListeners {
         Self { server, node, state: Mutex::default() }
     }
 
-    async fn listen(&self, network: EngineNetwork) -> io::Result<NetworkListener> {
+    async fn listen(&self, network: Option<EngineNetwork>) -> io::Result<NetworkListener> {
         let node = self.node.clone();
-        let (host, claim, listeners) = tokio::task::spawn_blocking(move || bind(&network, &node)).await??;
+        let (host, claim, listeners) =
+            tokio::task::spawn_blocking(move || bind(network.as_ref(), &node)).await??;
         // These jobs report no failures.
         let (mut jobs, _) = BackgroundJobs::new();
         self.server.serve(&mut jobs, listeners);
@@ -63,15 +68,21 @@ impl ContainerListeners {
     }
 }
 
-/// Creates a host with a free address in a network, and binds port 53 there. Blocks for milliseconds.
-fn bind(network: &EngineNetwork, node: &str) -> io::Result<(VirtualHost, AddressClaim, Listeners)> {
-    let range = network_ranges::of_name_servers(network.subnet);
-    let candidates = range.into_iter().flat_map(|range| range.addresses_for(node));
-    let claim = AddressClaim::first_free(candidates.filter(|address| !network.taken.contains(address)))?;
-    let address = claim.address();
-    let host = VirtualHost::in_bridge(&network.bridge, network.subnet, &address.to_string())?;
-    host.add_address(address)?;
-    let at = SocketAddrV4::new(address, DNS_PORT);
+/// Creates a host with a free address, and binds port 53 there. Blocks for milliseconds.
+fn bind(network: Option<&EngineNetwork>, node: &str) -> io::Result<(VirtualHost, AddressClaim, Listeners)> {
+    let (host, claim) = if let Some(network) = network {
+        let range = network_ranges::of_name_servers(network.subnet);
+        let candidates = range.into_iter().flat_map(|range| range.addresses_for(node));
+        let claim = AddressClaim::first_free(candidates.filter(|address| !network.taken.contains(address)))?;
+        let host = VirtualHost::in_bridge(&network.bridge, network.subnet, &claim.address().to_string())?;
+        host.add_address(claim.address())?;
+        (host, claim)
+    } else {
+        let candidates = Subnet::new(ROUTED_RANGE.0, ROUTED_RANGE.1).addresses_for(node);
+        let claim = AddressClaim::first_free(candidates.filter(|address| address.to_bits() % 4 == 2))?;
+        (VirtualHost::routed(claim.address())?, claim)
+    };
+    let at = SocketAddrV4::new(claim.address(), DNS_PORT);
     let udp = host.bind_udp(at)?;
     udp.set_nonblocking(true)?;
     let listeners =
@@ -87,10 +98,10 @@ impl fmt::Debug for ContainerListeners {
 
 #[async_trait]
 impl ContainerDns for ContainerListeners {
-    async fn serve(&self, network: EngineNetwork) -> Option<ContainerNameServers> {
+    async fn serve(&self, network: Option<EngineNetwork>) -> Option<ContainerNameServers> {
         let mut state = self.state.lock().await;
         state.listeners.retain(|_, listener| listener.strong_count() > 0);
-        let bridge = network.bridge.clone();
+        let bridge = network.as_ref().map(|network| network.bridge.clone());
         let listener = match state.listeners.get(&bridge).and_then(Weak::upgrade) {
             Some(listener) => listener,
             None => match self.listen(network).await {

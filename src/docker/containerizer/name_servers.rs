@@ -13,7 +13,7 @@ use mesita_api::interfaces::{ContainerNameServers, ServiceGuard};
 use super::container_plan::ContainerPlan;
 use super::containers::Shared;
 use super::services::describe;
-use crate::engine::explain;
+use crate::engine::{explain, is_podman};
 
 /// The option of a bridge that says whether its hosts may talk to each other.
 const INTER_CONTAINER_TRAFFIC: &str = "com.docker.network.bridge.enable_icc";
@@ -59,7 +59,11 @@ impl Shared {
         // The machine itself reaches the default bridge.
         let network = if network == "host" { "bridge" } else { network };
         match client.inspect_network(network, None).await {
-            Ok(found) => dns.serve(describe(&found).filter(|_| !is_isolated(&found))?).await,
+            Ok(found) => {
+                let network = describe(&found).filter(|_| !is_isolated(&found))?;
+                // Podman creates a bridge with its first container, and does not remove one that has a port of ours.
+                dns.serve((is_podman().await != Ok(true)).then_some(network)).await
+            }
             Err(error) => {
                 // If the container needs this network, its start fails with a better message.
                 tracing::debug!(problem = %explain(&error), %network, "a container gets no DNS server of the node");

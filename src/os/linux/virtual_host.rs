@@ -19,9 +19,9 @@ use super::netns::Namespace;
 /// The network device of each host.
 const DEVICE: &str = "eth0";
 
-/// The two ends of the cable to a host that has a whole range of addresses.
-const CABLE: [Ipv4Addr; 2] = [Ipv4Addr::new(198, 18, 0, 1), Ipv4Addr::new(198, 18, 0, 2)];
-/// Size of the network of these two.
+/// The address through which this machine reaches a host with a whole range of addresses.
+const RANGE_GATEWAY: Ipv4Addr = Ipv4Addr::new(198, 18, 0, 2);
+/// Size of the network between this machine and a routed host.
 const CABLE_BITS: u8 = 30;
 
 /// A host that exists only in this process.
@@ -53,18 +53,28 @@ impl VirtualHost {
     /// Only root may do so. `AlreadyExists`: this machine has a route to these addresses, for example because of
     /// another node.
     pub fn with_range(range: Subnet) -> io::Result<Self> {
-        let [own_end, other_end] = CABLE;
+        let host = Self::routed(RANGE_GATEWAY)?;
+        host.namespace.run(move || netlink::add_route(range, "lo", Hop::Here))?;
+        netlink::add_route(range, &host.device, Hop::Gateway(RANGE_GATEWAY))?;
+        Ok(host)
+    }
+
+    /// Creates a host that this machine and its containers reach at one address, which must be the third of a /30 network. The
+    /// machine gets the second. Blocks for milliseconds.
+    ///
+    /// # Errors
+    /// Only root may do so.
+    pub fn routed(address: Ipv4Addr) -> io::Result<Self> {
+        let own_end = Ipv4Addr::from(u32::from(address).saturating_sub(1));
         // A host without a bridge has no neighbour that could confuse hardware addresses.
         let host = Self::connect(None, [0x02, 0, 0, 0, 0, 1])?;
         host.namespace.run(move || {
             netlink::set_up("lo")?;
-            netlink::add_address(DEVICE, other_end, CABLE_BITS)?;
-            netlink::add_route(range, "lo", Hop::Here)?;
+            netlink::add_address(DEVICE, address, CABLE_BITS)?;
             let everything = Subnet::new(Ipv4Addr::UNSPECIFIED, 0);
             netlink::add_route(everything, DEVICE, Hop::Gateway(own_end))
         })?;
         netlink::add_address(&host.device, own_end, CABLE_BITS)?;
-        netlink::add_route(range, &host.device, Hop::Gateway(other_end))?;
         Ok(host)
     }
 
@@ -80,7 +90,7 @@ impl VirtualHost {
         }
         let only = Subnet::new(address, 32);
         self.namespace.run(move || netlink::add_route(only, "lo", Hop::Here))?;
-        netlink::add_route(only, &self.device, Hop::Gateway(CABLE[1]))
+        netlink::add_route(only, &self.device, Hop::Gateway(RANGE_GATEWAY))
     }
 
     /// Undoes [`VirtualHost::add_route`]. Blocks for milliseconds.
@@ -89,7 +99,7 @@ impl VirtualHost {
     /// The host does not have this address.
     pub fn remove_route(&self, address: Ipv4Addr) -> io::Result<()> {
         let only = Subnet::new(address, 32);
-        netlink::remove_route(only, &self.device, Hop::Gateway(CABLE[1]))?;
+        netlink::remove_route(only, &self.device, Hop::Gateway(RANGE_GATEWAY))?;
         self.namespace.run(move || netlink::remove_route(only, "lo", Hop::Here))
     }
 

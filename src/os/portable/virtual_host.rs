@@ -30,6 +30,14 @@ impl VirtualHost {
         Err(needs_linux("a virtual address", USE_LINUX))
     }
 
+    /// Creates a host that this machine and its containers reach at one address.
+    ///
+    /// # Errors
+    /// Always.
+    pub fn routed(_address: Ipv4Addr) -> io::Result<Self> {
+        Err(no_container_network())
+    }
+
     /// Gives another address to a host with a range.
     ///
     /// # Errors
