@@ -124,7 +124,7 @@ pub(super) fn launcher_command(program: &Path) -> Command {
 }
 
 /// Logs a warning if the launcher does not enforce all resource limits.
-pub(super) fn warn_about_limits(version: u32, lacks: &[String]) {
+fn warn_about_limits(version: u32, lacks: &[String]) {
     if version < LIMITS_VERSION {
         tracing::warn!(
             "the launcher of this node has an earlier version and does not enforce resource limits on new tasks; the node replaces it when it starts and none of its tasks runs"

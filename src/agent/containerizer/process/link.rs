@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 
-use super::attach::{attach, launcher_command, warn_about_limits};
+use super::attach::{attach, launcher_command};
 use super::shared::{End, LauncherHandle, RequestSender, Shared, TaskQuery};
 use crate::containerizer::ContainerizerError;
 use crate::containerizer::launcher::protocol::{self, LauncherEvent, VERSION};
@@ -44,7 +44,8 @@ pub(super) async fn start_ending_with_agent(
     let (mut from, to) = stream.into_split();
     let hello = match read(&mut from).await {
         Ok(Some(LauncherEvent::Hello { version: VERSION, lacks })) => {
-            warn_about_limits(VERSION, &lacks);
+            // No warning: a user without root would see it at each start of `dev` and of each test. `mesita doctor` has it.
+            tracing::debug!(?lacks, "the launcher has started");
             Ok(())
         }
         Ok(other) => Err(io::Error::other(format!("it answered {other:?} instead of its version {VERSION}"))),
