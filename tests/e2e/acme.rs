@@ -34,6 +34,17 @@ fn problem(name: &str) -> Value {
     json!({ "type": format!("urn:ietf:params:acme:error:{name}"), "detail": format!("the detail of {name}") })
 }
 
+fn start_node(folder: &std::path::Path, url: &str, arguments: &[&str]) -> Node {
+    let [data, authority, log] = ["node", "authority.pem", "log"].map(|name| folder.join(name));
+    let mut command = command(&data, arguments);
+    command.env("MESITA_INGRESS_HTTP_ADDR", free_address(1).to_string());
+    command.env("MESITA_INGRESS_HTTPS_ADDR", free_address(2).to_string());
+    command
+        .env("MESITA_INGRESS_ACME_AUTHORITY", authority)
+        .env("MESITA_INGRESS_ACME_DIRECTORY", format!("{url}/dir"));
+    Node::of(&data, command.stderr(File::create(log).expect("a file")))
+}
+
 impl AcmeScript {
     fn start() -> Self {
         let (folder, listener) =
@@ -41,8 +52,7 @@ impl AcmeScript {
         listener.set_nonblocking(true).expect("set");
         let url = format!("https://{}", listener.local_addr().expect("bound"));
         let own = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("signed");
-        let [data, authority, log] = ["node", "authority.pem", "log"].map(|name| folder.path().join(name));
-        fs::write(&authority, own.cert.pem()).expect("written");
+        fs::write(folder.path().join("authority.pem"), own.cert.pem()).expect("written");
         let tls =
             rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()
@@ -52,13 +62,7 @@ impl AcmeScript {
                     vec![own.cert.der().clone()],
                     PrivatePkcs8KeyDer::from(own.signing_key.serialize_der()).into(),
                 );
-        let mut command = command(&data, &["--bootstrap"]);
-        command.env("MESITA_INGRESS_HTTP_ADDR", free_address(1).to_string());
-        command.env("MESITA_INGRESS_HTTPS_ADDR", free_address(2).to_string());
-        command
-            .env("MESITA_INGRESS_ACME_AUTHORITY", authority)
-            .env("MESITA_INGRESS_ACME_DIRECTORY", format!("{url}/dir"));
-        let node = Node::of(&data, command.stderr(File::create(log).expect("a file")));
+        let node = start_node(folder.path(), &url, &["--bootstrap"]);
         Self { node, listener, tls: Arc::new(tls.expect("a certificate")), url, folder }
     }
 
@@ -140,6 +144,19 @@ fn a_forgotten_account_is_replaced_and_a_rate_limit_is_obeyed() {
     acme.await_log(["follows in 120 min", "the detail of rateLimited"]);
     acme.publish("blog");
     assert_eq!(decoded(&acme.refuse("/order", 429, "rateLimited")["protected"])["kid"], "second");
+}
+
+#[test]
+fn a_rate_limit_outlives_the_leader_that_has_met_it() {
+    let mut acme = AcmeScript::start();
+    acme.publish("shop");
+    acme.create_account("first");
+    acme.refuse("/order", 429, "rateLimited");
+    acme.await_log(["follows in 120 min", "the detail of rateLimited"]);
+    acme.node.kill();
+    let _next = start_node(acme.folder.path(), &acme.url, &[]);
+    acme.await_log(["follows in 11", "has demanded a pause"]);
+    assert!(acme.listener.accept().is_err(), "no request has come");
 }
 
 #[test]

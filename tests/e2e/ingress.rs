@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::compose_folder::ComposeFolder;
 use crate::harness::needs::Need;
-use crate::nodes::{Node, cli, command_at, token};
+use crate::nodes::{Node, cli, command_at, token, wait_leader, wait_voters};
 use crate::support::{DEADLINE, end, output_of, raw, remember, request, wait_for};
 
 const HOST: &str = "shop.example";
@@ -205,6 +205,49 @@ fn every_node_serves_https_with_certificates_from_acme_and_from_secrets() {
         let (is_there, stored) =
             cli(&first, &["secret", "show", "ingress/acme/certificates/due.example", "--reveal"]);
         (is_there && !stored.contains(due.trim())).then_some(())
+    });
+}
+
+#[test]
+fn the_next_leader_gets_the_certificate_that_a_killed_one_had_ordered() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let plain = [1, 2, 3].map(free_address);
+    // The checks of the server pass through the test.
+    let checks = TcpListener::bind(free_address(4)).expect("a port");
+    checks.set_nonblocking(true).expect("set");
+    let Some(pebble) = Pebble::start(folder.path(), checks.local_addr().expect("bound")) else { return };
+    let start = |number: usize, arguments: &[&str]| {
+        let data = folder.path().join(format!("node-{number}"));
+        let mut command = command_at(&data, arguments, "127.0.0.1", "31000-31009");
+        command.env("MESITA_INGRESS_HTTP_ADDR", plain[number].to_string());
+        command.env("MESITA_INGRESS_HTTPS_ADDR", "127.0.0.1:0");
+        command.env("MESITA_INGRESS_ACME_AUTHORITY", folder.path().join("pebble.pem"));
+        Node::of(&data, command.env("MESITA_INGRESS_ACME_DIRECTORY", &pebble.directory))
+    };
+    let first = start(0, &["--bootstrap"]);
+    let join = ["--join", &first.peer(), "--token-file", &token(&first.data, "master")];
+    let mut nodes = [first, start(1, &join), start(2, &join)];
+    wait_voters(&nodes[0], 3);
+    let app = json!({ "id": "/web", "cmd": "true", "instances": 0, "labels": { "HAPROXY_0_VHOST": HOST } });
+    let json = [("Content-Type", "application/json")];
+    assert_eq!(request(&nodes[0].master(), "POST", "/v2/apps", &json, app.to_string().as_bytes()).0, 201);
+    let unanswered = wait_for("the first check", || checks.accept().ok());
+    let leader = wait_leader(&nodes, &[0, 1, 2]);
+    nodes[leader].kill();
+    drop(unanswered);
+    let other = (leader + 1) % 3;
+    wait_for("the certificate", || {
+        while let Ok((server, _)) = checks.accept() {
+            server.set_nonblocking(false).expect("set");
+            let ends = Arc::new([server, TcpStream::connect(plain[other]).expect("the ingress")]);
+            for (ends, from) in [(Arc::clone(&ends), 0), (ends, 1)] {
+                std::thread::spawn(move || std::io::copy(&mut &ends[from], &mut &ends[1 - from]));
+            }
+        }
+        cli(&nodes[other], &["secret", "show", ACME_SECRET, "--reveal"])
+            .1
+            .contains("BEGIN CERTIFICATE")
+            .then_some(())
     });
 }
 

@@ -38,6 +38,8 @@ use crate::core::plan::{ACME_CERTIFICATES, issuer_line};
 const ACCOUNT_SECRET: &str = "ingress/acme/account";
 /// The secret with `KEY_ID:HMAC_KEY`, for a server that binds accounts to its customers (RFC 8555, 7.3.4).
 const BINDING_SECRET: &str = "ingress/acme/external-account";
+/// The secret that tells later leaders until when the server refuses orders: nanoseconds since 1970, by server and host.
+const PAUSES_SECRET: &str = "ingress/acme/pauses";
 /// The longest `Retry-After` that counts. The limits of Let's Encrypt last a week.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Time that a request for renewal information may take.
@@ -76,13 +78,20 @@ pub(super) enum OrderError {
         "the ACME server needs an external account: store its KEY_ID:HMAC_KEY in the secret {BINDING_SECRET}"
     )]
     Binding,
+    #[error("the ACME server has demanded a pause, which the secret {PAUSES_SECRET} records")]
+    Paused(Duration),
 }
 
 impl OrderError {
     /// The pause that the server demands.
     pub(super) fn retry_after(&self) -> Option<Duration> {
-        let Self::Server(instant_acme::Error::Other(other)) = self else { return None };
-        Some(other.downcast_ref::<RateLimit>()?.retry_after)
+        match self {
+            Self::Server(instant_acme::Error::Other(other)) => {
+                Some(other.downcast_ref::<RateLimit>()?.retry_after)
+            }
+            Self::Paused(rest) => Some(*rest),
+            _ => None,
+        }
     }
 
     /// Whether the server has answered with this type of problem.
@@ -110,7 +119,7 @@ pub(super) struct AcmeClient {
     store: SecretStore,
     challenges: Challenges,
     clock: Arc<dyn Clock>,
-    /// Held while an order reads or creates the account, so that there is only one.
+    /// Held while an order reads or creates the account, so that there is only one, and while it records a pause.
     account: Mutex<()>,
 }
 
@@ -138,10 +147,32 @@ impl AcmeClient {
 
     /// Orders a certificate for a host, and stores it.
     pub(super) async fn order(&self, host: &str) -> Result<(), OrderError> {
+        let key = format!("{} {host}", self.config.directory);
+        if let Some(end) = self.pauses().get(&key) {
+            return Err(OrderError::Paused(Timestamp::from_nanos(*end).since(self.clock.now().wall)));
+        }
         let issued = tokio::time::timeout(ORDER_TIMEOUT, Box::pin(self.issue(host))).await;
-        let pem = issued.map_err(|_| OrderError::Timeout)??;
+        let issued = issued.map_err(|_| OrderError::Timeout)?;
+        if let Some(pause) = issued.as_ref().err().and_then(OrderError::retry_after) {
+            let _only_one = self.account.lock().await;
+            let mut pauses = self.pauses();
+            pauses.insert(key, self.clock.now().wall.after(pause).nanos());
+            if let Err(error) = self.store.set(PAUSES_SECRET, &serde_json::to_string(&pauses)?).await {
+                tracing::warn!(%error, "ingress: the next leader will not know of the ACME server's limit for {host}");
+            }
+        }
+        let pem = issued?;
         ServerCertificate::parse(&pem)?;
         self.store.set(&format!("{ACME_CERTIFICATES}{host}"), &pem).await.map_err(OrderError::Store)
+    }
+
+    /// The pauses that have not ended. One that a wrong clock has made too long does not count.
+    fn pauses(&self) -> BTreeMap<String, i64> {
+        let stored = self.store.get(PAUSES_SECRET).and_then(|text| serde_json::from_str(&text).ok());
+        let (mut pauses, now): (BTreeMap<String, i64>, _) =
+            (stored.unwrap_or_default(), self.clock.now().wall);
+        pauses.retain(|_, end| (now.nanos()..=now.after(MAX_RETRY_AFTER).nanos()).contains(end));
+        pauses
     }
 
     /// The window in which the server wants the certificate in a secret renewed (RFC 9773), and when to ask again. `None` if the
