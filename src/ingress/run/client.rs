@@ -34,6 +34,8 @@ use crate::core::request::{Origin, Refusal};
 const MAX_HEAD_BYTES: u16 = u16::MAX;
 /// Maximum number of requests in progress on a connection with HTTP/2.
 const MAX_STREAMS: u32 = 128;
+/// Bytes of a request with HTTP/2 that may wait here for a slow instance.
+const HTTP2_WINDOW_BYTES: u32 = 1 << 20;
 /// Checks of a connection within the timeout for the head of a request.
 const CHECKS_PER_HEAD_TIMEOUT: u32 = 5;
 /// Interval between pings on a connection with HTTP/2, which find out that a client with a quiet stream is gone.
@@ -153,14 +155,14 @@ impl Client {
             std::future::pending().await
         };
         let verdict = tokio::select! {
-                    biased;
-                    served = &mut connection => {
-        self.note_end(served);
-        None
-        }
-                    verdict = self.supervise(Version::HTTP_11) => Some(verdict),
-                    () = draining => None,
-                };
+            biased;
+            served = &mut connection => {
+                self.note_end(served);
+                None
+            }
+            verdict = self.supervise(Version::HTTP_11) => Some(verdict),
+            () = draining => None,
+        };
         // The tunnel refers to this client, so it must not stay here.
         let tunnel = lock(&self.tunnel).take();
         if verdict == Some(Verdict::SlowHead) {
@@ -185,6 +187,11 @@ impl Client {
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
         builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES.into());
+        // A proxy has the requests of many clients on one connection, where none may use up the window of the others.
+        let shares = if self.shared.config.trusts(self.address) { MAX_STREAMS } else { 1 };
+        builder
+            .initial_stream_window_size(HTTP2_WINDOW_BYTES)
+            .initial_connection_window_size(HTTP2_WINDOW_BYTES * shares);
         let mut connection = builder.serve_connection(stream, service);
         tokio::select! {
             biased;
