@@ -16,7 +16,8 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, Either, StreamBody};
+use hyper::body::{Bytes, Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -24,6 +25,7 @@ use nix::sys::signal::Signal;
 use rustls::pki_types::CertificateDer;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
@@ -37,9 +39,22 @@ const HOST: &str = "shop.example";
 const CLIENTS: usize = 64;
 /// With HTTP/2, this many of them share a connection.
 const STREAMS: usize = 8;
+/// Clients of an endless download that take one piece of it in each such interval.
+const SLOW_CLIENTS: usize = 64;
+const SLOW_INTERVAL: Duration = Duration::from_millis(500);
 const BODY_BYTES: usize = 1024;
 const ROUNDS: usize = 3;
 const DEFAULT_SECONDS: f64 = 3.0;
+
+/// The protocol of the clients, the path that chooses the protocol of the server, and the number of slow clients.
+type Load = (&'static str, &'static str, usize);
+const LOADS: [Load; 5] = [
+    ("HTTP/1.1", "/http1", 0),
+    ("HTTP/2", "/http1", 0),
+    ("HTTP/1.1", "/http1", SLOW_CLIENTS),
+    ("HTTP/2", "/h2c", 0),
+    ("HTTP/2", "/h2c", SLOW_CLIENTS),
+];
 
 /// A running proxy.
 struct Proxy {
@@ -85,19 +100,25 @@ impl Sender {
         Some(Self::Http1(sender))
     }
 
-    /// Whether a request gets the whole answer of the server.
-    async fn get(&mut self) -> bool {
+    async fn send(&mut self, path: &str) -> Response<Incoming> {
         let response = match self {
             Self::Http1(sender) => {
-                let request = Request::get("/").header("host", HOST).body(String::new()).unwrap();
+                let request = Request::get(path).header("host", HOST).body(String::new()).unwrap();
                 sender.ready().await.unwrap();
                 sender.send_request(request).await
             }
             Self::Http2(sender) => {
-                sender.send_request(Request::get("https://shop.example/").body(String::new()).unwrap()).await
+                sender
+                    .send_request(Request::get(format!("https://{HOST}{path}")).body(String::new()).unwrap())
+                    .await
             }
         };
-        let response = response.unwrap();
+        response.unwrap()
+    }
+
+    /// Whether a request gets the whole answer of the server.
+    async fn get(&mut self, path: &str) -> bool {
+        let response = self.send(path).await;
         response.status() == 200 && response.collect().await.unwrap().to_bytes().len() == BODY_BYTES
     }
 }
@@ -106,9 +127,20 @@ impl Sender {
 async fn measure(
     proxy: &Proxy,
     certificate: &CertificateDer<'static>,
-    is_http2: bool,
+    (protocol, path, slow_clients): Load,
     length: Duration,
 ) -> [f64; 2] {
+    let (is_http2, mut slow) = (protocol == "HTTP/2", JoinSet::new());
+    for _ in 0..slow_clients {
+        let mut sender = Sender::connect(proxy.port, certificate, is_http2).await.unwrap();
+        let mut response = sender.send(&format!("{path}/endless")).await;
+        slow.spawn(async move {
+            while let Some(Ok(_)) = response.frame().await {
+                tokio::time::sleep(SLOW_INTERVAL).await;
+            }
+            drop(sender);
+        });
+    }
     let mut senders = Vec::new();
     while senders.len() < CLIENTS {
         match Sender::connect(proxy.port, certificate, is_http2).await.unwrap() {
@@ -116,13 +148,13 @@ async fn measure(
             sender @ Sender::Http1(_) => senders.push(sender),
         }
     }
-    // Meanwhile, the proxy opens its connections to the server.
-    let (name, start) = (proxy.name, now() + length / 5);
+    // Meanwhile, the proxy opens its connections to the server, and the downloads fill their buffers.
+    let (name, start) = (proxy.name, now() + length / 3);
     let client = |mut sender: Sender| async move {
         let mut times = Vec::new();
         while now() < start + length {
             let sent = now();
-            assert!(sender.get().await, "a request through {name} has failed");
+            assert!(sender.get(path).await, "a request through {name} has failed");
             times.extend((sent >= start).then(|| sent.elapsed()));
         }
         times
@@ -132,20 +164,35 @@ async fn measure(
     for client in clients {
         times.extend(client.await.unwrap());
     }
+    assert!(slow.try_join_next().is_none(), "{name} has ended a slow download");
     [f64::from(u32::try_from(times.len()).unwrap()) / length.as_secs_f64(), quantile(&mut times, 0.99)]
 }
 
 /// Starts the server behind the proxies. Returns its port.
-async fn serve() -> u16 {
+async fn serve(is_http2: bool) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let answer = |_| async { Ok::<_, Infallible>(Response::new("x".repeat(BODY_BYTES))) };
+    let answer = |request: Request<Incoming>| async move {
+        let piece = || Ok::<_, Infallible>(Frame::data(Bytes::from_static(&[b'x'; 16 * BODY_BYTES])));
+        Ok::<_, Infallible>(Response::new(match request.uri().path().ends_with("/endless") {
+            true => Either::Left(StreamBody::new(futures_util::stream::repeat_with(piece))),
+            false => Either::Right("x".repeat(BODY_BYTES)),
+        }))
+    };
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
             stream.set_nodelay(true).unwrap();
-            let builder = hyper::server::conn::http1::Builder::new();
-            tokio::spawn(builder.serve_connection(TokioIo::new(stream), hyper::service::service_fn(answer)));
+            let (stream, service) = (TokioIo::new(stream), hyper::service::service_fn(answer));
+            match is_http2 {
+                true => tokio::spawn(
+                    hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+                        .serve_connection(stream, service),
+                ),
+                false => {
+                    tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(stream, service))
+                }
+            };
         }
     });
     port
@@ -164,7 +211,7 @@ fn command(program: &str, folder: &Path) -> Command {
 }
 
 /// Starts `mesita dev` with an app whose port is that of the server.
-fn mesita(folder: &Path, port: u16, server: u16) -> Proxy {
+fn mesita(folder: &Path, port: u16, [server, h2c]: [u16; 2]) -> Proxy {
     let program = || {
         let mut command = command(env!("CARGO_BIN_EXE_mesita"), folder);
         command.env("MESITA_CONFIG_DIR", folder).env("MESITA_LOG", "error");
@@ -182,7 +229,11 @@ fn mesita(folder: &Path, port: u16, server: u16) -> Proxy {
     let mut lines = BufReader::new(proxy.process.stdout.take().unwrap()).lines();
     let ready: Value = serde_json::from_str(&lines.next().unwrap().unwrap()).unwrap();
     std::thread::spawn(move || lines.count());
-    let labels = json!({ "HAPROXY_0_VHOST": HOST, "HAPROXY_0_BACKEND_PORT": server.to_string() });
+    let labels = json!({
+        "HAPROXY_0_VHOST": HOST, "HAPROXY_0_BACKEND_PORT": server.to_string(),
+        "HAPROXY_1_VHOST": HOST, "HAPROXY_1_BACKEND_PORT": h2c.to_string(),
+        "HAPROXY_1_PATH": "/h2c", "HAPROXY_1_BACKEND_PROTOCOL": "h2c",
+    });
     let app = json!({ "id": "/web", "cmd": "exec sleep 100000", "cpus": 0.1, "mem": 16, "labels": labels });
     std::fs::write(folder.join("web.json"), app.to_string()).unwrap();
     for arguments in [&["secret", "set", "ingress/certificates/shop"][..], &["deploy", "web.json"]] {
@@ -195,13 +246,16 @@ fn mesita(folder: &Path, port: u16, server: u16) -> Proxy {
 }
 
 /// The other proxies on PATH. None of them orders certificates, has a port for administration, or calls home.
-fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
-    let (pem, server, here) = (folder.join("shop.pem"), format!("127.0.0.1:{server}"), folder.display());
+fn others(folder: &Path, ports: &[u16], servers: [u16; 2]) -> Vec<Proxy> {
+    let (pem, [server, h2c]) = (folder.join("shop.pem"), servers.map(|port| format!("127.0.0.1:{port}")));
     let address = |index: usize| format!("127.0.0.1:{}", ports[index]);
     let handler = json!({
         "handler": "reverse_proxy", "upstreams": [{ "dial": server }],
         "transport": { "protocol": "http", "keep_alive": { "max_idle_conns_per_host": CLIENTS * 2 } },
     });
+    let transport = json!({ "protocol": "http", "versions": ["h2c"] });
+    let of_h2c =
+        json!({ "handler": "reverse_proxy", "upstreams": [{ "dial": h2c }], "transport": transport });
     let caddy = json!({
         "admin": { "disabled": true, "config": { "persist": false } },
         "logging": { "logs": { "default": { "level": "ERROR" } } },
@@ -209,7 +263,10 @@ fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
             "tls": { "disable_ocsp_stapling": true, "certificates": { "load_files": [{ "certificate": pem, "key": pem }] } },
             "http": { "servers": { "shop": {
                 "listen": [address(0)], "protocols": ["h1", "h2"], "automatic_https": { "disable": true },
-                "tls_connection_policies": [{}], "routes": [{ "match": [{ "host": [HOST] }], "handle": [handler] }],
+                "tls_connection_policies": [{}], "routes": [
+                    { "match": [{ "host": [HOST], "path": ["/h2c*"] }], "handle": [of_h2c] },
+                    { "match": [{ "host": [HOST] }], "handle": [handler] },
+                ],
             }}},
         },
     });
@@ -221,38 +278,24 @@ fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
     let routes = json!({
         "tls": { "certificates": [{ "certFile": pem, "keyFile": pem }] },
         "http": {
-            "routers": { "shop": { "rule": format!("Host(`{HOST}`)"), "service": "shop", "tls": {} } },
-            "services": { "shop": { "loadBalancer": { "servers": [{ "url": format!("http://{server}") }] } } },
+            "routers": {
+                "shop": { "rule": format!("Host(`{HOST}`)"), "service": "shop", "tls": {} },
+                "h2c": { "rule": format!("Host(`{HOST}`) && PathPrefix(`/h2c`)"), "service": "h2c", "tls": {} },
+            },
+            "services": {
+                "shop": { "loadBalancer": { "servers": [{ "url": format!("http://{server}") }] } },
+                "h2c": { "loadBalancer": { "servers": [{ "url": format!("h2c://{h2c}") }] } },
+            },
         },
     });
-    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-        .map(|kind| format!("{kind}_temp_path {here}/{kind};"));
-    // Started by root, nginx would look for a group that some systems lack.
-    let user = if nix::unistd::geteuid().is_root() { "user root root;" } else { "" };
-    let nginx = format!(
-        "{user} daemon off; worker_processes auto; pid {here}/nginx.pid; events {{}}
-        http {{
-            access_log off; keepalive_requests 1000000000; {}
-            upstream shop {{ server {server}; keepalive {CLIENTS}; keepalive_requests 1000000000; }}
-            server {{
-                listen {} ssl http2 reuseport; ssl_certificate {here}/shop.pem; ssl_certificate_key {here}/shop.pem;
-                location / {{
-                    proxy_pass http://shop; proxy_http_version 1.1; proxy_set_header Connection \"\";
-                    proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
-                }}
-            }}
-        }}",
-        temporary.concat(),
-        address(2)
-    );
     let files = [
         ("caddy.conf", caddy.to_string()),
         ("traefik.yaml", traefik.to_string()),
         ("routes.yaml", routes.to_string()),
-        ("nginx.conf", nginx),
+        ("nginx.conf", nginx_config(folder, &address(2), &server, &h2c)),
     ];
     files.iter().for_each(|(name, text)| std::fs::write(folder.join(name), text).unwrap());
-    let nginx = format!("{here}/nginx.conf");
+    let nginx = format!("{}/nginx.conf", folder.display());
     let commands = [
         ("caddy", &["run", "--config", "caddy.conf"][..]),
         ("traefik", &["--configFile=traefik.yaml"]),
@@ -265,13 +308,40 @@ fn others(folder: &Path, ports: &[u16], server: u16) -> Vec<Proxy> {
     commands.into_iter().zip(ports).filter_map(start).collect()
 }
 
-/// Prints the rows of one protocol. The figures of mesita come first.
-fn print(protocol: &str, proxies: &[Proxy], figures: &[[f64; 2]]) {
+fn nginx_config(folder: &Path, address: &str, server: &str, h2c: &str) -> String {
+    let here = folder.display();
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path {here}/{kind};"));
+    // Started by root, nginx would look for a group that some systems lack.
+    let user = if nix::unistd::geteuid().is_root() { "user root root;" } else { "" };
+    format!(
+        "{user} daemon off; worker_processes auto; pid {here}/nginx.pid; events {{}}
+        http {{
+            access_log off; proxy_max_temp_file_size 0; keepalive_requests 1000000000; {}
+            upstream shop {{ server {server}; keepalive {CLIENTS}; keepalive_requests 1000000000; }}
+            upstream h2c {{ server {h2c}; keepalive {CLIENTS}; keepalive_requests 1000000000; }}
+            server {{
+                listen {} ssl http2 reuseport; ssl_certificate {here}/shop.pem; ssl_certificate_key {here}/shop.pem;
+                location /h2c {{ grpc_pass grpc://h2c; grpc_set_header X-Forwarded-For $remote_addr; }}
+                location / {{
+                    proxy_pass http://shop; proxy_http_version 1.1; proxy_set_header Connection \"\";
+                    proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
+                }}
+            }}
+        }}",
+        temporary.concat(),
+        address
+)
+}
+
+/// Prints the rows of one load. The figures of mesita come first.
+fn print((protocol, path, slow): Load, proxies: &[Proxy], figures: &[[f64; 2]]) {
     let [rate, p99] = figures[0];
     let ours = [format!("{rate:.0}/s"), format!("{p99:.2} ms")];
     for name in ["caddy", "traefik", "nginx"] {
-        let work = format!("HTTPS requests with {protocol}, {CLIENTS} at once");
-        let targets = if name == "nginx" { ["≥ 0.7×", "none"] } else { ["≥ 1×", "≤ 1×"] };
+        let work =
+            format!("HTTPS requests with {protocol} to {path}, {CLIENTS} at once beside {slow} slow ones");
+        let targets = if name == "nginx" { ["≥ 1×", "none"] } else { ["≥ 1×", "≤ 1×"] };
         let Some([their_rate, their_p99]) =
             proxies.iter().position(|proxy| proxy.name == name).map(|at| figures[at])
         else {
@@ -302,23 +372,22 @@ fn main() {
     std::fs::write(folder.path().join("shop.pem"), own.cert.pem() + &own.signing_key.serialize_pem())
         .unwrap();
     runtime().block_on(async {
-        let (server, ports) = (serve().await, free_ports(4));
+        let (server, ports) = ([serve(false).await, serve(true).await], free_ports(4));
         let mut proxies = vec![mesita(folder.path(), ports[3], server)];
         proxies.extend(others(folder.path(), &ports, server));
         for proxy in &proxies {
             until(proxy.name, async || {
-                Sender::connect(proxy.port, own.cert.der(), false).await?.get().await.then_some(())
+                Sender::connect(proxy.port, own.cert.der(), false).await?.get("/h2c").await.then_some(())
             })
             .await;
         }
         header();
-        for (protocol, is_http2) in [("HTTP/1.1", false), ("HTTP/2", true)] {
+        for load in LOADS {
             let mut rounds = vec![Vec::new(); proxies.len()];
             for _ in 0..ROUNDS {
                 for (proxy, figures) in proxies.iter().zip(&mut rounds) {
-                    figures.push(
-                        measure(proxy, own.cert.der(), is_http2, Duration::from_secs_f64(seconds)).await,
-                    );
+                    figures
+                        .push(measure(proxy, own.cert.der(), load, Duration::from_secs_f64(seconds)).await);
                 }
             }
             let medians = |rounds: &mut Vec<[f64; 2]>| {
@@ -327,7 +396,7 @@ fn main() {
                     rounds[ROUNDS / 2][figure]
                 })
             };
-            print(protocol, &proxies, &rounds.iter_mut().map(medians).collect::<Vec<_>>());
+            print(load, &proxies, &rounds.iter_mut().map(medians).collect::<Vec<_>>());
         }
     });
 }
