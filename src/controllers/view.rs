@@ -20,7 +20,7 @@ pub trait ServicesView {
     fn state(&self) -> &State;
     /// The parsed records of operations in that state.
     fn records(&self) -> &Records;
-    /// Whether every master understands the records of copies.
+    /// Whether every master understands version 12 of the commands, with the records of copies.
     fn has_copy_records(&self) -> bool;
     /// The agents.
     fn nodes(&self) -> &Nodes;

@@ -458,6 +458,13 @@ impl State {
             None => Vec::new(),
         };
         if let Some(release) = plan.release {
+            for (id, task_id) in &release.kept_tasks {
+                if let Some(instance) =
+                    self.instances.get_mut(id).filter(|one| one.task_id == *task_id && one.end.is_none())
+                {
+                    Arc::make_mut(instance).version_ns = plan.version.nanos();
+                }
+            }
             self.projects.add_release(release, self.instances.values().map(AsRef::as_ref));
         }
         let removed = plan.removed.iter().filter_map(|id| self.apps.remove(id)).collect();

@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use crate::browser::Browser;
 use crate::compose_folder::ComposeFolder;
 use crate::engine::engine;
-use crate::support::{Dev, wait_for};
+use crate::nodes::{Node, command};
+use crate::support::{Dev, own_run_id, wait_for};
 
 /// Removes the images that a test has built, which lose their name with each build.
 #[derive(Default)]
@@ -95,4 +96,33 @@ fn the_page_offers_the_rollback_beside_the_failure() {
     browser.evaluate("document.querySelector('dialog form').requestSubmit()");
     browser.evaluate("location.hash = '#/service/shop/web?releases'");
     browser.wait_for_text(&["rollback to 1", "web page", "<i>ada", "exit status 3", "1 of 1 run"]);
+}
+
+#[test]
+fn a_healthy_container_outlives_its_failed_successor_and_gets_its_name_back() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let data = shop.path().join("node");
+    let node = Node::of(&data, command(&data, &["--bootstrap"]).env("MESITA_RUN_ID", own_run_id()));
+    let run = |arguments: &[&str]| shop.run(&[arguments, &["--addr", &node.master()]].concat());
+    let deploy = |script: &str| {
+        let update = json!({ "order": "start-first", "failure_action": "rollback", "monitor": "1s" });
+        let check = json!({ "test": "test -e /ready", "interval": "1s", "retries": 100 });
+        let web =
+            shop.service(script, json!({ "healthcheck": check, "deploy": { "update_config": update } }));
+        shop.save(&json!({ "services": { "web": web } }));
+        String::from_utf8_lossy(&run(&["deploy"]).stderr).into_owned()
+    };
+    let containers = || -> Vec<Value> {
+        shop.containers("web")
+            .iter()
+            .map(|one| json!([one["Id"], one["Name"], one["State"]["StartedAt"]]))
+            .collect()
+    };
+    let said = deploy(": >/ready; exec sleep 1000");
+    let before = containers();
+    assert_eq!(before.len(), 1, "{said}");
+    let said = deploy("exit 3");
+    assert!(said.contains("runs as after release 1"), "{said}");
+    wait_for("the same run under the same name", || (containers() == before).then_some(()));
+    assert!(run(&["down"]).status.success());
 }

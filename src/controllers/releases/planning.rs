@@ -13,8 +13,8 @@ use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{
-    AppSpec, AppVersion, Apps, GroupChanges, NewRelease, Operation, Plan, ReleaseOrder, ReleaseRecord, State,
-    check_change, ids, project_group,
+    AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
+    ReleaseRecord, State, check_change, ids, project_group,
 };
 use serde_json::json;
 
@@ -48,6 +48,8 @@ pub(super) struct ReleaseDraft<'a> {
     pub(super) order: ReleaseOrder,
     pub(super) actions: BTreeMap<String, ServiceAction>,
     pub(super) warnings: Vec<String>,
+    /// The instances that a rollback leaves running.
+    pub(super) survivors: Vec<Arc<Instance>>,
 }
 
 impl View {
@@ -85,6 +87,7 @@ impl View {
             order,
             actions,
             warnings,
+            survivors: Vec::new(),
         };
         draft.check_turn(change)?;
         match change {
@@ -276,7 +279,7 @@ impl ReleaseDraft<'_> {
     }
 
     /// Whether an instance has an earlier value of a secret that the project stores as `PROJECT/SECRET`.
-    fn has_changed_secret(&self, id: &str) -> bool {
+    pub(super) fn has_changed_secret(&self, id: &str) -> bool {
         let is_own = |name: &str| name.split_once('/').is_some_and(|(folder, _)| folder == self.project);
         self.view.changed_secrets(id).iter().any(|name| is_own(name))
     }
@@ -287,6 +290,9 @@ impl ReleaseDraft<'_> {
             let followers: Vec<Arc<AppSpec>> =
                 self.apps.followers(&id).filter_map(|other| self.apps.get(other).cloned()).collect();
             for app in followers {
+                if self.survivors.extract_if(.., |instance| instance.app_id == app.id()).count() > 0 {
+                    replaced.push(app.id().to_owned());
+                }
                 let is_renewed = |version: &AppVersion| version.last_config_change_ns == self.version_ns;
                 let is_excluded = only_selected && !self.order.started.contains(app.id());
                 if app.instances() > 0 && !is_excluded && !self.versions.get(app.id()).is_some_and(is_renewed)
@@ -377,6 +383,8 @@ impl ReleaseDraft<'_> {
             ..ReleaseRecord::default()
         };
         let version = Timestamp::from_nanos(self.version_ns);
+        let kept_tasks =
+            self.survivors.iter().map(|one| (one.instance_id.clone(), one.task_id.clone())).collect();
         let plan = Plan {
             deployment_id: deployment_id.clone(),
             version,
@@ -386,7 +394,7 @@ impl ReleaseDraft<'_> {
             force,
             create: false,
             group_changes: Some(GroupChanges::default()),
-            release: Some(NewRelease { project: self.project.to_owned(), release, ends: None }),
+            release: Some(NewRelease { project: self.project.to_owned(), release, ends: None, kept_tasks }),
         };
         let receipt = Receipt {
             release: number,

@@ -95,7 +95,11 @@ impl Releases {
         // Requests to `/v2` also leave containers without a use.
         let before = before.filter(|app| app.kept.is_some() && !is_one_off(app));
         let kept = after.filter(|app| app.kept.is_some()).map_or(0, scale_of);
-        if let Some(group) = ids::parent(id).filter(|_| before.is_some_and(|app| kept < scale_of(app))) {
+        // So does a rollback that keeps a container, whose name the failed successor still has.
+        let is_rollback = after.is_some_and(|app| app.kept.as_ref().is_some_and(|kept| kept.is_rollback));
+        if let Some(group) =
+            ids::parent(id).filter(|_| before.is_some_and(|app| is_rollback || kept < scale_of(app)))
+        {
             self.pruning.request(group);
         }
     }

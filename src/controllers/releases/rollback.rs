@@ -1,9 +1,10 @@
 //! Returns a project to the definitions of an earlier release: at the request of a user, or because a release has failed.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use mesita_api::archives::SnapshotPath;
-use mesita_api::kept_container::{RestoredImage, compose_labels};
+use mesita_api::kept_container::{KeptContainer, RestoredImage, compose_labels};
 use mesita_api::marathon::{App, MarathonError};
 use mesita_api::projects::{
     Apply, Goal, Monitoring, ProjectChange, ReleaseFailure, Rollback, ServiceAction, ServiceDefinition,
@@ -17,6 +18,7 @@ use super::containers::{name_of, scale_of};
 use super::history::{differences, recorded_services};
 use super::planning::{PlannedRelease, ReleaseDraft};
 use super::progress::OpenRelease;
+use crate::Health;
 use crate::Turn;
 use crate::command::Proposal;
 
@@ -37,7 +39,9 @@ impl<'a> ReleaseDraft<'a> {
         for service in &services {
             let action = self.restore(service)?;
             if action == ServiceAction::Recreate {
-                replaced.push(service.id().to_owned());
+                if self.keep_survivors(service) < scale_of(service).max(1) as usize {
+                    replaced.push(service.id().to_owned());
+                }
                 self.warn_of_mounts(service);
             }
             if action != ServiceAction::Keep {
@@ -91,6 +95,37 @@ impl<'a> ReleaseDraft<'a> {
         let apply = Apply { goal: Goal::Settled, ..Apply::default() };
         self.order.started.insert(service.id().to_owned());
         Ok(self.apply_service(app, &definition, &apply, recorded.inputs_hash, image))
+    }
+
+    /// Leaves the healthy instances of a restored service running that later releases have not replaced. Returns their number.
+    fn keep_survivors(&mut self, recorded: &AppSpec) -> usize {
+        let Some(restored) = self.apps.get(recorded.id()).cloned() else { return 0 };
+        let Some((old, new)) = recorded.kept.as_deref().zip(restored.kept.as_deref()) else { return 0 };
+        if !self.view.has_copy_records()
+            || old.volumes_generation != new.volumes_generation
+            || self.has_changed_secret(recorded.id())
+        {
+            return 0;
+        }
+        let essence = |app: &AppSpec| {
+            (app.kept.as_ref().map(|kept| kept.hash.clone()), app.definition.cpus, app.definition.mem)
+        };
+        let before = self.survivors.len();
+        for status in self.view.statuses(recorded.id()) {
+            // A new leader has not checked the health yet. The verdict on the rollback waits for that.
+            let is_sound = status.is_probed
+                && status.health != Health::Unhealthy
+                && status.instance.started_ns.is_some();
+            if is_sound && status.app.map(essence) == Some(essence(recorded)) {
+                self.survivors.push(Arc::clone(status.instance));
+            }
+        }
+        if self.survivors.len() > before {
+            // With their hash, later tasks start these containers again.
+            let kept = KeptContainer { hash: old.hash.clone(), ..new.clone() };
+            self.put(restored.definition.clone(), Some(kept), ServiceAction::Recreate);
+        }
+        self.survivors.len() - before
     }
 
     /// Names the files that a service reads in place. The cluster has no earlier content of them.

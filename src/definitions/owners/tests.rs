@@ -187,7 +187,7 @@ fn two_projects_do_not_create_one_volume() {
 fn a_state_without_records_has_owners_before_and_after_its_first_change() {
     let mut first = plan(&[app("shop", "web", &["volume shop_data"]), app("shop_staging", "db", &[])], &[]);
     let release = ReleaseRecord { number: 1, ..ReleaseRecord::default() };
-    first.release = Some(NewRelease { project: "shop_staging".to_owned(), release, ends: None });
+    first.release = Some(NewRelease { project: "shop_staging".to_owned(), release, ..NewRelease::default() });
     let (app_id, volumes) = ("/shop-staging/db".to_owned(), vec!["shop_staging_data".to_owned()]);
     let launch = Command::RecordInstance(Box::new(Instance { app_id, volumes, ..Instance::default() }));
     let down = Command::Put(plan(&[app("audit", "reader", &["external shop_data"])], &["/shop-staging/db"]));

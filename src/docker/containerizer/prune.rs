@@ -27,6 +27,7 @@ impl Shared {
         let agent_id = self.state().agent_id.as_ref().map(ToString::to_string);
         let mut containers =
             claims::of_project(client, &request.project, claims::seconds(&self.clock)).await?;
+        let unnamed = Box::pin(self.return_names(client, &containers, request)).await;
         containers.retain(|found| {
             // A container runs without a task if the engine or its user has started it.
             let is_own_stray = found.is_kept() && found.labels.get(labels::AGENT) == agent_id.as_ref();
@@ -44,9 +45,36 @@ impl Shared {
         });
         let still_running: Vec<String> = join_all(stops).await.into_iter().flatten().collect();
         let mut pruned = Box::pin(prune(client, request, &containers, &self.config.owner)).await?;
-        pruned.problems.extend(still_running);
+        pruned.problems.extend(still_running.into_iter().chain(unnamed));
         pruned.problems.extend(self.hooks.take_failures(request));
         Ok(pruned)
+    }
+
+    /// Gives their names back to the containers that have outlived their successors, as in a rollback. Returns the problems.
+    async fn return_names(&self, client: &Docker, all: &[ProjectContainer], request: &Prune) -> Vec<String> {
+        let mut problems = Vec::new();
+        for found in
+            all.iter().filter(|found| is_set_aside(&found.name, &found.id) && self.is_held(&found.id))
+        {
+            let Some((_, name)) = found.name.split_once('_') else { continue };
+            let has_ended = |other: &&ProjectContainer| {
+                !other.is_running && !self.is_held(&other.id) && other.is_of_framework(&request.framework_id)
+            };
+            let Some(successor) = all.iter().find(|other| other.name == name).filter(has_ended) else {
+                continue;
+            };
+            let returning = async {
+                replacement::remove(client, &successor.id, false).await?;
+                replacement::rename(client, &found.id, name).await
+            };
+            problems.extend(
+                returning
+                    .await
+                    .err()
+                    .map(|problem| format!("the container {} is not renamed: {problem}", found.name)),
+            );
+        }
+        problems
     }
 }
 

@@ -233,7 +233,7 @@ impl KeptStart<'_> {
 }
 
 /// Renames a container. One that is gone is no error.
-async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), String> {
+pub(super) async fn rename(client: &Docker, id: &str, name: &str) -> Result<(), String> {
     if_present(client.rename_container(id, RenameContainerOptionsBuilder::new().name(name).build()).await)?;
     Ok(())
 }

@@ -128,7 +128,7 @@ impl ::prost::Name for PutPlan {
         "/mesita.service.PutPlan".into()
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NewRelease {
     #[prost(string, required, tag = "1")]
     pub project: ::prost::alloc::string::String,
@@ -137,6 +137,13 @@ pub struct NewRelease {
     /// The verdict on the failed release that this one rolls back.
     #[prost(message, optional, tag = "3")]
     pub ends: ::core::option::Option<EndRelease>,
+    /// The tasks that still run what a rollback restores, by the ids of their instances. They get the version of the plan.
+    /// Since version 12 of the registry's commands.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub kept_tasks: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
 }
 impl ::prost::Name for NewRelease {
     const NAME: &'static str = "NewRelease";

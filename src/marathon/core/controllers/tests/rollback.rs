@@ -251,3 +251,43 @@ fn a_rollback_never_undoes_a_deployment_that_came_first() {
         (Some(Verdict::Superseded), vec!["fixed".to_owned()])
     );
 }
+
+#[test]
+fn a_rollback_keeps_the_instance_that_the_failed_release_has_not_replaced() {
+    for has_old_master in [false, true] {
+        let mut script = Script::with_project(&[web("good", &[])]);
+        script.core.has_copy_records = !has_old_master;
+        let (tasks, containers) = (script.tasks(), script.containers());
+        script.release(&deployment(&[web("bad", &[])], true));
+        script.launch_all();
+        assert_eq!((script.take_launches().len(), script.take_kills().len()), (1, 0));
+        let release = script.deploy(&rollback(Some(1)));
+        assert_eq!(
+            (script.verdict(release), script.commands()),
+            (Some(Verdict::Succeeded), vec!["good".to_owned()])
+        );
+        script.new_term();
+        script.subscribe();
+        script.update(&script.tasks()[0], TaskState::TaskRunning);
+        script.start_all();
+        assert_eq!([script.tasks() != tasks, script.containers() != containers], [has_old_master; 2]);
+    }
+}
+
+#[test]
+fn a_rollback_keeps_no_instance_that_follows_a_replaced_service() {
+    let services = |version: &str| {
+        let db = ServiceDefinition { inputs: version.to_owned(), ..service("db", 1, "") };
+        [db, web(version, &[("mesita/depends-on", "db=started:restart")])]
+    };
+    let mut script = Script::with_project(&services("1"));
+    script.core.has_copy_records = true;
+    let old = script.tasks_of("/shop/web");
+    script.release(&deployment(&services("2"), true));
+    script.launch_all();
+    script.take_launches().iter().for_each(|task| script.update(task, TaskState::TaskRunning));
+    script.commit();
+    assert_eq!(script.tasks_of("/shop/web"), old);
+    script.deploy(&rollback(Some(1)));
+    assert!(script.commands() == ["1"] && script.tasks_of("/shop/web") != old);
+}
