@@ -1,9 +1,11 @@
 //! The health of the nodes of a cluster: the free space on their disks, and when their certificates expire. The limits
 //! apply to `mesita doctor`, to the status of the cluster and to its web page.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub use mesita_base::host::{MIN_FREE_BYTES, min_free_bytes};
+use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -92,6 +94,15 @@ impl CertificateStatus {
             Level::Ok
         }
     }
+}
+
+/// What a node tells the leader about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeReport {
+    /// The disk of its data directory. `None` if the system does not report it.
+    pub disk: Option<DiskStatus>,
+    /// The nodes whose heartbeats it does not get, each with the peer address that it tries.
+    pub silent_nodes: BTreeMap<NodeId, String>,
 }
 
 /// What the leader knows of the disk and the certificate of a node.

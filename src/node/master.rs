@@ -35,7 +35,7 @@ use super::in_process_leader::{InProcessLeader, MasterApis};
 use super::journal::{Journal, What};
 use super::listen::{self, BoundListeners};
 use super::master_links::{ApiSetup, MasterGroup, RegistrySetup, keep_address, registry_setup};
-use super::metrics::{LogMetrics, MeasuredParts, SharedParts};
+use super::metrics::{LinkMetrics, LogMetrics, MeasuredParts, SharedParts};
 use super::sessions::{MasterSessions, NodeSessions};
 use super::start::serve;
 #[cfg(feature = "tls")]
@@ -378,6 +378,7 @@ fn metrics(
     let mut parts: Vec<Arc<dyn MetricsApi>> = vec![master.clone(), service.clone(), Arc::new(log)];
     if number == 0 {
         parts.push(environment.shared_parts.clone());
+        parts.push(Arc::new(LinkMetrics(registry.clone(), environment.node_reports.clone())));
     }
     Arc::new(MeasuredParts(parts))
 }

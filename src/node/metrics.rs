@@ -6,11 +6,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use mesita_api::interfaces::MetricsApi;
+use mesita_api::interfaces::cluster::BrokenLink;
 use mesita_api::metrics::{JointMetrics, Kind, Metrics, Timer, Writer};
+use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
+use mesita_base::time::Clock as _;
 use mesita_registry::run::{Registry, Status};
 
 use super::dns::Dns;
+use super::membership::NodeReports;
 
 /// The metrics of several parts together.
 pub(super) struct MeasuredParts(pub(super) Vec<Arc<dyn MetricsApi>>);
@@ -56,6 +60,31 @@ impl MetricsApi for SharedParts {
             parts.push(names.metrics(timeout).await);
         }
         Box::new(JointMetrics(parts))
+    }
+}
+
+/// The links between machines, as a master knows them while it leads.
+pub(super) struct LinkMetrics(pub(super) Registry, pub(super) NodeReports);
+
+struct BrokenLinks(Vec<BrokenLink>);
+
+#[async_trait]
+impl MetricsApi for LinkMetrics {
+    async fn metrics(&self, _timeout: Option<Duration>) -> Box<dyn Metrics> {
+        Box::new(BrokenLinks(self.1.broken_links(&self.0.view(), SystemClock::new().now().wall)))
+    }
+}
+
+impl Metrics for BrokenLinks {
+    fn write(&self, out: &mut Writer) {
+        out.own_family(
+            "broken_link",
+            Kind::Gauge,
+            "1 for each machine that cannot reach another one, as the leader knows",
+        );
+        for BrokenLink { from, to, address } in &self.0 {
+            out.own_sample(&[("from", from), ("to", to), ("address", address)], 1_u64);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use futures_util::stream::BoxStream;
 use mesita_api::agent_protocol::{FromAgent, ToAgent};
 use mesita_api::archives::ArchiveId;
 use mesita_api::discovery::DirectoryChange;
-use mesita_api::node_health::DiskStatus;
+use mesita_api::node_health::NodeReport;
 use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
 use mesita_crypto::secrets::SecretKey;
@@ -217,15 +217,17 @@ impl Dialler {
         self.ask_for_leader(address, ask).await
     }
 
-    /// Like [`Dialler::leader`], and reports the disk of this node's data directory to that master. The master also sees
+    /// Like [`Dialler::leader`], and reports the state of this node to that master. The master also sees
     /// the certificate of this node.
     ///
     /// # Errors
     /// The same as those of [`Dialler::leader`].
-    pub async fn report(&self, address: &str, disk: Option<DiskStatus>) -> Result<Leader, CallError> {
+    pub async fn report(&self, address: &str, report: NodeReport) -> Result<Leader, CallError> {
+        let NodeReport { disk, silent_nodes } = report;
         let report = proto::NodeReport {
             free_disk_bytes: disk.map(|disk| disk.free_bytes),
             total_disk_bytes: disk.map(|disk| disk.total_bytes),
+            silent_nodes: silent_nodes.into_iter().map(|(id, address)| (id.get(), address)).collect(),
         };
         self.ask_for_leader(address, proto::LeaderRequest { report: Some(report), other_than: String::new() })
             .await

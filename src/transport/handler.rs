@@ -9,7 +9,7 @@ use bytes::Bytes;
 use mesita_api::agent_protocol::{FromAgent, ToAgent};
 use mesita_api::archives::ArchiveId;
 use mesita_api::discovery::DirectoryChange;
-use mesita_api::node_health::DiskStatus;
+use mesita_api::node_health::NodeReport;
 use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
 use mesita_crypto::secrets::SecretKey;
@@ -177,9 +177,8 @@ pub trait PeerHandler: Send + Sync {
     /// Finds an image that the masters keep. Returns its pinned name and its archive.
     fn image(&self, name: &str) -> Option<(String, ArchiveId)>;
 
-    /// Receives the state of a node: the disk of its data directory, and when its certificate expires. `None` if that is
-    /// not known.
-    fn report(&self, node_id: NodeId, disk: Option<DiskStatus>, certificate_end: Option<Timestamp>);
+    /// Receives the state of a node, and when its certificate expires, if that is known.
+    fn report(&self, node_id: NodeId, report: NodeReport, certificate_end: Option<Timestamp>);
 
     /// Returns the current leader. `presented_certificate` is the certificate (DER) of the calling member.
     fn leader(&self, peer: &PeerName, presented_certificate: &[u8]) -> Leader;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use mesita_api::agent_protocol::{FromAgent, ToAgent};
 use mesita_api::archives::ArchiveId;
-use mesita_api::node_health::DiskStatus;
+use mesita_api::node_health::{DiskStatus, NodeReport};
 use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
 use mesita_crypto::secrets::SecretKey;
@@ -234,7 +234,13 @@ impl Wire for Service {
             let disk = report.free_disk_bytes.zip(report.total_disk_bytes);
             let disk = disk.map(|(free, total)| DiskStatus::new(free, total));
             let validity = validity(&CertificateDer::from(certificate.as_slice()));
-            self.handler.report(name.node_id, disk, validity.ok().map(|(_, end)| end));
+            let silent = report.silent_nodes.into_iter();
+            let silent_nodes = silent.filter_map(|(id, address)| Some((NodeId::new(id)?, address))).collect();
+            self.handler.report(
+                name.node_id,
+                NodeReport { disk, silent_nodes },
+                validity.ok().map(|(_, end)| end),
+            );
         }
         if !other_than.is_empty() {
             // After the timeout, the node learns that there is no other leader.

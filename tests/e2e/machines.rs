@@ -93,6 +93,12 @@ impl Machine {
         ["nsenter".to_owned(), format!("--net=/run/netns/{}", self.namespace.0)]
     }
 
+    /// Loses all packets to another machine, or sends them again.
+    pub(crate) fn set_cut(&self, other: &Self, is_cut: bool) {
+        let verb = if is_cut { "add" } else { "delete" };
+        ip(&format!("-n {} route {verb} blackhole {}", self.namespace.0, other.address)).expect("a route");
+    }
+
     /// The same command on this machine.
     pub(crate) fn on_machine(&self, command: &Command) -> Command {
         self.with_arguments(command, command.get_args().map(OsStr::to_owned).collect())

@@ -11,6 +11,7 @@ mod agent_api;
 mod app_containers;
 mod authority;
 mod bad_inputs;
+mod broken_links;
 mod browser;
 mod changed_definitions;
 mod chaos;

@@ -39,6 +39,9 @@ pub struct ClusterStatus {
     /// The machines that the cluster has lost, and that may return: at most [`MAX_LOST_MACHINES`], the latest loss first.
     #[serde(default)]
     pub lost_machines: Vec<LostMachine>,
+    /// The machines that reach the leader, but not another one: at most [`MAX_BROKEN_LINKS`].
+    #[serde(default)]
+    pub broken_links: Vec<BrokenLink>,
     /// While the certificate authority is replaced: the nodes that have no new certificate yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaiting_new_certificates: Option<Vec<String>>,
@@ -59,6 +62,36 @@ pub struct LostMachine {
     pub agent_id: String,
     /// When the cluster gave it up (RFC 3339).
     pub since: String,
+}
+
+/// Maximum number of broken links in a [`ClusterStatus`] and in the metrics. Each direction counts.
+pub const MAX_BROKEN_LINKS: usize = 100;
+/// Maximum number of them that warnings name.
+const MAX_NAMED_LINKS: usize = 6;
+
+/// A machine that cannot connect to another one, although both run.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BrokenLink {
+    /// The name of the machine that tries.
+    pub from: String,
+    /// The name of the machine that does not answer it.
+    pub to: String,
+    /// The `host:port` that it tries.
+    pub address: String,
+}
+
+impl BrokenLink {
+    /// A warning with the remedy for each of the first links, and one that counts the others.
+    #[must_use]
+    pub fn warnings(links: &[Self]) -> Vec<String> {
+        let named = links.iter().take(MAX_NAMED_LINKS).map(|Self { from, to, address }| {
+            format!("{from} cannot reach {to} at {address}, so its services cannot reach those there. Open this TCP port between the machines")
+        });
+        let more = links.len().saturating_sub(MAX_NAMED_LINKS);
+        let rest =
+            format!("at least {more} more links are broken; `mesita cluster status --json` lists them");
+        named.chain((more > 0).then_some(rest)).collect()
+    }
 }
 
 /// One master.

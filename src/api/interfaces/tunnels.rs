@@ -129,6 +129,11 @@ pub trait OwnTasks: Send + Sync {
         None
     }
 
+    /// The other nodes whose heartbeats do not arrive here.
+    fn silent_nodes(&self) -> Vec<NodeAddress> {
+        Vec::new()
+    }
+
     /// Completes when the cluster has lost the machine of another node, which cannot end its connections any more.
     async fn lost(&self, _peer: NodeId) {
         std::future::pending().await

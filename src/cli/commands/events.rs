@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use mesita_api::interfaces::cluster::LostMachine;
 use mesita_api::task_exit::TaskExit;
 use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
@@ -21,14 +20,14 @@ use mesita_client::services::state::Health;
 use mesita_client::{ClientError, Exit, code_of};
 use serde_json::{Value, json};
 
-use super::lost_machines;
+use super::outages::Outages;
 use crate::interaction::signals::Interrupt;
 use crate::output::{Printer, now, plain};
 
 /// Arguments of `events`.
 #[derive(Debug, Args)]
 pub(crate) struct Events {
-    /// Print only events of these services [default: all services of the project in this folder, and lost machines].
+    /// Print only events of these services [default: all services of the project in this folder, lost machines and broken links].
     services: Vec<String>,
 }
 
@@ -74,7 +73,7 @@ async fn watch(
                         let node = agent_id.and_then(|id| nodes.names.node(id));
                         if printer.is_json() { event.json(node, now) } else { event.line(node, now) }
                     };
-                    let mut lines = lost_machines::changes(&before.lost, &after.lost, now, printer.is_json());
+                    let mut lines = before.outages.changes(&after.outages, now, printer.is_json());
                     lines.extend(before.changes(&after).into_iter().map(shown));
                     printer.write_lines(&lines).await?;
                 }
@@ -124,8 +123,8 @@ struct Snapshot {
     started: BTreeSet<String>,
     /// Service and exit of the ended tasks that the master remembers.
     ended: BTreeMap<String, (String, Option<TaskExit>)>,
-    /// The lost machines. Empty if the user has named services.
-    lost: Vec<LostMachine>,
+    /// Empty if the user has named services.
+    outages: Outages,
 }
 
 /// Something that happened.
@@ -184,7 +183,7 @@ impl Snapshot {
             snapshot.ended.extend(ended);
         }
         if only.is_none() {
-            snapshot.lost = lost_machines::read_all(services.target()).await?;
+            snapshot.outages = Outages::read(services.target()).await?;
         }
         Ok(snapshot)
     }

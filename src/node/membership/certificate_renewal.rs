@@ -3,10 +3,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mesita_api::node_health::DiskStatus;
+use mesita_api::interfaces::cluster::MAX_BROKEN_LINKS;
+use mesita_api::interfaces::tunnels::OwnTasks;
+use mesita_api::node_health::{DiskStatus, NodeReport};
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock;
@@ -21,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between questions to the leader which authorities the cluster has. Each call also shows the leader the
 /// node's current certificate, and reports the free space on its disk.
 const AUTHORITY_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// The same interval while other nodes are silent for this one, and until the leader knows that this is over.
+const SILENCE_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before a failed renewal is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 
@@ -35,6 +39,8 @@ pub(super) struct CertificateRenewal<L, A> {
     pub(super) leader: L,
     /// Returns the digest of the cluster's authorities; None on agent-only nodes, which ask the leader for it.
     pub(super) authorities: A,
+    /// The proxy of this node, once that runs.
+    pub(super) proxy: Arc<OnceLock<Arc<dyn OwnTasks>>>,
     pub(super) dialler: Dialler,
     pub(super) credentials: Credentials,
     pub(super) directory: PathBuf,
@@ -47,17 +53,25 @@ where
     A: Fn() -> Option<Digest> + Send,
 {
     pub(super) async fn run(self) -> Result<(), Fatal> {
-        let (mut next_question, mut next_attempt) = (Instant::now(), Instant::now());
+        let (mut last_report, mut had_silence, mut next_attempt) = (None::<Instant>, false, Instant::now());
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             // While a cluster starts there may be no leader yet.
             let Some(leader) = (self.leader)() else { continue };
             let mut authorities = (self.authorities)();
-            if next_question <= Instant::now() {
-                next_question = Instant::now() + AUTHORITY_CHECK_INTERVAL;
+            let silent = self.proxy.get().map(|proxy| proxy.silent_nodes()).unwrap_or_default();
+            let interval = if had_silence || !silent.is_empty() {
+                SILENCE_REPORT_INTERVAL
+            } else {
+                AUTHORITY_CHECK_INTERVAL
+            };
+            if last_report.is_none_or(|time| time.elapsed() >= interval) {
+                (last_report, had_silence) = (Some(Instant::now()), !silent.is_empty());
+                let silent_nodes =
+                    silent.into_iter().take(MAX_BROKEN_LINKS).map(|node| (node.id, node.address)).collect();
                 let disk = disk::space(&self.directory);
                 let disk = disk.map(|space| DiskStatus::new(space.free, space.total));
-                match self.dialler.report(&leader, disk).await {
+                match self.dialler.report(&leader, NodeReport { disk, silent_nodes }).await {
                     Ok(answer) => authorities = authorities.or(answer.authorities_digest),
                     Err(error) => {
                         tracing::debug!(%error, "the leader does not say which authorities there are")
@@ -72,7 +86,7 @@ where
             }
             match self.renew(&leader).await {
                 // Show the leader the new certificate at once.
-                Ok(()) => next_question = Instant::now(),
+                Ok(()) => last_report = None,
                 Err(problem) => {
                     tracing::warn!(%problem, "the certificate of this node is not renewed yet");
                     next_attempt = Instant::now() + RETRY_DELAY;

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use mesita_api::agent_names::{AgentNames, machine_name};
 use mesita_api::interfaces::OperatorApi;
 use mesita_api::interfaces::cluster::{
-    AgentNodeStatus, ApiTokenRequest, ApiTokenStatus, ClusterApi, ClusterStatus, CreatedToken, DrainRequest,
-    DrainStatus, JoinTokenRequest, MasterStatus, NodeSelection,
+    AgentNodeStatus, ApiTokenRequest, ApiTokenStatus, BrokenLink, ClusterApi, ClusterStatus, CreatedToken,
+    DrainRequest, DrainStatus, JoinTokenRequest, MasterStatus, NodeSelection,
 };
 use mesita_api::node_health::NodeHealth;
 use mesita_api::v1::master as api;
@@ -239,7 +239,10 @@ impl ClusterOperations {
         let shortage = self.registry.shortage().map(|shortage| format!("on the master {own} {shortage}"));
         // The warning about the shortage says more.
         let other_than = shortage.is_some().then_some(own);
-        warnings.extend(self.reports.warnings(now, other_than, || node_names(&status, &state)));
+        let members = status.members.iter().filter_map(|member| NodeId::new(member.id));
+        warnings.extend(self.reports.warnings(now, other_than, || node_names(members, &state)));
+        let broken_links = self.reports.broken_links(&state, now);
+        warnings.extend(BrokenLink::warnings(&broken_links));
         warnings.extend(shortage);
         warnings.extend(gone_agent_warnings(&state));
         warnings.extend(super::volume_warnings::list(&state, now));
@@ -257,6 +260,7 @@ impl ClusterOperations {
             agent_nodes,
             agent_node_count,
             lost_machines: super::lost_machines::list(&state),
+            broken_links,
             awaiting_new_certificates: awaited,
             warnings,
         })
@@ -476,10 +480,10 @@ fn master_status(
 }
 
 /// The names of all nodes for people. A master without an agent is known by its address.
-fn node_names(status: &Status, state: &State) -> BTreeMap<NodeId, String> {
+pub(super) fn node_names(masters: impl Iterator<Item = NodeId>, state: &State) -> BTreeMap<NodeId, String> {
     let agents = agents_of(state).map(|(node, _, entry)| (node, machine_name(&entry.info).to_owned()));
     let mut names: BTreeMap<NodeId, String> = agents.collect();
-    for id in status.members.iter().filter_map(|member| NodeId::new(member.id)) {
+    for id in masters {
         let address = state.master(id).map(|entry| entry.master_address.clone());
         let address = address.filter(|address| !address.is_empty());
         names.entry(id).or_insert_with(|| address.unwrap_or_else(|| id.to_string()));
@@ -503,7 +507,7 @@ fn warnings(status: &Status, state: &State, leader: Option<NodeId>) -> Vec<Strin
         .filter_map(|member| NodeId::new(member.id).filter(|id| Some(*id) != leader))
         .collect();
     if !silent.is_empty() {
-        let names = node_names(status, state);
+        let names = node_names(silent.iter().copied(), state);
         let names: Vec<&str> = silent.iter().filter_map(|id| names.get(id)).map(String::as_str).collect();
         let spare = (voters.len() - silent.len()).saturating_sub(voters.len() / 2 + 1);
         warnings.push(format!(

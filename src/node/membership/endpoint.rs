@@ -163,7 +163,7 @@ impl PeerEndpoint {
             node_reports: local.node_reports,
         });
         let server = PeerServer::new(self.credentials.clone(), peer_service, &self.network);
-        let server = server.map_err(refused)?.with_tasks(local.tasks);
+        let server = server.map_err(refused)?.with_tasks(Arc::clone(&local.tasks));
         let server = server.with_sessions(local.sessions).with_worker(local.worker);
         let (listener, mut ended) = (self.listener, jobs.shutdown());
         jobs.spawn("peer server", async move {
@@ -188,6 +188,7 @@ impl PeerEndpoint {
         let renewing = CertificateRenewal {
             leader: move || registry_for_leader.leader_entry().map(|leader| leader.peer_address),
             authorities: move || authority::digest(&registry_for_authorities.view()),
+            proxy: Arc::new(local.tasks.into()),
             dialler: dialler.clone(),
             credentials: self.credentials,
             directory: self.directory,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -50,6 +50,8 @@ const MASTERS_FILE: &str = "masters";
 pub(crate) struct LeaderFromAgentNode {
     credentials: Credentials,
     dialler: Dialler,
+    /// The proxy of this node, once that runs.
+    proxy: Arc<OnceLock<Arc<dyn OwnTasks>>>,
     directory: PathBuf,
     known: Arc<Mutex<KnownMasters>>,
     /// Whether the cluster's APIs require tokens; true until a master has answered.
@@ -91,6 +93,7 @@ impl LeaderFromAgentNode {
         let connector = Arc::new(Self {
             credentials: credentials.clone(),
             dialler: dialler.clone(),
+            proxy: Arc::default(),
             directory,
             known,
             requires_api_tokens,
@@ -108,6 +111,7 @@ impl LeaderFromAgentNode {
             leader: move || connector_for_renewal.known().leader.clone(),
             // An agent-only node asks the leader.
             authorities: || None,
+            proxy: Arc::clone(&connector.proxy),
             dialler,
             credentials,
             directory: connector.directory.clone(),
@@ -169,6 +173,7 @@ impl LeaderFromAgentNode {
         sessions: Arc<dyn OwnSessions>,
         worker: Arc<dyn OwnWorker>,
     ) -> Result<(), MembershipError> {
+        self.proxy.get_or_init(|| Arc::clone(&tasks));
         let server = PeerServer::without_master(self.credentials.clone(), tasks).map_err(refused)?;
         let (server, mut shutdown) = (server.with_sessions(sessions).with_worker(worker), jobs.shutdown());
         jobs.spawn("peer server", async move {

@@ -19,6 +19,7 @@
 mod api_tokens;
 #[cfg(feature = "tls")]
 mod authority;
+mod broken_links;
 #[cfg(feature = "tls")]
 mod certificate_renewal;
 mod cluster_api;

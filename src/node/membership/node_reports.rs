@@ -1,4 +1,4 @@
-//! What the nodes of the cluster last told this master about their disks and certificates.
+//! What the nodes of the cluster last told this master about their disks, certificates and links.
 //!
 //! Each node reports to the leader when it asks for the authorities of the cluster (`certificate_renewal`), several times
 //! a minute. The reports are not replicated, so a new leader knows them a few seconds after its election.
@@ -7,9 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mesita_api::interfaces::cluster::{BrokenLink, MAX_BROKEN_LINKS};
 use mesita_api::node_health::{CertificateStatus, DiskStatus, Level, NodeHealth};
 use mesita_base::id::NodeId;
 use mesita_base::time::Timestamp;
+use mesita_registry::core::State;
+
+use super::broken_links::{Link, SilentLinks};
+use super::cluster_api::node_names;
 
 /// Time after which the free space that a node reported counts as unknown. The node has then missed several reports.
 const DISK_REPORT_LIFETIME: Duration = Duration::from_secs(60);
@@ -26,6 +31,7 @@ struct Reports {
     /// The term of consensus in which the nodes reported. Later leaders may have renewed certificates since.
     term: u64,
     by_node: BTreeMap<NodeId, Report>,
+    links: SilentLinks,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -67,7 +73,44 @@ impl NodeReports {
 
     /// Forgets nodes that have left the cluster.
     pub(super) fn forget(&self, has_left: impl Fn(NodeId) -> bool) {
-        self.lock().by_node.retain(|id, _| !has_left(*id));
+        let mut reports = self.lock();
+        reports.by_node.retain(|id, _| !has_left(*id));
+        reports.links.forget(has_left);
+    }
+
+    /// Records the nodes that are silent for a node, and logs the links that break or heal with that.
+    #[cfg(feature = "tls")]
+    pub(super) fn record_silence(
+        &self,
+        node_id: NodeId,
+        silent: BTreeMap<NodeId, String>,
+        state: &State,
+        now: Timestamp,
+    ) {
+        let (links, are_broken): (Vec<Link>, Vec<bool>) =
+            self.lock().links.record(node_id, silent, now).into_iter().unzip();
+        for (BrokenLink { from, to, address }, is_broken) in named(links, state).into_iter().zip(are_broken) {
+            if is_broken {
+                tracing::warn!(
+                    from,
+                    to,
+                    address,
+                    "a machine cannot reach another one; open this TCP port between them"
+                );
+            } else {
+                tracing::info!(from, to, address, "a link between two machines no longer counts as broken");
+            }
+        }
+    }
+
+    /// The first of the links that are broken now.
+    pub(crate) fn broken_links(&self, state: &State, now: Timestamp) -> Vec<BrokenLink> {
+        let links = self.lock().links.broken(now).take(MAX_BROKEN_LINKS).collect();
+        let mut links = named(links, state);
+        links.sort();
+        // Several nodes may have one name.
+        links.dedup();
+        links
     }
 
     /// What is known of a node.
@@ -106,6 +149,15 @@ impl NodeReports {
         });
         disks.into_iter().chain(certificates).collect()
     }
+}
+
+fn named(links: Vec<Link>, state: &State) -> Vec<BrokenLink> {
+    let names = std::cell::LazyCell::new(|| node_names(state.masters().map(|(id, _)| id), state));
+    let name = |id: NodeId| names.get(&id).cloned().unwrap_or_else(|| id.to_string());
+    links
+        .into_iter()
+        .map(|(from, to, address)| BrokenLink { from: name(from), to: name(to), address })
+        .collect()
 }
 
 /// `1.4 GiB free`.

@@ -13,7 +13,7 @@ use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
 use mesita_api::discovery::DirectoryChange;
 use mesita_api::interfaces::{AgentLink, DirectoryApi, MasterConnector};
-use mesita_api::node_health::DiskStatus;
+use mesita_api::node_health::NodeReport;
 use mesita_base::address::is_loopback;
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::id::NodeId;
@@ -363,10 +363,12 @@ impl mesita_transport::PeerHandler for PeerService {
         image_in(&self.registry.view(), name).map(|image| (image.name, image.archive))
     }
 
-    fn report(&self, node_id: NodeId, disk: Option<DiskStatus>, certificate_end: Option<Timestamp>) {
+    fn report(&self, node_id: NodeId, report: NodeReport, certificate_end: Option<Timestamp>) {
         // A node that has not heard of a new leader yet reports to that one later.
         if let Some(term) = self.registry.leading_term() {
-            self.node_reports.record(term, node_id, disk, certificate_end, self.clock.now().wall);
+            let now = self.clock.now().wall;
+            self.node_reports.record(term, node_id, report.disk, certificate_end, now);
+            self.node_reports.record_silence(node_id, report.silent_nodes, &self.registry.view(), now);
         }
     }
 

@@ -235,7 +235,7 @@ pub struct ImageReply {
     #[prost(string, tag = "2")]
     pub archive: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaderRequest {
     /// Absent if the node only asks.
     #[prost(message, optional, tag = "1")]
@@ -246,13 +246,19 @@ pub struct LeaderRequest {
     pub other_than: ::prost::alloc::string::String,
 }
 /// What a node tells the leader about itself.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeReport {
     /// The disk of the node's data directory. Absent if the system does not report it.
     #[prost(uint64, optional, tag = "1")]
     pub free_disk_bytes: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "2")]
     pub total_disk_bytes: ::core::option::Option<u64>,
+    /// The nodes whose heartbeats this one does not get: the peer addresses that it tries, by node ID.
+    #[prost(btree_map = "fixed64, string", tag = "3")]
+    pub silent_nodes: ::prost::alloc::collections::BTreeMap<
+        u64,
+        ::prost::alloc::string::String,
+    >,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaderReply {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use mesita_api::agent_protocol::{FromAgent, Ping, Pong, ToAgent, from_agent, to_agent};
 use mesita_api::archives::ArchiveId;
 use mesita_api::discovery::DirectoryChange;
-use mesita_api::node_health::DiskStatus;
+use mesita_api::node_health::{DiskStatus, NodeReport};
 use mesita_base::id::NodeId;
 use mesita_crypto::secrets::SecretKey;
 use tokio::sync::{mpsc, oneshot};
@@ -118,8 +118,9 @@ async fn a_node_reports_its_disk_and_shows_its_certificate() {
     assert!(node.handler.lock().reports.is_empty(), "it only asked");
     let (end, disk) = (credentials.identity().expires_at(), DiskStatus::new(3, 4));
     for disk in [Some(disk), None] {
-        dialler.report(&node.address, disk).await.expect("an answer");
-        assert_eq!(node.handler.lock().reports.get(&id(2)), Some(&(disk, Some(end))));
+        let report = NodeReport { disk, silent_nodes: [(id(3), "c:5052".to_owned())].into() };
+        dialler.report(&node.address, report.clone()).await.expect("an answer");
+        assert_eq!(node.handler.lock().reports.get(&id(2)), Some(&(report, Some(end))));
     }
 }
 

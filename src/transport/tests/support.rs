@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use mesita_api::archives::ArchiveId;
 use mesita_api::discovery::DirectoryChange;
-use mesita_api::node_health::DiskStatus;
+use mesita_api::node_health::NodeReport;
 use mesita_base::clock::SystemClock;
 use mesita_base::connections::ConnectionLimits;
 use mesita_base::id::NodeId;
@@ -110,7 +110,7 @@ pub(super) struct HandlerState {
     /// The last key of the secret store that another master gave.
     pub secret_key: Option<SecretKey>,
     /// What each node last reported: its disk, and when its certificate expires.
-    pub reports: BTreeMap<NodeId, (Option<DiskStatus>, Option<Timestamp>)>,
+    pub reports: BTreeMap<NodeId, (NodeReport, Option<Timestamp>)>,
     /// An archive with its content. It holds the image `web`.
     pub archive: Option<(ArchiveId, Bytes)>,
 }
@@ -225,8 +225,8 @@ impl PeerHandler for TestHandler {
         Some(("web:pinned".to_owned(), archive))
     }
 
-    fn report(&self, node_id: NodeId, disk: Option<DiskStatus>, certificate_end: Option<Timestamp>) {
-        self.lock().reports.insert(node_id, (disk, certificate_end));
+    fn report(&self, node_id: NodeId, report: NodeReport, certificate_end: Option<Timestamp>) {
+        self.lock().reports.insert(node_id, (report, certificate_end));
     }
 
     fn leader(&self, _peer: &PeerName, _presented_certificate: &[u8]) -> Leader {

@@ -180,6 +180,12 @@ impl Proxy {
         self.nodes.liveness.keys().copied().filter(|node| self.answers(*node)).collect()
     }
 
+    /// The other nodes whose heartbeats have stopped, or have never arrived.
+    #[must_use]
+    pub fn silent_nodes(&self) -> Vec<NodeAddress> {
+        self.heartbeat_nodes.iter().filter(|node| self.is_silent(node.id)).cloned().collect()
+    }
+
     /// The agents of this node do not reserve ports, so the engine publishes all of them.
     pub fn leave_ports_to_engine(&mut self) {
         self.may_publish = false;

@@ -28,7 +28,7 @@ use std::{fmt, io};
 
 use async_trait::async_trait;
 use mesita_api::discovery::{
-    DirectoryChange, EngineNetwork, ListeningPorts, ProjectService, Protocol, TaskKey, TaskPort,
+    DirectoryChange, EngineNetwork, ListeningPorts, NodeAddress, ProjectService, Protocol, TaskKey, TaskPort,
 };
 use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, OwnTasks};
 use mesita_api::interfaces::{DirectoryApi, ServiceAddresses, ServiceGuard, ServiceNetwork};
@@ -442,6 +442,10 @@ impl OwnTasks for Handle {
 
     fn data_port(&self) -> Option<u16> {
         Some(self.shared.data_port.load(Ordering::Relaxed)).filter(|port| *port > 0)
+    }
+
+    fn silent_nodes(&self) -> Vec<NodeAddress> {
+        self.shared.state().core.silent_nodes()
     }
 
     async fn lost(&self, peer: NodeId) {
