@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::draft::{Draft, literal, push};
 use crate::network::port_number;
+use crate::syntax::numeric_id;
 use crate::{network, volumes, workload};
 
 /// The image for programs that ran without one.
@@ -47,7 +48,7 @@ pub(crate) fn add_all(draft: &mut Draft<'_>) {
 fn of_app(draft: &mut Draft<'_>) -> Value {
     let (spec, app) = (draft.spec, &draft.spec.definition);
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
-    let mut container = json!({ "name": draft.name });
+    let mut container = json!({ "name": draft.output.name(spec.id(), &draft.name, &draft.name) });
     set_image(
         draft,
         &mut container,
@@ -238,9 +239,12 @@ fn set_user(draft: &mut Draft<'_>, container: &mut Value, user: &str) {
     draft.user.take_if(|earlier| volumes::is_root(earlier));
     draft.user.get_or_insert_with(|| user.to_owned());
     for (name, key) in user.split(':').zip(["runAsUser", "runAsGroup"]).filter(|(name, _)| !name.is_empty()) {
-        match if name == "root" { Ok(0) } else { name.parse::<u32>() } {
-            Ok(id) => container["securityContext"][key] = json!(id),
-            Err(_) => draft.omit(format!("the user or group {name}; set {key} to its number in the image")),
+        match if name == "root" { Some(0) } else { numeric_id(name) } {
+            Some(id) => container["securityContext"][key] = json!(id),
+            None if name.parse::<i64>().is_ok() => {
+                draft.omit(format!("the user or group {name}; {key} must be from 0 to {}", i32::MAX))
+            }
+            None => draft.omit(format!("the user or group {name}; set {key} to its number in the image")),
         }
     }
 }
@@ -369,8 +373,8 @@ fn apply_isolation(draft: &mut Draft<'_>, container: &mut Value, parameter: &Par
             );
         }
         Parameter::ReadOnly(is_on) => container["securityContext"]["readOnlyRootFilesystem"] = json!(is_on),
-        Parameter::GroupAdd(group) if group.parse::<u32>().is_ok() => {
-            push(&mut pod["securityContext"]["supplementalGroups"], json!(group.parse::<u32>().ok()));
+        Parameter::GroupAdd(group) if numeric_id(group).is_some() => {
+            push(&mut pod["securityContext"]["supplementalGroups"], json!(numeric_id(group)));
         }
         Parameter::Sysctl(name, value) => {
             push(&mut pod["securityContext"]["sysctls"], json!({ "name": name, "value": value }));

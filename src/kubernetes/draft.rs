@@ -164,7 +164,7 @@ impl<'a> Draft<'a> {
         if let (Some(object), Value::Object(body)) = (object.as_object_mut(), body) {
             object.extend(body);
         }
-        remove_nulls(&mut object);
+        normalize(&mut object);
         if !fits_annotation(&object) {
             self.note(format!("the {kind} {name} is so large that it needs `kubectl apply --server-side`"));
         }
@@ -180,13 +180,15 @@ pub(crate) fn fits_annotation(object: &Value) -> bool {
     text.len() + 5 * text.matches(['<', '>', '&', '\u{2028}', '\u{2029}']).count() <= MAX_APPLIED_BYTES
 }
 
-fn remove_nulls(value: &mut Value) {
+/// Removes null members, and caps counts and seconds, for which the API has `int32`.
+fn normalize(value: &mut Value) {
     match value {
         Value::Object(members) => {
             members.retain(|_, member| !member.is_null());
-            members.values_mut().for_each(remove_nulls);
+            members.values_mut().for_each(normalize);
         }
-        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Array(items) => items.iter_mut().for_each(normalize),
+        Value::Number(number) if number.as_f64() > Some(i32::MAX.into()) => *number = i32::MAX.into(),
         _ => {}
     }
 }

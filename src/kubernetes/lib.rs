@@ -11,6 +11,7 @@ mod draft;
 mod index;
 mod network;
 mod scheduling;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod volumes;

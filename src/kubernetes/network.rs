@@ -12,11 +12,14 @@ use mesita_definitions::{AppSpec, HostPort, NetworkMode};
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, label, push};
+use crate::syntax::{dns_name, is_ingress_host};
 
 /// The first of the numbers for ports that the cluster used to choose. In a pod's own network, all are free.
 const FIRST_CHOSEN_PORT: u32 = 31_000;
 /// The most domains that the API server takes in `dnsConfig`.
 const MAX_SEARCH_DOMAINS: usize = 32;
+/// Their greatest total length, with a space between them.
+const MAX_SEARCH_BYTES: usize = 2_048;
 
 /// The number on which the program listens for the port at this position.
 pub(crate) fn port_number(spec: &AppSpec, index: usize) -> u32 {
@@ -121,28 +124,24 @@ pub(crate) fn apply(draft: &mut Draft<'_>, parameter: &Parameter) -> bool {
             let Some((name, address)) = parts else {
                 return false;
             };
-            push(&mut pod["hostAliases"], json!({ "ip": address.to_string(), "hostnames": [name] }));
+            // The address is the key by which `kubectl apply` merges this list.
+            let (aliases, ip) = (&mut pod["hostAliases"], address.to_canonical().to_string());
+            match aliases.as_array_mut().into_iter().flatten().find(|alias| alias["ip"] == ip) {
+                Some(alias) => push(&mut alias["hostnames"], json!(name)),
+                None => push(aliases, json!({ "ip": ip, "hostnames": [name] })),
+            }
         }
         Parameter::DnsSearch(domain) => {
+            let earlier = pod["dnsConfig"]["searches"].as_array().map_or(&[][..], Vec::as_slice);
+            let bytes: usize = earlier.iter().filter_map(Value::as_str).map(|one| one.len() + 1).sum();
             let domain = dns_name(domain)
-                .filter(|_| pod["dnsConfig"]["searches"].get(MAX_SEARCH_DOMAINS - 1).is_none());
+                .filter(|name| earlier.len() < MAX_SEARCH_DOMAINS && bytes + name.len() <= MAX_SEARCH_BYTES);
             let Some(domain) = domain else { return false };
             push(&mut pod["dnsConfig"]["searches"], json!(domain));
         }
         _ => return false,
     }
     true
-}
-
-/// A name as a subdomain of RFC 1123 in lower case, if it is one.
-fn dns_name(typed: &str) -> Option<String> {
-    let name = typed.trim_end_matches('.').to_ascii_lowercase();
-    let is_label = |part: &str| {
-        (1..=63).contains(&part.len())
-            && part.trim_matches('-') == part
-            && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
-    (name.len() <= 253 && name.split('.').all(is_label)).then_some(name)
 }
 
 /// Whether the command of a health check seems to connect to this host. The same word may be the name of a user or a program.
@@ -294,7 +293,7 @@ fn add_ingress(draft: &mut Draft<'_>) -> Vec<u32> {
         let target = json!({ "service": { "name": name, "port": { "number": number } } });
         let path = |path: &String| json!({ "path": if path.is_empty() { "/" } else { path }, "pathType": "Prefix", "backend": target });
         for host in &backend.hosts {
-            if host.contains('_') || host.parse::<IpAddr>().is_ok() {
+            if !is_ingress_host(host) {
                 draft.omit(format!("the route for {host}, which an Ingress does not take as a host"));
             } else {
                 push(

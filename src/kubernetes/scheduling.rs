@@ -5,6 +5,7 @@ use mesita_definitions::{Field, Operator};
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, literal, push};
+use crate::syntax::{is_label_key, is_label_value};
 use crate::workload::Kind;
 
 /// The image of the init containers. It has a shell, `nslookup` and `curl`.
@@ -45,9 +46,7 @@ pub(crate) fn place(draft: &mut Draft<'_>) {
         let is_list = listed.split('|').all(|value| is_label_value(value) && !value.contains('.'));
         let (pod, always) = (&mut draft.pod, "requiredDuringSchedulingIgnoredDuringExecution");
         match &constraint.operator {
-            _ if key == ROLE || !key.split('/').all(is_label_value) => {
-                draft.omit(format!("the constraint {text}"))
-            }
+            _ if key == ROLE || !is_label_key(key) => draft.omit(format!("the constraint {text}")),
             Operator::Is(value, _) | Operator::Equals(value) if is_label_value(value) => {
                 compare("In", vec![value])
             }
@@ -69,7 +68,7 @@ pub(crate) fn place(draft: &mut Draft<'_>) {
             }
             _ => draft.omit(format!("the constraint {text}")),
         }
-        if !key.contains("kubernetes.io/") && key != ROLE {
+        if !key.contains("kubernetes.io/") && key != ROLE && is_label_key(key) {
             draft.note(format!("the nodes need the label {key}"));
         }
     }
@@ -78,14 +77,6 @@ pub(crate) fn place(draft: &mut Draft<'_>) {
             "requiredDuringSchedulingIgnoredDuringExecution": { "nodeSelectorTerms": [{ "matchExpressions": required }] },
         });
     }
-}
-
-fn is_label_value(text: &str) -> bool {
-    let is_edge = |letter: char| letter.is_ascii_alphanumeric();
-    text.len() <= 63
-        && text.starts_with(is_edge)
-        && text.ends_with(is_edge)
-        && text.chars().all(|letter| is_edge(letter) || "-_.".contains(letter))
 }
 
 /// Adds an init container for each service that must be ready or complete first.
@@ -131,7 +122,9 @@ pub(crate) fn await_dependencies(draft: &mut Draft<'_>) {
 
 /// The command that succeeds once a Job is complete. Only the API knows that, so the pod may read this Job.
 fn job_test(draft: &mut Draft<'_>, job: &str) -> String {
-    let account = draft.name.clone();
+    // Reserve the account `default`, because all other pods of the namespace use it.
+    draft.output.name("account", "", "default");
+    let account = draft.output.name("account", &draft.name, &draft.name);
     let role = draft.output.name("role", &format!("{account} {job}"), &format!("{account}-awaits-{job}"));
     let rule =
         json!({ "apiGroups": ["batch"], "resources": ["jobs"], "resourceNames": [job], "verbs": ["get"] });

@@ -235,3 +235,132 @@ fn a_text_whose_escapes_are_too_large_for_kubectl_becomes_binary() {
         assert_eq!(export.notes.iter().filter(|note| note.contains("--server-side")).count(), notes);
     }
 }
+
+fn with_flags(flags: &[(&str, &str)]) -> Export {
+    convert(&input(&service("web", flags)))
+}
+
+fn with_label(key: &str, value: &str) -> Export {
+    let mut web = service("web", &[]);
+    web["labels"][key] = json!(value);
+    convert(&input(&web))
+}
+
+#[test]
+fn the_key_of_an_annotation_has_a_short_prefix() {
+    for (key, notes) in [("Example.COM/Key".to_owned(), 0), ("a.".repeat(127) + "a/b", 1)] {
+        assert_eq!(with_label(&key, "1").notes.len(), notes, "{key}");
+    }
+}
+
+#[test]
+fn a_constraint_needs_a_key_that_a_node_can_have() {
+    for (key, is_kept) in [("a.b/C_d", true), ("A.b/c", false), ("a/b/c", false), ("a_b/c", false)] {
+        let export = with_label("mesita/deploy", &format!(r#"{{"constraints":["node.labels.{key} == 1"]}}"#));
+        assert_eq!(pod(&export, "Deployment")["affinity"].is_object(), is_kept, "{key}");
+    }
+}
+
+#[test]
+fn counts_fit_into_32_bits() {
+    let job = json!({ "id": "/job", "cmd": "run", "labels": { "mesita/restart": "on-failure:4000000000" } });
+    assert_eq!(find(&convert(&input(&job)), "Job", "job")["spec"]["backoffLimit"], i32::MAX);
+}
+
+#[test]
+fn a_huge_step_of_an_update_means_all_pods() {
+    let export = with_label("mesita/deploy", r#"{"update":{"parallelism":4000000000,"delayMs":0}}"#);
+    assert_eq!(find(&export, "Deployment", "web")["spec"]["strategy"]["rollingUpdate"]["maxSurge"], "100%");
+}
+
+#[test]
+fn the_deadline_of_an_update_begins_after_its_delay() {
+    let export = with_label("mesita/deploy", r#"{"update":{"parallelism":1,"delayMs":600000}}"#);
+    let spec = &find(&export, "Deployment", "web")["spec"];
+    assert_eq!([&spec["minReadySeconds"], &spec["progressDeadlineSeconds"]], [600, 1_200]);
+}
+
+#[test]
+fn users_and_groups_with_too_large_numbers_are_noted() {
+    let export = with_flags(&[("user", "4294967294:5"), ("group-add", "4294967294")]);
+    assert_eq!(pod(&export, "Deployment")["containers"][0]["securityContext"], json!({ "runAsGroup": 5 }));
+    assert_eq!(export.notes.len(), 2, "{:?}", export.notes);
+}
+
+#[test]
+fn search_domains_beyond_the_total_length_are_noted() {
+    let domains = Vec::from_iter((0..11).map(|number| format!("{}{number}", "a.".repeat(100))));
+    let export = with_flags(&Vec::from_iter(domains.iter().map(|domain| ("dns-search", domain.as_str()))));
+    assert_eq!(pod(&export, "Deployment")["dnsConfig"]["searches"], json!(domains[..10]));
+    assert_eq!(export.notes.len(), 1);
+}
+
+#[test]
+fn each_address_has_one_host_alias() {
+    let export = with_flags(&[("add-host", "a:192.0.2.1"), ("add-host", "b:::ffff:192.0.2.1")]);
+    let wanted = json!([{ "ip": "192.0.2.1", "hostnames": ["a", "b"] }]);
+    assert_eq!(pod(&export, "Deployment")["hostAliases"], wanted);
+}
+
+#[test]
+fn an_ingress_has_only_dns_names() {
+    let labels = json!({ "HAPROXY_0_VHOST": "-a.example,010.0.0.1,a_b,*.example.com" });
+    let export = convert(&input(&json!({ "id": "/web", "cmd": "serve", "labels": labels })));
+    let rules = find(&export, "Ingress", "web")["spec"]["rules"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(rules.iter().map(|rule| &rule["host"])), ["*.example.com"]);
+}
+
+#[test]
+fn a_mount_at_dev_shm_overrides_shm_size() {
+    let size = ("shm-size", "2k");
+    for (flags, limit) in [(vec![size], "2048"), (vec![size, ("tmpfs", "/dev/shm:size=1k")], "1024")] {
+        let wanted = json!([{ "name": "memory", "emptyDir": { "medium": "Memory", "sizeLimit": limit } }]);
+        assert_eq!(pod(&with_flags(&flags), "Deployment")["volumes"], wanted);
+    }
+}
+
+#[test]
+fn a_sub_path_is_normalized() {
+    let export = with_flags(&[("mount", "type=volume,source=data,target=/data,volume-subpath=a/./../b")]);
+    assert_eq!(pod(&export, "StatefulSet")["containers"][0]["volumeMounts"][0]["subPath"], "b");
+}
+
+#[test]
+fn no_path_in_a_config_map_begins_with_two_dots() {
+    let file = || File { content: Vec::new(), is_executable: false };
+    let folder = ProjectPath::Folder([("..a".to_owned(), file())].into());
+    for (content, sub_path) in [(ProjectPath::File(file()), "files/..a"), (folder, "files")] {
+        let mut web = service("web", &[]);
+        web["container"]["volumes"] = json!([{ "hostPath": "/p/..a", "containerPath": "/a", "mode": "RO" }]);
+        let export = convert(&Input { paths: [("/p/..a".to_owned(), content)].into(), ..input(&web) });
+        let pod = pod(&export, "Deployment");
+        assert_eq!(pod["volumes"][0]["configMap"]["items"][0]["path"], "files/..a");
+        assert_eq!(pod["containers"][0]["volumeMounts"][0]["subPath"], sub_path);
+    }
+}
+
+fn pod_awaiting_job(name: &str) -> Value {
+    let mut waiting = service(name, &[]);
+    waiting["labels"]["mesita/depends-on"] = json!("job=completed");
+    let export = convert(&input(&json!([waiting, service("job", &[])])));
+    find(&export, "Deployment", name)["spec"]["template"]["spec"].clone()
+}
+
+#[test]
+fn an_init_container_does_not_take_the_name_of_its_service() {
+    assert_eq!(pod_awaiting_job("wait-for-job")["initContainers"][0]["name"], "wait-for-job-2");
+}
+
+#[test]
+fn the_default_service_account_gets_no_role() {
+    assert_eq!(pod_awaiting_job("default")["serviceAccountName"], "default-2");
+}
+
+#[test]
+fn a_temporary_directory_and_a_host_path_of_the_same_name_are_two_volumes() {
+    for flag in [("tmpfs", "/run"), ("mount", "type=volume,target=/run")] {
+        let mut web = service("web", &[flag]);
+        web["container"]["volumes"] = json!([{ "hostPath": "/run", "containerPath": "/host", "mode": "RO" }]);
+        assert_eq!(pod(&convert(&input(&web)), "Deployment")["volumes"][1]["name"], "run");
+    }
+}

@@ -1,6 +1,7 @@
 //! What containers mount: claims, ConfigMaps, Secrets, paths of the nodes and temporary directories.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,11 +12,14 @@ use mesita_api::task_labels::{PROJECT, SERVICE};
 use serde_json::{Value, json};
 
 use crate::draft::{Draft, fits_annotation, push};
+use crate::syntax::numeric_id;
 use crate::workload::Kind;
 use crate::{File, ProjectPath};
 
 /// The directory at which relative paths of mounts start.
 pub(crate) const SANDBOX: &str = "/mnt/mesos/sandbox";
+/// The directory of shared memory.
+const SHM: &str = "/dev/shm";
 /// The only key of each Secret.
 pub(crate) const SECRET_KEY: &str = "value";
 /// The size of a claim for a volume that has none.
@@ -33,9 +37,20 @@ struct Source {
 fn mount(container: &mut Value, source: &Source, target: &str, is_read_only: bool) {
     let path = if target.starts_with('/') { target.to_owned() } else { format!("{SANDBOX}/{target}") };
     let read_only = (is_read_only || source.is_read_only).then_some(true);
-    let mount =
-        json!({ "name": source.name, "mountPath": path, "subPath": source.sub_path, "readOnly": read_only });
+    let sub_path = source.sub_path.as_deref().map(normalized);
+    let mount = json!({ "name": source.name, "mountPath": path, "subPath": sub_path, "readOnly": read_only });
     push(&mut container["volumeMounts"], mount);
+}
+
+/// Resolves `..` within a relative path, because Kubernetes refuses it.
+fn normalized(path: &str) -> String {
+    let mut parts = Vec::new();
+    for part in path.split('/').filter(|part| !["", "."].contains(part)) {
+        if parts.pop_if(|last| part == ".." && *last != "..").is_none() {
+            parts.push(part);
+        }
+    }
+    parts.join("/")
 }
 
 /// Adds a volume to the pod. Equal keys mean the same volume.
@@ -66,7 +81,7 @@ pub(crate) fn of_app(draft: &mut Draft<'_>, container: &mut Value) {
     for one in app.container.iter().flat_map(|container| &container.volumes) {
         let path = one.host_path.as_deref().unwrap_or(&one.container_path);
         let inside = app.persistent_volumes().find_map(|(name, disk)| {
-            Some((name, disk.size, std::path::Path::new(path).strip_prefix(name).ok()?.to_str()?))
+            Some((name, disk.size, Path::new(path).strip_prefix(name).ok()?.to_str()?))
         });
         let source = if let Some(key) = &one.secret {
             secret_file(draft, key)
@@ -82,6 +97,28 @@ pub(crate) fn of_app(draft: &mut Draft<'_>, container: &mut Value) {
         };
         mount(container, &source, &one.container_path, one.mode == "RO");
     }
+    add_shared_memory(draft, container);
+}
+
+/// Applies `--shm-size`. As in Docker, a mount at the same path overrides it.
+fn add_shared_memory(draft: &mut Draft<'_>, container: &mut Value) {
+    let mounts = container["volumeMounts"].as_array().into_iter().flatten();
+    let is_mounted =
+        mounts.filter_map(|one| one["mountPath"].as_str()).any(|path| Path::new(path) == Path::new(SHM));
+    let last = draft.spec.parameters().filter(|one| matches!(one, Parameter::ShmSize(_))).last();
+    if !is_mounted && let Some(Parameter::ShmSize(size)) = last {
+        mount(container, &memory(draft, SHM, Some(size.to_string())), SHM, false);
+    }
+}
+
+fn memory(draft: &mut Draft<'_>, target: &str, size: Option<String>) -> Source {
+    volume(
+        draft,
+        &format!("tmpfs {target}"),
+        "memory",
+        "emptyDir",
+        json!({ "medium": "Memory", "sizeLimit": size }),
+    )
 }
 
 pub(crate) fn of_pod(draft: &mut Draft<'_>, container: &mut Value, part: &PodContainer) {
@@ -106,17 +143,13 @@ fn persistent(draft: &mut Draft<'_>, name: &str, size_mib: u32) -> Source {
 
 /// Applies a flag that mounts something. Returns false for all others.
 pub(crate) fn apply(draft: &mut Draft<'_>, container: &mut Value, parameter: &Parameter) -> bool {
-    let mut memory = |target: &str, size: Option<String>| {
-        volume(draft, target, "memory", "emptyDir", json!({ "medium": "Memory", "sizeLimit": size }))
-    };
     match parameter {
-        Parameter::ShmSize(size) => {
-            mount(container, &memory("/dev/shm", Some(size.to_string())), "/dev/shm", false)
-        }
+        // `add_shared_memory` reads it after all mounts.
+        Parameter::ShmSize(_) => {}
         Parameter::Tmpfs(target, options) => {
             let size = options.split(',').find_map(|option| parse_bytes(option.strip_prefix("size=")?));
             let is_read_only = options.split(',').any(|option| option == "ro");
-            mount(container, &memory(target, size.map(|size| size.to_string())), target, is_read_only);
+            mount(container, &memory(draft, target, size.map(|size| size.to_string())), target, is_read_only);
             for option in
                 options.split(',').filter(|one| !["", "ro", "rw"].contains(one) && !one.starts_with("size="))
             {
@@ -126,13 +159,13 @@ pub(crate) fn apply(draft: &mut Draft<'_>, container: &mut Value, parameter: &Pa
         Parameter::Mount(Mount { target, source, read_only }) => {
             let source = match source {
                 MountSource::Tmpfs { size, mode } => {
-                    let source = memory(target, size.map(|size| size.to_string()));
+                    let source = memory(draft, target, size.map(|size| size.to_string()));
                     mode.iter().for_each(|mode| draft.omit(format!("the mode {mode:o} of {target}")));
                     source
                 }
                 MountSource::Image { .. } => return false,
                 MountSource::Volume { name: None, .. } => {
-                    volume(draft, target, "scratch", "emptyDir", json!({}))
+                    volume(draft, &format!("scratch {target}"), "scratch", "emptyDir", json!({}))
                 }
                 MountSource::Volume { name: Some(name), driver, options, labels, subpath, .. } => {
                     if driver.as_deref().is_some_and(|driver| driver != "local") || !options.is_empty() {
@@ -163,7 +196,7 @@ pub(crate) fn give_to_user(draft: &mut Draft<'_>) {
         || volumes.any(|volume| volume.get("persistentVolumeClaim").is_some());
     let user = draft.user.as_ref().or_else(|| draft.input.image_users.get(draft.spec.id()));
     let Some(user) = user.filter(|user| has_claim && !is_root(user)) else { return };
-    let group = user.rsplit(':').find_map(|id| id.parse::<i32>().ok()).unwrap_or(FALLBACK_GROUP);
+    let group = user.rsplit(':').find_map(numeric_id).unwrap_or(FALLBACK_GROUP);
     draft.pod["securityContext"]["fsGroup"] = json!(group);
     draft.pod["securityContext"]["fsGroupChangePolicy"] = json!("OnRootMismatch");
 }
@@ -235,6 +268,8 @@ fn host_path(draft: &mut Draft<'_>, path: &str, is_read_only: bool) -> Source {
         }
     };
     let name = draft.output.name("config", path, &format!("{}-{base}", draft.name));
+    // The kubelet reserves names that begin with two dots at the top of the volume.
+    let folder = if files.keys().any(|path| path.starts_with("..")) { "files/" } else { "" };
     let (mut body, mut items) = (json!({}), Vec::<Value>::new());
     for (index, (path, file)) in files.into_iter().enumerate() {
         let is_key = |letter: char| letter.is_ascii_alphanumeric() || "-._".contains(letter);
@@ -246,6 +281,7 @@ fn host_path(draft: &mut Draft<'_>, path: &str, is_read_only: bool) -> Source {
             Ok(text) => body["data"][&key] = json!(text),
             Err(_) => body["binaryData"][&key] = json!(STANDARD.encode(&file.content)),
         }
+        let path = format!("{folder}{path}");
         items.push(json!({ "key": key, "path": path, "mode": file.is_executable.then_some(0o755) }));
     }
     // Escapes can make a text six times as large, and base64 only a third larger.
@@ -261,7 +297,8 @@ fn host_path(draft: &mut Draft<'_>, path: &str, is_read_only: bool) -> Source {
         draft.note(format!("{path} becomes the ConfigMap {name}, which it can only read"));
     }
     let source = volume(draft, path, base, "configMap", json!({ "name": name, "items": items }));
-    Source { sub_path: is_file.then(|| base.to_owned()), is_read_only: true, ..source }
+    let sub_path = format!("{folder}{}", if is_file { base } else { "" });
+    Source { sub_path: Some(sub_path).filter(|path| !path.is_empty()), is_read_only: true, ..source }
 }
 
 fn secret_file(draft: &mut Draft<'_>, key: &str) -> Source {

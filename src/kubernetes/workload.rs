@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use crate::draft::Draft;
 use crate::index::ServiceIndex;
+use crate::syntax::is_label_key;
 use crate::{container, network, scheduling, volumes};
 
 /// The labels of mesita that the conversion reads.
@@ -30,6 +31,10 @@ const CONVERTED_LABELS: [&str; 11] = [
 ];
 /// How late a CronJob may start that skips missed times, in seconds.
 const LATE_START_SECONDS: u32 = 60;
+/// The default of Kubernetes for the time that a step of an update may take. It includes `minReadySeconds`.
+const PROGRESS_DEADLINE_SECONDS: u64 = 600;
+/// A larger step means all pods. The controller creates none if the step plus `replicas` overflows `int32`.
+const MAX_UPDATE_STEP_PODS: u32 = 1_000_000;
 /// The limits of Kubernetes for the times of an autoscaler.
 const MAX_SCALING_PERIOD_SECONDS: u64 = 1_800;
 const MAX_STABILIZATION_SECONDS: u64 = 3_600;
@@ -93,6 +98,7 @@ pub(crate) fn add(mut draft: Draft<'_>) {
                 spec.deploy.update.map(|update| update.delay_ms.div_ceil(1_000)).filter(|delay| *delay > 0);
             let body = json!({
                 "replicas": count, "selector": selector, "strategy": strategy(&draft), "minReadySeconds": delay,
+                "progressDeadlineSeconds": delay.map(|delay| delay + PROGRESS_DEADLINE_SECONDS),
                 "template": template,
             });
             ("apps/v1", "Deployment", body)
@@ -150,10 +156,10 @@ fn strategy(draft: &Draft<'_>) -> Value {
     let mut volumes = draft.pod["volumes"].as_array().into_iter().flatten();
     let is_exclusive = volumes.any(|volume| volume.get("persistentVolumeClaim").is_some())
         || draft.pod["hostNetwork"] == true;
-    let step = spec
-        .deploy
-        .update
-        .map(|update| if update.parallelism == 0 { json!("100%") } else { json!(update.parallelism) });
+    let step = spec.deploy.update.map(|update| match update.parallelism {
+        step @ 1..=MAX_UPDATE_STEP_PODS => json!(step),
+        _ => json!("100%"),
+    });
     match (spec.deploy.update.and_then(|update| update.order), step) {
         (Some(UpdateOrder::StopFirst), Some(step)) => rolling(json!(0), step),
         (None, _) if is_exclusive => json!({ "type": "Recreate" }),
@@ -206,15 +212,7 @@ fn cron_job(draft: &mut Draft<'_>, template: &Value) -> Value {
 
 /// Keeps a label of the user as an annotation of the pods, whose values may be any text.
 pub(crate) fn annotate(draft: &mut Draft<'_>, key: &str, value: &str) {
-    let is_edge = |letter: char| letter.is_ascii_alphanumeric();
-    let is_name = |name: &str, others: &str| {
-        name.len() <= 63
-            && name.starts_with(is_edge)
-            && name.ends_with(is_edge)
-            && name.chars().all(|letter| is_edge(letter) || others.contains(letter))
-    };
-    let (prefix, name) = key.split_once('/').unwrap_or(("none", key));
-    if prefix != "mesita" && prefix.split('.').all(|part| is_name(part, "-")) && is_name(name, "-_.") {
+    if !key.starts_with("mesita/") && is_label_key(&key.to_ascii_lowercase()) {
         draft.annotations.insert(key.to_owned(), value.to_owned());
     } else if key != "mesita/files-changed-at" {
         draft.omit(format!("the label {key}"));
