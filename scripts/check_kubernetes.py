@@ -4,6 +4,7 @@
 Each argument is the folder of a compose project, or a Marathon file. The API server must accept the export with strict
 validation, and the controller manager must create one pod for each instance. For a compose project, the images, commands,
 variables, ports, mounts and health checks of the pods must equal those in `mesita compose config`. No kubelet runs.
+odd_projects.py writes projects with unusual names and values for this script.
 
 MESITA names the program. Needs root, `unshare`, `ip`, `openssl`, and conda-forge's kubernetes-server, kubernetes-client and
 etcd on the PATH. Everything listens on loopback in a network namespace that ends with the script.
@@ -24,6 +25,7 @@ from typing import Any
 
 MESITA = os.environ.get("MESITA", "mesita")
 TIMEOUT_SECONDS = 60
+ALL_ADDRESSES = (None, "0.0.0.0", "::")
 Json = dict[str, Any]
 
 
@@ -96,9 +98,10 @@ def expanded(text: str) -> str:
     return re.sub(r"\$\$|\$\([^)]*\)", lambda found: "$" if found[0] == "$$" else "<expanded>", text)
 
 
-def compare(project: str, name: str, service: Json, pod: Json, objects: list[Json]) -> None:
-    """Compares a pod with its service, of which `compose config` has doubled each `$`."""
-    service = json.loads(json.dumps(service).replace("$$", "$"))
+def compare(config: Json, name: str, names: dict[str, str], pod: Json, objects: list[Json]) -> None:
+    """Compares a pod with its service, of which `compose config` has doubled each `$`. `names` has the exported names."""
+    project, services = config["name"], config["services"]
+    service = json.loads(json.dumps(services[name]).replace("$$", "$"))
     (container,) = pod["spec"]["containers"]
     expect("the image", container["image"], service.get("image", f"{project}-{name}".lower()))
     entrypoint, command = service.get("entrypoint"), service.get("command") or []
@@ -106,12 +109,16 @@ def compare(project: str, name: str, service: Json, pod: Json, objects: list[Jso
     expect("the command", words, (entrypoint or []) + command)
     expect("replacing the entry point", "command" in container, entrypoint is not None)
     variables = {one["name"]: expanded(one.get("value", "")) for one in container.get("env", [])}
-    given = {key: value for key, value in service.get("environment", {}).items() if value is not None}
+    # Kubernetes takes only ASCII in the names of variables.
+    given = {key: value for key, value in service.get("environment", {}).items() if value is not None and key.isascii()}
     expect("the environment", (variables, pod["spec"]["enableServiceLinks"]), (given, False))
     ports = {f"{one['containerPort']}/{one['protocol'].lower()}" for one in container.get("ports", [])}
     mapped = [] if service.get("network_mode") == "host" else service.get("ports", [])
     declared = {f"{one['target']}/{one['protocol']}" for one in mapped}
-    declared |= {port if "/" in port else f"{port}/tcp" for port in service.get("expose", [])}
+    for exposed in service.get("expose", []):
+        numbers, _, protocol = exposed.partition("/")
+        first, _, last = numbers.partition("-")
+        declared |= {f"{port}/{protocol or 'tcp'}" for port in range(int(first), int(last or first) + 1)}
     image = inspect(container["image"])
     expect("the ports", ports, declared | set(image.get("ExposedPorts") or {}))
     own = [
@@ -125,25 +132,27 @@ def compare(project: str, name: str, service: Json, pod: Json, objects: list[Jso
         if one["spec"]["type"] == "LoadBalancer"
         for port in one["spec"]["ports"]
     }
-    is_public = [one for one in mapped if "published" in one and one.get("host_ip", "0.0.0.0") == "0.0.0.0"]
-    expect("the published ports", public, {(one["published"], one["target"]) for one in is_public})
-    expect("having a Service of its name", label(name) in [one["metadata"]["name"] for one in own], True)
+    is_public = [one for one in mapped if one.get("published", "0") != "0" and one.get("host_ip") in ALL_ADDRESSES]
+    expect("the published ports", public, {(one["published"].split("-")[0], one["target"]) for one in is_public})
+    expect("having a Service of its name", names[name] in [one["metadata"]["name"] for one in own], True)
     compare_mounts(service, image, pod, objects)
     test = service.get("healthcheck", {}).get("test", ["NONE"])
     if test[0] != "NONE":
         probe = [expanded(word) for word in container["readinessProbe"]["exec"]["command"]]
         expect("the probe", probe, test[1:] if test[0] == "CMD" else ["/bin/sh", "-c", *test[1:]])
-    awaited = {one["name"] for one in pod["spec"].get("initContainers", [])}
+    waits = " ".join(one["command"][-1] for one in pod["spec"].get("initContainers", []))
+    awaited = set(re.findall(r"(?:nslookup |/jobs/)([a-z0-9-]+)", waits))
     needed = [other for other, how in service.get("depends_on", {}).items() if how["required"]]
-    expect("the start order", awaited, {f"wait-for-{label(other)}" for other in needed})
+    expect("the start order", awaited, {names[other] for other in needed if replicas(services[other])})
 
 
 def compare_mounts(service: Json, image: Json, pod: Json, objects: list[Json]) -> None:
     mounts = {one["mountPath"].rstrip("/"): one for one in pod["spec"]["containers"][0].get("volumeMounts", [])}
     mounts.pop("/var/run/secrets/kubernetes.io/serviceaccount", None)
     given = service.get("volumes", []) + service.get("secrets", []) + service.get("configs", [])
-    targets = [one["target"] for one in given] + list(image.get("Volumes") or {}) + service.get("tmpfs", [])
-    expect("the mounts", set(mounts), {target.split(":")[0].rstrip("/") for target in targets})
+    targets = [one["target"] for one in given] + list(image.get("Volumes") or {})
+    targets += [one.split(":")[0] for one in service.get("tmpfs", [])] + (["/dev/shm"] if "shm_size" in service else [])
+    expect("the mounts", set(mounts), {target.rstrip("/") for target in targets})
     volumes = {one["name"]: one for one in pod["spec"].get("volumes", [])}
     named = {(one["kind"], one["metadata"]["name"]): one for one in objects}
     for wanted in service.get("volumes", []):
@@ -151,11 +160,11 @@ def compare_mounts(service: Json, image: Json, pod: Json, objects: list[Json]) -
         volume = volumes[mount["name"]]
         expect("read-only", mount.get("readOnly", False), wanted.get("read_only", False) or "configMap" in volume)
         if "hostPath" in volume:
-            expect("the host path", Path(volume["hostPath"]["path"]), Path(wanted["source"]))
+            expect("the host path", Path(volume["hostPath"]["path"]), Path(os.path.normpath(wanted["source"])))
         elif "configMap" in volume:
             data, source = named["ConfigMap", volume["configMap"]["name"]].get("data", {}), Path(wanted["source"])
             for item in volume["configMap"]["items"]:
-                file = source if source.is_file() else source / item["path"]
+                file = source / Path(item["path"]).relative_to(mount.get("subPath", ""))
                 if item["key"] in data:
                     expect(f"the content of {file}", data[item["key"]].encode(), file.read_bytes())
         elif "persistentVolumeClaim" in volume:
@@ -171,8 +180,8 @@ def inspect(image: str) -> Json:
         return {}
 
 
-def label(name: str) -> str:
-    return re.sub("[^a-z0-9]", "-", name.lower())
+def replicas(service: Json) -> int:
+    return int(service.get("scale", service.get("deploy", {}).get("replicas", 1)))
 
 
 def check(path: Path, namespace: str) -> int:
@@ -182,28 +191,37 @@ def check(path: Path, namespace: str) -> int:
     run("kubectl", "apply", "--validate=strict", "-n", namespace, "-f", "-", text=f"---\n{space}\n{manifests}")
     config = {} if files else json.loads(run(MESITA, "compose", "config", "--format", "json", folder=folder))
     services = config.get("services", {})
-    kinds = "pods,services,configmaps,persistentvolumeclaims,deployments,statefulsets,jobs,cronjobs"
+    renamed = {old: new for new, old in re.findall(r"(?m)^# (\S+): (\S+) has this name now", manifests)}
+    names = {name: renamed.get(name, name) for name in services}
+    kinds = "events,pods,services,configmaps,persistentvolumeclaims,deployments,statefulsets,jobs,cronjobs"
     objects: list[Json] = []
 
     def pods() -> list[Json]:
         return [one for one in objects if one["kind"] == "Pod"]
 
+    def refusals() -> set[str]:
+        """The API server validates some fields only when a controller creates a pod."""
+        return {one["message"] for one in objects if one["kind"] == "Event" and "is invalid" in one.get("message", "")}
+
     def have_all_pods() -> None:
         objects[:] = json.loads(run("kubectl", "get", kinds, "-n", namespace, "-o", "json"))["items"]
         scheduled = [one["metadata"]["name"] for one in objects if one["kind"] == "CronJob"]
-        running = [one for name, one in services.items() if label(name) not in scheduled]
-        wanted = sum(one.get("scale", one.get("deploy", {}).get("replicas", 1)) for one in running)
+        running = [one for name, one in services.items() if names[name] not in scheduled]
+        wanted = sum(replicas(one) for one in running)
         if files:
             wanted = sum(
                 one.get("spec", {}).get("replicas", 0) + one.get("spec", {}).get("completions", 0) for one in objects
             )
-        expect("the number of pods", len(pods()), wanted)
+        if not refusals():
+            expect("the number of pods", len(pods()), wanted)
 
     retry(have_all_pods)
-    names = {label(name): name for name in services}
+    if refusals():
+        raise Mismatch("\n".join(sorted(refusals())))
+    originals = {new: old for old, new in names.items()}
     for pod in [] if files else pods():
-        name = names[pod["metadata"]["labels"]["app.kubernetes.io/name"]]
-        compare(config["name"], name, services[name], pod, objects)
+        name = originals[pod["metadata"]["labels"]["app.kubernetes.io/name"]]
+        compare(config, name, names, pod, objects)
     return len(pods())
 
 
