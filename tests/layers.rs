@@ -42,6 +42,7 @@ const PURE: &[&str] = &[
     "network/proxy/core",
     "ingress/core",
     "dns/core",
+    "alerts/core",
     "node/settings",
     "cli/output/plot",
     "cli/commands/doctor/findings",

@@ -1,0 +1,8 @@
+//! The decisions about alerts: what is an incident, and which receiver gets which message when.
+
+pub(crate) mod incidents;
+pub(crate) mod observation;
+pub(crate) mod outbox;
+pub(crate) mod receiver;
+#[cfg(test)]
+mod tests;

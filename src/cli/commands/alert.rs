@@ -1,0 +1,154 @@
+//! `mesita alert`: manages the URLs that hear of incidents. They are secrets of the cluster, which the leader reads.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Subcommand;
+use mesita_alerts::{Format, MAX_RECEIVERS, RECEIVERS, Receiver, Record, parse_url};
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::{MarathonClient, if_found, typed};
+use mesita_client::services::secrets::{path, store};
+use mesita_client::{ClientError, Exit};
+use mesita_definitions::ids::is_label;
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use super::secret::decoded;
+use crate::output::{Report, Table, say};
+
+/// Time for the outcome of a test. The leader may wait for an earlier request to the same receiver first.
+const TEST_TIMEOUT: Duration = Duration::from_secs(45);
+const TEST_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Subcommands of `alert`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum AlertCommand {
+    /// Add a receiver: a webhook that gets JSON, as those of Slack and Mattermost do.
+    Add {
+        /// Its URL. Leave it out to keep it from the history of your shell [default: standard input].
+        url: Option<String>,
+        /// Its name, with which its messages begin [default: mesita, or heartbeat].
+        #[arg(long)]
+        name: Option<String>,
+        /// Send plain text, for ntfy.
+        #[arg(long, conflicts_with = "heartbeat")]
+        text: bool,
+        /// Send no messages, but a GET request every minute, so that its server notices the loss of the whole cluster.
+        #[arg(long)]
+        heartbeat: bool,
+    },
+    /// List the receivers without their URLs, and say which ones fail.
+    Ls,
+    /// Remove a receiver, with the messages that wait for it.
+    Rm {
+        /// Its name.
+        name: String,
+    },
+    /// Let the leader send a test message, and wait for the outcome.
+    Test {
+        /// The name of a receiver [default: all].
+        name: Option<String>,
+    },
+}
+
+/// Runs a subcommand of `mesita alert`.
+pub(crate) async fn alert(command: AlertCommand, target: &Target) -> Result<Report, ClientError> {
+    let cluster = MarathonClient::new(target)?;
+    let folder = path(RECEIVERS.trim_end_matches('/'))?;
+    let mut names: Vec<String> = typed(cluster.get(&format!("{folder}?list=true")).await?["array"].take())?;
+    // No error repeats a name that is not known, because it may be a URL in the wrong place.
+    let unknown = ClientError::with(Exit::NotFound, "there is no such receiver of alerts")
+        .hint("`mesita alert ls` lists their names, and `mesita alert add` adds one");
+    match command {
+        AlertCommand::Add { url, name, text, heartbeat } => {
+            let format = if text { Format::Text } else { Format::Json };
+            let (format, default) =
+                if heartbeat { (Format::Heartbeat, "heartbeat") } else { (format, "mesita") };
+            add(&cluster, &names, name.as_deref().unwrap_or(default), url, format).await
+        }
+        AlertCommand::Ls => list(&cluster, names).await,
+        AlertCommand::Rm { name } if names.contains(&name) => {
+            cluster.check(target.client()?.delete(&format!("{folder}/{name}")).await?)?;
+            Ok(done("removed", vec![name]))
+        }
+        AlertCommand::Rm { .. } => Err(unknown),
+        AlertCommand::Test { name } => {
+            names.retain(|one| name.as_ref().is_none_or(|name| name == one));
+            let tests = futures_util::future::join_all(names.iter().map(|name| test(&cluster, name))).await;
+            let failures: Vec<Option<String>> = tests.into_iter().collect::<Result<_, _>>()?;
+            match Vec::from_iter(failures.into_iter().flatten()).join("; ") {
+                _ if names.is_empty() => Err(unknown),
+                failures if failures.is_empty() => Ok(done("reached", names)),
+                failures => Err(ClientError::new(failures)),
+            }
+        }
+    }
+}
+
+fn done(verb: &str, names: Vec<String>) -> Report {
+    let lines = names.iter().map(|name| format!("{verb} the receiver {name}")).collect();
+    Report { json: json!({ "schema": 1, verb: names }), items: None, lines, ids: names }
+}
+
+async fn add(
+    cluster: &MarathonClient,
+    names: &[String],
+    name: &str,
+    url: Option<String>,
+    format: Format,
+) -> Result<Report, ClientError> {
+    let usage = |problem: &str| ClientError::with(Exit::Usage, problem);
+    if !is_label(name) {
+        return Err(usage("the name of a receiver may have lower-case letters, digits and inner dashes"));
+    } else if names.iter().any(|other| other == name) {
+        return Err(usage(&format!("the receiver {name} exists; remove it, or choose another --name")));
+    } else if names.len() >= MAX_RECEIVERS {
+        return Err(usage(&format!("there are {MAX_RECEIVERS} receivers already; remove one first")));
+    } else if url.is_none() && std::io::stdin().is_terminal() {
+        say("Paste the URL, and press Enter:");
+    }
+    let url = url.or_else(|| std::io::stdin().lines().next()?.ok()).unwrap_or_default().trim().to_owned();
+    parse_url(&url).map_err(usage)?;
+    let receiver = Receiver { id: rand::random(), url, format, tests: 0 };
+    store(cluster, &format!("{RECEIVERS}{name}"), json!(receiver).to_string().as_bytes()).await?;
+    Ok(done("added", vec![name.to_owned()]))
+}
+
+async fn read<T: DeserializeOwned>(cluster: &MarathonClient, secret: &str) -> Result<T, ClientError> {
+    // The error of the parser could quote the URL.
+    serde_json::from_slice(&decoded(&cluster.get(&path(secret)?).await?)?)
+        .map_err(|_| ClientError::new(format!("this version cannot read the secret {secret}; remove it")))
+}
+
+async fn record_of(cluster: &MarathonClient, receiver: &Receiver) -> Result<Record, ClientError> {
+    Ok(if_found(read(cluster, &receiver.record_secret()).await)?.unwrap_or_default())
+}
+
+async fn list(cluster: &MarathonClient, names: Vec<String>) -> Result<Report, ClientError> {
+    let (mut table, mut rows) = (Table::new(&["NAME", "FORMAT", "WAITING", "FAILURE"]), Vec::new());
+    for name in &names {
+        let receiver: Receiver = read(cluster, &format!("{RECEIVERS}{name}")).await?;
+        let Record { queue, failure, .. } = record_of(cluster, &receiver).await?;
+        let format: String = typed(json!(receiver.format))?;
+        rows.push(json!({ "name": name, "format": format, "waiting": queue.len(), "failure": failure }));
+        table.row(vec![name.clone(), format, queue.len().to_string(), failure.unwrap_or_default()]);
+    }
+    Ok(Report::table("receivers", rows, &table, names))
+}
+
+/// Returns why the test has failed, if it has. The leader sends it, because its network may differ from that of this machine.
+async fn test(cluster: &MarathonClient, name: &str) -> Result<Option<String>, ClientError> {
+    let (secret, deadline) = (format!("{RECEIVERS}{name}"), tokio::time::Instant::now() + TEST_TIMEOUT);
+    let mut receiver: Receiver = read(cluster, &secret).await?;
+    receiver.tests += 1;
+    store(cluster, &secret, json!(receiver).to_string().as_bytes()).await?;
+    while tokio::time::Instant::now() < deadline {
+        let record = record_of(cluster, &receiver).await?;
+        if record.tests >= receiver.tests {
+            return Ok(record.failure.map(|failure| format!("the test of {name} has failed: {failure}")));
+        }
+        tokio::time::sleep(TEST_POLL_INTERVAL).await;
+    }
+    Err(ClientError::with(Exit::TimedOut, format!("the leader has recorded no test of {name}"))
+        .hint("`mesita cluster status` shows its warnings and its version, which may be too old for alerts"))
+}
