@@ -182,8 +182,10 @@ impl Client {
 
     async fn serve_http2(self: &Arc<Self>, stream: TokioIo<ClientStream>, mut listener: watch::Receiver<()>) {
         let client = Arc::clone(self);
-        let service =
-            service_fn(move |request| request::answer(Arc::clone(&client), request).map(Ok::<_, Infallible>));
+        // hyper and tokio move the future several times on its way into a task.
+        let service = service_fn(move |request| {
+            Box::pin(request::answer(Arc::clone(&client), request)).map(Ok::<_, Infallible>)
+        });
         let mut builder = http2::Builder::new(TokioExecutor::new());
         builder.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL);
         builder.max_concurrent_streams(MAX_STREAMS).max_header_list_size(MAX_HEAD_BYTES.into());

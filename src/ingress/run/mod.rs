@@ -17,6 +17,7 @@ use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use mesita_api::config::{HTTPS_PORT, IngressConfig};
 use mesita_api::discovery::DirectoryChange;
 use mesita_api::interfaces::TaskNetwork;
@@ -117,7 +118,7 @@ impl Ingress {
         stop: impl Future<Output = ()> + Send,
     ) {
         let stopping = watch::Sender::new(false);
-        let serving = Box::pin(self.shared.serve(changes, &*listeners, stopping.subscribe()));
+        let serving = self.shared.serve_boxed(changes, &*listeners, stopping.subscribe());
         let stopped = async {
             stop.await;
             stopping.send_replace(true);
@@ -137,6 +138,17 @@ impl Ingress {
 }
 
 impl Shared {
+    /// The crate that polls a future compiles it. Without this box, each caller would compile the whole ingress, and for size.
+    #[inline(never)]
+    fn serve_boxed<'a>(
+        self: &'a Arc<Self>,
+        changes: mpsc::Receiver<Vec<DirectoryChange>>,
+        listeners: &'a dyn Listeners,
+        stopping: watch::Receiver<bool>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(self.serve(changes, listeners, stopping))
+    }
+
     async fn serve(
         self: &Arc<Self>,
         changes: mpsc::Receiver<Vec<DirectoryChange>>,
