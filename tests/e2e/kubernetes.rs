@@ -48,3 +48,18 @@ fn a_group_of_a_cluster_keeps_its_start_order() {
         "{manifests}"
     );
 }
+
+#[test]
+fn a_pod_waits_only_for_required_dependencies() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let compose = "{name: shop, services: {db: {image: i}, cache: {image: i}, web: {image: i, depends_on:
+        {db: {condition: service_started}, cache: {condition: service_started, required: false}}}}}";
+    fs::write(folder.path().join("compose.yaml"), compose).expect("written");
+    let manifests = printed(&output_of(program().current_dir(folder.path()).args([
+        "export",
+        "--from-files",
+        "--to",
+        "kubernetes",
+    ])));
+    assert!(manifests.contains("wait-for-db") && !manifests.contains("wait-for-cache"), "{manifests}");
+}

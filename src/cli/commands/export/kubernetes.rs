@@ -186,6 +186,14 @@ async fn add_project(
         input.paths.insert(path.clone(), found);
     }
     input.services.extend(mapped.apps.into_iter().map(AppSpec::new));
+    // Only a release records this in an app.
+    for (name, service) in &project.services {
+        let (id, optional) =
+            (apps::app_id(&project.name, name), apps::extras(&project.name, service).optional_dependencies);
+        let own = input.services.iter_mut().filter(|spec| !optional.is_empty() && spec.id() == id);
+        own.flat_map(|spec| &mut spec.depends_on)
+            .for_each(|one| one.is_optional = optional.contains(&one.app_id));
+    }
     Ok(())
 }
 
