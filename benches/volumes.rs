@@ -1,4 +1,5 @@
-//! Measures `mesita volume move` between two nodes on this machine, beside `tar` through a TCP pipe.
+//! Measures `mesita volume move` between two nodes on this machine, beside `tar` through a TCP pipe, and backups beside
+//! `tar | zstd | age`. With the argument `backups`, it measures only those.
 //!
 //! Both begin with the same page cache, end when the copy is on the disk, and take turns. The move also encrypts and verifies the data, and stops and starts
 //! a service. `scripts/bench.sh` runs it. Compare the ratios, not the times. This is not a test.
@@ -20,7 +21,7 @@ use serde_json::{Value, json};
 #[expect(dead_code, reason = "shared by all benchmarks, and none needs all of it")]
 mod support;
 
-use support::process::{KillOnDrop, signal};
+use support::process::{KillOnDrop, on_path, signal};
 use support::{header, median, now, row};
 
 /// Copies of each kind.
@@ -135,22 +136,74 @@ fn copy_with_tar(from: &Path, to: &Path) -> Duration {
     start.elapsed()
 }
 
-/// The times of `tar` and of a move in a new cluster, and the peak memory of the larger node.
-fn measure(files: usize, kibibytes: usize, cache: Cache) -> (Duration, Duration, f64) {
-    let folder = tempfile::tempdir().unwrap();
-    let source = Node::start(folder.path(), "source", &["--bootstrap"]);
-    let volume = json!({ "containerPath": "data", "persistent": { "size": 5_000 }, "mode": "RW" });
+/// A new cluster with a service. Also returns the name and the directory of its volume.
+fn start_database(folder: &Path) -> (Node, String, PathBuf) {
+    let source = Node::start(folder, "source", &["--bootstrap"]);
+    let volume = json!({ "containerPath": "data", "persistent": { "size": 12_000 }, "mode": "RW" });
     let container = json!({ "type": "MESOS", "volumes": [volume] });
     let app =
         json!({ "id": "/db", "cmd": "exec sleep 3600", "cpus": 0.1, "mem": 32, "container": container });
-    let file = folder.path().join("db.json");
+    let file = folder.join("db.json");
     fs::write(&file, app.to_string()).unwrap();
     source.run(&["deploy", file.to_str().unwrap()]);
+    let name = source.run(&["volume", "ls", "--quiet"]);
+    let data = source.data.join("agent-0/work/volumes/roles/marathon").join(&name);
+    (source, name, data)
+}
+
+/// Prints the rows for a backup and a restore of so many files of 256 MiB, which zstd compresses to about half.
+fn measure_backup(files: usize) {
+    let (folder, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(1));
+    let (node, name, data) = start_database(folder.path());
+    // Longer than the window of zstd.
+    let block: Vec<u8> =
+        (0..2 << 20).flat_map(|_| (rng.bits() & 0x0f0f_0f0f_0f0f_0f0f).to_le_bytes()).collect();
+    fs::create_dir(data.join("0")).unwrap();
+    (0..files).for_each(|number| fs::write(data.join(format!("0/{number}")), block.repeat(16)).unwrap());
+    node.run(&["volume", "backup-key", folder.path().join("key").to_str().unwrap()]);
+    let shell = |line: &str| {
+        let mut shell = Command::new("bash");
+        shell.args(["-eo", "pipefail", "-c", line]).current_dir(folder.path()).env("DATA", &data);
+        assert!(shell.status().unwrap().success(), "{line}");
+    };
+    let timed = |work: &dyn Fn()| {
+        prepare(&data, Cache::Cold);
+        let start = now();
+        work();
+        start.elapsed().as_secs_f64()
+    };
+    let store = format!("node:source:{}/store", folder.path().display());
+    for (pipe, arguments) in [
+        (
+            r#"tar -C "$DATA" -c . | zstd | age -e -i key >floor; sync floor"#,
+            &["volume", "backup", &name, "--to", &store][..],
+        ),
+        (
+            "mkdir floor; age -d -i key store/*.age | zstd -d | tar -C floor -xB; sync -f floor",
+            &["volume", "restore", &name, "--yes"],
+        ),
+    ] {
+        let floor = timed(&|| shell(pipe));
+        shell("rm -r floor");
+        let ours = timed(&|| drop(node.run(arguments)));
+        row(
+            &format!("{} of {} MiB", arguments[1], files * 256),
+            &format!("tar, zstd and age: {floor:.1} s"),
+            &format!("{ours:.1} s, at most {:.0} MiB of memory", node.peak_memory()),
+            &format!("{:.2}×", floor / ours),
+            "≥ 0.9×",
+        );
+    }
+    node.run(&["scale", "db", "0"]);
+}
+
+/// The times of `tar` and of a move in a new cluster, and the peak memory of the larger node.
+fn measure(files: usize, kibibytes: usize, cache: Cache) -> (Duration, Duration, f64) {
+    let folder = tempfile::tempdir().unwrap();
+    let (source, name, data) = start_database(folder.path());
     let token = source.data.join("identity/secrets/join-token-master");
     let join = ["--join", source.ready["peer"].as_str().unwrap(), "--token-file", token.to_str().unwrap()];
     let target = Node::start(folder.path(), "target", &join);
-    let name = source.run(&["volume", "ls", "--quiet"]);
-    let data = source.data.join("agent-0/work/volumes/roles/marathon").join(&name);
     fill(&data, files, kibibytes);
 
     prepare(&data, cache);
@@ -165,6 +218,14 @@ fn measure(files: usize, kibibytes: usize, cache: Cache) -> (Duration, Duration,
 
 fn main() {
     header();
+    if on_path("age") && on_path("zstd") {
+        [4, 40].into_iter().for_each(measure_backup);
+    } else {
+        row("backup and restore", "age or zstd is not on PATH", "", "", "≥ 0.9×");
+    }
+    if std::env::args().any(|argument| argument == "backups") {
+        return;
+    }
     for (files, kibibytes, cache) in VOLUMES {
         let rounds: Vec<_> = (0..ROUNDS).map(|_| measure(files, kibibytes, cache)).collect();
         let (floor, ours) = (

@@ -45,6 +45,7 @@ pub fn task_definition(service: &Value, suffix: &str) -> Value {
     if let Some(labels) = app["labels"].as_object_mut() {
         labels.remove(HEALTH);
         labels.remove(SCHEDULE);
+        labels.remove(crate::backup_policy::BACKUPS);
         // A deployment of the others must not run the task again.
         if let Some(Value::String(needed)) = labels.get_mut(DEPENDS_ON) {
             *needed = needed.replace(WITH_RESTART, "");

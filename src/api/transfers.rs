@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::backup_stores::{BackupFile, BackupStore, Bucket, ENCRYPTED_SUFFIX};
 use crate::copies::Stamp;
 use crate::jobs::Time;
 use crate::migration::{MigrationRequest, RebalanceRequest};
@@ -84,6 +85,18 @@ pub enum TransferRequest {
         /// The id or the node of an old copy to back up instead.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         copy: Option<String>,
+        /// Pauses the containers instead of stopping them.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pauses: bool,
+    },
+    /// Unpacks a backup beside the volume, and tries its service on that without any network.
+    Verify {
+        /// The name of the volume.
+        volume: String,
+        /// The number of a backup. Without this, it is the last one of the volume.
+        backup: Option<u64>,
+        /// A shell command that must succeed in the service, after its health check.
+        command: Option<String>,
     },
     /// Replaces the data of the same volumes by that of a backup. What they had becomes an old copy.
     Restore {
@@ -157,51 +170,6 @@ pub struct Volume {
     pub stamp: Option<Stamp>,
 }
 
-/// Where backups are kept.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
-pub enum BackupStore {
-    /// A directory of a node.
-    Node {
-        /// The name of the node.
-        node: String,
-        /// The id of its agent. The cluster fills it in.
-        #[serde(default)]
-        agent_id: String,
-        /// An absolute path. Without one, the backups are in the data directory of the node.
-        directory: Option<String>,
-    },
-    /// A bucket of a store that has the API of Amazon S3.
-    S3(Bucket),
-}
-
-/// A place in an S3 bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Bucket {
-    /// The URL of the store.
-    pub endpoint: String,
-    /// Its region.
-    pub region: String,
-    /// The name of the bucket.
-    pub bucket: String,
-    /// The beginning of the keys: empty, or a text that ends with a slash.
-    #[serde(default)]
-    pub prefix: String,
-    /// The secret of the cluster with `ACCESS_KEY:SECRET_KEY`.
-    pub secret: String,
-}
-
-/// The archive of a backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct BackupFile {
-    /// Where it is kept.
-    pub store: BackupStore,
-    /// Its name there.
-    pub name: String,
-}
-
 /// The beginning of the names of files that clients upload for a restore. The cluster removes them afterwards.
 pub const UPLOAD_PREFIX: &str = "upload-";
 
@@ -232,6 +200,18 @@ pub enum Purpose {
         /// The number of that schedule.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         schedule: Option<u32>,
+        /// Whether the containers pause instead of a stop.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        pauses: bool,
+    },
+    /// Tries their service on a backup.
+    Verify {
+        /// The number of the backup.
+        backup: u64,
+        /// Its archive.
+        file: BackupFile,
+        /// As in the request.
+        command: Option<String>,
     },
     /// Fills them from an archive.
     Restore {
@@ -354,6 +334,15 @@ pub struct Backup {
     /// Why its archive could not be removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removal_failure: Option<String>,
+    /// The size of the archive before it with the same volumes and the same format.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_bytes: Option<u64>,
+    /// When its service has last worked on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified: Option<Time>,
+    /// Why its last verification has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verification_failure: Option<String>,
 }
 
 /// When backups of a volume are made, and how many stay.
@@ -399,13 +388,11 @@ impl OperationRequest {
     }
 }
 
-impl BackupStore {
-    /// Whether both are the same place. The agent of a node and the login of a bucket may change.
+impl ScheduleRequest {
+    /// Whether both have the same times and the same store, and so are one schedule.
     #[must_use]
     pub fn is_same(&self, other: &Self) -> bool {
-        let is_other_service =
-            matches!((self, other), (Self::S3(own), Self::S3(other)) if own.endpoint != other.endpoint);
-        !is_other_service && self.to_string() == other.to_string()
+        self.cron == other.cron && self.store.is_same(&other.store)
     }
 }
 
@@ -463,28 +450,11 @@ impl fmt::Display for Transfer {
         match self.purpose {
             Purpose::Move => write!(f, "the move of {names} to {to}"),
             Purpose::Backup { .. } => write!(f, "the backup of {names}"),
+            Purpose::Verify { backup, .. } => write!(f, "the verification of the backup {backup} of {names}"),
             Purpose::Restore { .. } => write!(f, "the restore of {names} on {to}"),
             Purpose::UseCopy => write!(f, "the change to the copy of {names} on {to}"),
             Purpose::RemoveCopy => write!(f, "the removal of the old copy of {names} on {to}"),
         }
-    }
-}
-
-impl fmt::Display for BackupStore {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Node { node, directory: None, .. } => write!(f, "node:{node}:"),
-            Self::Node { node, directory: Some(directory), .. } => {
-                write!(f, "node:{node}:{}/", directory.trim_end_matches('/'))
-            }
-            Self::S3(Bucket { bucket, prefix, .. }) => write!(f, "s3://{bucket}/{prefix}"),
-        }
-    }
-}
-
-impl fmt::Display for BackupFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}", self.store, self.name)
     }
 }
 

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup_policy::{IDENTITIES_SECRET, RECIPIENTS_SECRET, RECOVERY_KEY_SECRET};
 use crate::copies::{Survey, VolumeClaim};
 use crate::transfers::{BackupFile, BackupStore, Hooks, Progress, Volume};
 
@@ -48,6 +49,15 @@ pub enum Step {
         /// The commands that make it consistent, and the ids of the framework and the task in which they run.
         hooks: Option<(Hooks, String, String)>,
     },
+    /// Completes the snapshot while the containers with the volumes are paused.
+    PausedSnapshot,
+    /// Unpacks an archive in the place of a snapshot, and tries a copy of the service's container on it.
+    Verify {
+        /// The archive.
+        file: BackupFile,
+        /// A shell command that must succeed there, after the health check.
+        command: Option<String>,
+    },
     /// Writes the snapshot into an archive.
     Store(BackupFile),
     /// Unpacks an archive beside the volumes, and checks it.
@@ -68,7 +78,7 @@ pub enum Step {
     Survey(Vec<VolumeClaim>),
     /// Removes the volumes, which are old copies.
     RemoveCopy,
-    /// Removes snapshots and incomplete copies.
+    /// Removes snapshots and incomplete copies, and ends pauses and verifications.
     Discard,
     /// Removes an archive.
     Delete(BackupFile),
@@ -116,8 +126,22 @@ impl VolumeOrder {
     #[must_use]
     pub fn file(&self) -> Option<&BackupFile> {
         match &self.step {
-            Step::Store(file) | Step::Fetch { file, .. } | Step::Delete(file) => Some(file),
+            Step::Store(file) | Step::Fetch { file, .. } | Step::Verify { file, .. } | Step::Delete(file) => {
+                Some(file)
+            }
             _ => None,
+        }
+    }
+
+    /// The secrets with the keys that the order needs, as far as they exist. Only an order that reads gets private ones.
+    #[must_use]
+    pub fn key_secrets(&self) -> &'static [&'static str] {
+        match &self.step {
+            Step::Store(file) if file.is_encrypted() => &[RECIPIENTS_SECRET],
+            Step::Fetch { file, .. } | Step::Verify { file, .. } if file.is_encrypted() => {
+                &[IDENTITIES_SECRET, RECOVERY_KEY_SECRET]
+            }
+            _ => &[],
         }
     }
 

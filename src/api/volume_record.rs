@@ -4,8 +4,10 @@ use mesita_base::time::{Timestamp, rough_duration};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::backup_policy::BackupPolicy;
 use crate::copies::{CopyState, KnownCopy};
 use crate::jobs::Time;
+use crate::retention::Retention;
 use crate::transfers::{Backup, Machine, ScheduleRequest};
 
 /// The beginning of the keys of these records among those of operations. The name of the volume follows.
@@ -13,7 +15,9 @@ pub const KEY_PREFIX: &str = "volume/";
 /// The number of the only schedule that version 11 of the registry has. Its scheduled backups name none.
 pub const FIRST_SCHEDULE: u32 = 1;
 /// The members of the record in which version 11 has that schedule.
-const FIRST_SCHEDULE_KEYS: [&str; 3] = ["schedule", "doneUntil", "failure"];
+const FIRST_SCHEDULE_KEYS: [&str; 4] = ["schedule", "doneUntil", "failure", "declared"];
+/// A backup is reported if it has less than half the size of the one before, and that had at least so many bytes.
+const MIN_COMPARED_BYTES: u64 = 64 * 1024;
 
 /// The copies, backups and schedules of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,9 +51,36 @@ pub struct Schedule {
     pub done_until: Time,
     /// Why its last backup has failed, if it has.
     pub failure: Option<String>,
+    /// Set if it comes and goes with a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared: Option<Declaration>,
+}
+
+/// Where a schedule is declared.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Declaration {
+    /// The id of the app.
+    pub app: String,
+    /// What its label says.
+    pub policy: BackupPolicy,
+    /// The schedule waits for the key, the login or the node that its `failure` names.
+    pub is_blocked: bool,
 }
 
 impl Schedule {
+    /// The policy of a declared schedule.
+    #[must_use]
+    pub fn policy(&self) -> Option<&BackupPolicy> {
+        self.declared.as_ref().map(|declared| &declared.policy)
+    }
+
+    /// The backups that stay.
+    #[must_use]
+    pub fn retention(&self) -> Retention {
+        self.policy().map_or_else(|| Retention::of_last(self.schedule.keep), BackupPolicy::retention)
+    }
+
     /// Whether this schedule has made a backup. In version 11, an earlier schedule with another store had the same number.
     #[must_use]
     pub fn has_made(&self, backup: &Backup) -> bool {
@@ -129,6 +160,26 @@ impl VolumeRecord {
         }
     }
 
+    /// Why the last backups of the volume `name` may be of no use although they were written, each as a sentence.
+    #[must_use]
+    pub fn doubts(&self, name: &str) -> Vec<String> {
+        let tried =
+            self.backups.iter().rfind(|one| one.verified.is_some() || one.verification_failure.is_some());
+        let unproved = tried.and_then(|one| {
+            Some(format!(
+                "the verification of the backup {} of {name} has failed: {}",
+                one.number,
+                one.verification_failure.as_ref()?
+            ))
+        });
+        let shrunk = self.backups.iter().rfind(|one| !one.is_of_old_copy).and_then(|last| {
+            let before = last.previous_bytes.filter(|before| *before >= MIN_COMPARED_BYTES && last.bytes < before / 2)?;
+            let (number, percent) = (last.number, last.bytes.saturating_mul(100) / before);
+            Some(format!("the backup {number} of {name} has only {percent} % of the size of the one before; check that no data is lost"))
+        });
+        unproved.into_iter().chain(shrunk).collect()
+    }
+
     /// What the operator should act on, each as a sentence. Without `now`, they have no ages and so do not change.
     #[must_use]
     pub fn warnings(&self, name: &str, now: Option<Timestamp>) -> Vec<String> {
@@ -165,7 +216,7 @@ impl VolumeRecord {
             let failure = backup.removal_failure.as_ref()?;
             Some(format!("the backup {} of {name} could not be removed: {failure}", backup.number))
         });
-        conflict.into_iter().chain(diverged).chain(failed).chain(stuck).collect()
+        conflict.into_iter().chain(diverged).chain(failed).chain(stuck).chain(self.doubts(name)).collect()
     }
 }
 

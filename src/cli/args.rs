@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
+use crate::commands::alert::AlertCommand;
 use crate::commands::checkpoint::CheckpointCommand;
 use crate::commands::cluster::ClusterCommand;
 use crate::commands::completion::Completion;
@@ -197,6 +198,12 @@ pub(crate) enum Command {
     /// One instance moves at a time, and ends only when its successor is healthy. Instances with data stay; `mesita volume move`
     /// moves those.
     Rebalance(Rebalance),
+    /// Get a message when something goes wrong in the cluster, and when that is over.
+    ///
+    /// The leader posts to webhooks when a backup, a job or a release fails, a service stays down, a machine or a link is lost, a
+    /// disk fills up, a certificate is not renewed, or a copy of a volume has diverged.
+    #[command(subcommand)]
+    Alert(AlertCommand),
     /// Manage the secrets that services get as environment variables or files.
     ///
     /// The cluster keeps them encrypted. An app uses a secret by its name in `secrets`, and a compose file with

@@ -13,10 +13,10 @@ use mesita_project::cluster_finder;
 
 use crate::args::{Cli, Command};
 use crate::commands::{
-    checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down, events,
-    exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, quota, reap,
-    rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up, version, volume, wait,
-    with,
+    alert, checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down,
+    events, exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, quota,
+    reap, rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up, version, volume,
+    wait, with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -156,6 +156,7 @@ async fn dispatch(
         }
         Command::Quota(command) => show(printer, &Box::pin(quota::quota(command, &target().await?)).await?),
         Command::Rebalance(flags) => Box::pin(rebalance::run(&flags, &any_cluster(global)?, printer)).await,
+        Command::Alert(verb) => show(printer, &Box::pin(alert::alert(verb, &any_cluster(global)?)).await?),
         Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
         Command::Node(arguments) => Box::pin(run_node(arguments, global, layers, printer)).await,

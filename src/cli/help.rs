@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Test", &["with fault checkpoint reap"]),
     ("Deploy", &["plan deploy releases rollback job secret", "import export"]),
     ("Keep data", &["volume"]),
-    ("Run a cluster", &["node cluster context quota rebalance"]),
+    ("Run a cluster", &["node cluster context alert quota rebalance"]),
     ("Set mesita up", &["config completion version"]),
 ];
 

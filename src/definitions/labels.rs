@@ -1,6 +1,7 @@
 //! App labels with the prefix `mesita/`. They tell the service framework what Marathon has no key for, so that every
 //! app stays a valid Marathon definition.
 
+use mesita_api::backup_policy::{BACKUPS, BackupPolicy};
 use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy};
 use mesita_api::kept_container::{HOOKS, Hooks, KEPT_CONTAINER, KeptContainer};
 use mesita_api::marathon::App;
@@ -112,6 +113,28 @@ fn autoscaling_problem(app: &App) -> Option<String> {
     Some(format!("autoscale needs {expected}"))
 }
 
+fn backups_problem(app: &App) -> Option<String> {
+    let policies = match BackupPolicy::of(&app.labels) {
+        Ok(policies) => policies,
+        Err(error) => return Some(error.to_string()),
+    };
+    let spec = std::cell::LazyCell::new(|| crate::AppSpec::new(app.clone()));
+    policies.iter().enumerate().find_map(|(at, policy)| {
+        let is_named = spec.named_volumes().any(|name| name == policy.volume);
+        let is_persistent = spec.persistent_volumes.iter().any(|one| one.container_path == policy.volume);
+        let expected = match (is_named, is_persistent) {
+            (false, false) => {
+                "the name of a volume of the app, or the containerPath of a persistent one".to_owned()
+            }
+            (_, true) if policy.pause || policy.verifies() => {
+                "a Docker volume for `pause` and `verify`".to_owned()
+            }
+            _ => policy.problem(&policies[..at])?,
+        };
+        Some(format!("the backup of {} needs {expected}", policy.volume))
+    })
+}
+
 /// Reports each label with a malformed value, with its path.
 pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
     let value = |name: &str| app.labels.get(name);
@@ -128,6 +151,7 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
                 .and_then(|text| json_problem::<DeployPolicy>(text))
                 .or_else(|| autoscaling_problem(app)),
         ),
+        (BACKUPS, backups_problem(app)),
         (HOOKS, value(HOOKS).and_then(|text| json_problem::<Hooks>(text))),
         (FORWARD_LOGS, value(FORWARD_LOGS).and_then(|text| forward_logs(text).err())),
     ] {

@@ -28,6 +28,8 @@ pub(super) fn of_master(
         store: store.clone(),
         registry: registry.clone(),
         clock,
+        refuses_host_paths: environment.config.docker.host_paths.is_empty()
+            && !environment.config.docker.privileged,
         #[cfg(feature = "docker")]
         descriptions: Default::default(),
     };

@@ -20,9 +20,9 @@ mod fault_injector;
 mod faults;
 mod flags;
 mod in_process_leader;
-#[cfg(feature = "tls")]
-mod ingress_controller;
 mod journal;
+#[cfg(feature = "tls")]
+mod leader_jobs;
 mod leftovers;
 mod listen;
 mod master;

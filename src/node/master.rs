@@ -267,8 +267,6 @@ impl RunningMaster {
         let proxy = peer_listener.proxy();
         let prober = prober(config, proxy.as_ref());
         let service = start_services(&mut jobs, prober, &registry, &master, clock, known_at.1, environment);
-        #[cfg(feature = "tls")]
-        super::ingress_controller::start(&mut jobs, environment, &registry, service.clone(), clock);
         let metrics = metrics(environment, number, &registry, &master, &service);
         let reports = environment.node_reports.clone();
         let apis = MasterApis {
@@ -282,6 +280,8 @@ impl RunningMaster {
             marathon: service,
             cluster: Arc::new(ClusterOperations::new(registry.clone(), master, Arc::clone(clock), reports)),
         };
+        #[cfg(feature = "tls")]
+        super::leader_jobs::start(&mut jobs, environment, &apis, clock);
         environment.leading.put(id, apis);
 
         // The scheduler API redirects its clients to the leader. The other APIs pass requests on to the leader.

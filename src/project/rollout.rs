@@ -77,6 +77,7 @@ impl Rollout {
             }
             if let Some((change, receipt)) = if_allowed(sent)? {
                 self.orphans.report(&list, reporter);
+                receipt.warnings.iter().for_each(|warning| reporter.warning(warning));
                 let longest = receipt.monitoring.and_then(|one| one.periods_ms.into_values().max());
                 let (project, monitor) = (loaded.project.name.clone(), longest.map(Duration::from_millis));
                 let release = AwaitedRelease { project, number: receipt.release, monitor };

@@ -5,7 +5,7 @@
 //! - A file or folder of the project becomes an archive, which the host path of the volume names.
 //!
 //! So each change of an image or a file is a change of the app. `prepare_secrets` puts the secrets of the project into
-//! the store of the cluster, which is encrypted.
+//! the store of the cluster, which is encrypted. A single node that refuses host paths gets files and secrets in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -37,13 +37,18 @@ use crate::local::project_state::ProjectState;
 /// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
 const MAX_MOUNT_BYTES: u64 = 100 << 20;
 
-/// Finds out whether a cluster has several machines. `None` if this machine runs all tasks.
+/// Whether the containers of a cluster cannot mount the files of this machine in place.
+pub(crate) fn needs_shipment(archives: &ClusterArchives) -> bool {
+    archives.status.has_several_machines || archives.status.refuses_host_paths
+}
+
+/// The archives of a cluster, if it needs a [`Shipment`].
 ///
 /// # Errors
 /// The cluster does not answer.
 pub async fn archives_of(target: &Target) -> Result<Option<ClusterArchives>, ClientError> {
     let archives = ClusterArchives::of(target).await?;
-    Ok(archives.filter(|archives| archives.status.has_several_machines))
+    Ok(archives.filter(needs_shipment))
 }
 
 /// Puts the secrets that the services mount into the store of the cluster.
@@ -153,7 +158,9 @@ impl<'a> Shipment<'a> {
             return Ok(());
         }
         let service = labels[SERVICE].as_str().unwrap_or_default().to_owned();
-        if let Some((shared, owner)) = shared_with_service(app) {
+        if let Some((shared, owner)) =
+            shared_with_service(app).filter(|_| self.archives.status.has_several_machines)
+        {
             let problem = format!("{service} uses the {shared} of {owner}, so both must run on one machine");
             let hint = if shared.ends_with("network") {
                 "give both a network of the project, or run the project on a single machine"
@@ -171,6 +178,9 @@ impl<'a> Shipment<'a> {
 
     /// The name under which every machine has an image. `None` if the image comes from a registry.
     async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>, ClientError> {
+        if !self.archives.status.has_several_machines {
+            return Ok(None);
+        }
         let name = with_tag(image);
         match self.pins.get(&name) {
             Some(Some(known)) => return Ok(Some(known.clone())),
@@ -242,6 +252,8 @@ impl<'a> Shipment<'a> {
         };
         match shared_mount(&path, is_read_only, &folders, kind_of(&path)) {
             SharedMount::Copy => {}
+            // The refusal of the node names the setting that allows these.
+            _ if !self.archives.status.has_several_machines => return Ok(()),
             SharedMount::OwnPath => {
                 let machines = self.archives.status.machines.join(", ");
                 self.warnings.push(format!(

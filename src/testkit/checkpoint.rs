@@ -115,7 +115,10 @@ pub async fn restore(
 
 /// Refuses a project with data that a checkpoint would miss, or that a reset would lose.
 async fn connect(target: &Target, project: &str) -> Result<RemoteProject, ProjectError> {
-    if several_machines::archives_of(target).await?.is_some() {
+    if several_machines::archives_of(target)
+        .await?
+        .is_some_and(|archives| archives.status.has_several_machines)
+    {
         let problem = "checkpoints need a cluster on this machine, and this one has other machines";
         return Err(ProjectError::Invalid(problem.to_owned()));
     }

@@ -161,6 +161,7 @@ fn replace_empty_folders(
         let volume = Volume {
             position: mount.position.clone(),
             name: key.clone(),
+            backups: Vec::new(),
             is_external: false,
             driver: None,
             driver_options: BTreeMap::new(),

@@ -4,13 +4,13 @@
 //! in pax headers, and holes in the sparse format of GNU. One more block after the end has the SHA-256 of all before it.
 
 use std::ffi::OsStr;
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead as _, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use mesita_api::transfers::own_volume;
+use mesita_api::transfers::{ENCRYPTED_SUFFIX, own_volume};
 use mesita_api::volume_orders::{DataSize, TransferError};
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode, percent_encode};
 use ring::digest::{Context, SHA256};
@@ -190,6 +190,12 @@ fn append(builder: &mut tar::Builder<impl Write>, volume: &Path, found: WalkedFi
 /// The archive is damaged or lacks a volume, `from` fails, or a file cannot be written.
 pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMeter) -> Result<Manifest> {
     let mut source = DigestedStream::new(io::BufReader::with_capacity(BLOCK_BYTES, from), meter);
+    let start = source.inner.fill_buf().map_err(|error| failed("read", Path::new("the backup"), error))?;
+    if start.starts_with(crate::encryption::MAGIC) {
+        return Err(TransferError::lasting(format!(
+            "the backup is encrypted, so its name must end with {ENCRYPTED_SUFFIX}; rename it"
+        )));
+    }
     let checked = unpack(&mut source, volumes, meter).and_then(|manifest| {
         // The reader of tar stops after the first of the two empty blocks.
         source.read_exact(&mut [0; TAR_BLOCK_BYTES]).map_err(damaged)?;
@@ -200,7 +206,7 @@ pub fn read(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &Progress
     checked.map_err(|error| source.failure.unwrap_or(error))
 }
 
-fn damaged(problem: impl std::fmt::Display) -> TransferError {
+pub(crate) fn damaged(problem: impl std::fmt::Display) -> TransferError {
     TransferError::lasting(format!(
         "the backup is damaged, or is none of mesita ({problem}); use another one"
     ))

@@ -12,6 +12,7 @@
 //!    since, and has the copy put in the place of the volume.
 //!
 //! A backup does the same on one machine, and [`archive::write`] turns that snapshot into a tar archive for [`files`] or [`s3`].
+//! [`encryption`] compresses and encrypts it on the way.
 //!
 //! Memory does not grow with the data. It holds the names in the open directories, and the paths of files with several links.
 
@@ -19,6 +20,7 @@ mod apply;
 pub mod archive;
 mod blocks;
 mod copy_files;
+pub mod encryption;
 mod entry;
 mod error;
 pub mod files;

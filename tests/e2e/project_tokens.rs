@@ -123,6 +123,10 @@ fn the_token_of_a_project_reaches_that_project_only() {
         let (is_success, said) = typed("deploy");
         assert!(!is_success && said.contains("needs an admin token") && said.contains(text), "{said}");
     }
+    let data = json!({ "x-mesita": { "backup": { "to": "node:any:/etc", "schedule": "@daily" } } });
+    shop.save(&json!({ "services": { "web": shop.service("true", json!({ "volumes": ["data:/data"] })) }, "volumes": { "data": data } }));
+    let (is_success, refusal) = typed("deploy");
+    assert!(!is_success && refusal.contains("a new or changed backup"), "{refusal}");
     assert!(typed("exec --privileged web true").1.contains("needs an admin token"));
     shop.save(&json!({ "services": { "web": shop.service("true", json!({ "volumes": ["data:/data"] })) }, "volumes": { "data": {} } }));
     works("down -v", &format!("removed the volume {}_data", shop.name));

@@ -126,3 +126,22 @@ fn a_healthy_container_outlives_its_failed_successor_and_gets_its_name_back() {
     wait_for("the same run under the same name", || (containers() == before).then_some(()));
     assert!(run(&["down"]).status.success());
 }
+
+#[test]
+fn a_single_node_without_host_paths_gets_copies_of_files_configs_and_secrets() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let data = shop.path().join("node");
+    let node = Node::of(&data, command(&data, &["--bootstrap"]).env("MESITA_RUN_ID", own_run_id()));
+    let says = |arguments: &[&str]| shop.says(&[&["--addr", &node.master()], arguments].concat());
+    std::fs::write(shop.path().join("page"), "page ").expect("written");
+    let web = shop.service(
+        "exec sleep 1000",
+        json!({ "volumes": ["./page:/page:ro"], "configs": ["site"], "secrets": ["key"] }),
+    );
+    shop.save(&json!({ "services": { "web": web }, "configs": { "site": { "content": "site" } }, "secrets": { "key": { "file": "page" } } }));
+    says(&["deploy"]);
+    assert_eq!(says(&["exec", "web", "cat", "/page", "/run/secrets/key", "/site"]), "page page site");
+    assert_eq!(shop.containers("web")[0]["Config"]["Image"], shop.name, "the image needs no copy");
+    assert!(says(&["plan"]).contains("1 unchanged"));
+    says(&["down"]);
+}

@@ -247,7 +247,10 @@ impl Mount {
         }
         let source = match kind.as_str() {
             "volume" if name.as_deref().is_some_and(|name| !is_name(name)) => {
-                return Err(wrong(&format!("source must be the name of a volume; {USE_VOLUMES}")));
+                let most = super::MAX_NAME_BYTES;
+                return Err(wrong(&format!(
+                    "source must be the name of a volume, with at most {most} bytes; {USE_VOLUMES}"
+                )));
             }
             "volume" => MountSource::Volume { name, driver, options, labels, is_empty, subpath },
             "image" => {

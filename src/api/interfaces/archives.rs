@@ -21,6 +21,9 @@ pub const IMAGES_PATH: &str = "/mesita/v1/archives/images";
 pub struct ArchivesStatus {
     /// Whether the cluster has several machines, so that a task may run on another machine than its client.
     pub has_several_machines: bool,
+    /// Whether the leader lets containers mount no path of its host, so that they need copies even on a single machine.
+    #[serde(default)]
+    pub refuses_host_paths: bool,
     /// The host names of the machines that run tasks.
     pub machines: Vec<String>,
     /// The images, in the order of their names.

@@ -11,7 +11,7 @@ use crate::autoscaling::RequestCounts;
 use crate::copies::VolumeClaim;
 use crate::secrets::SecretValue;
 use crate::transfers::FileAccess;
-use crate::volume_orders::{OrderState, VolumeOrder};
+use crate::volume_orders::{OrderState, TransferError, VolumeOrder};
 
 /// Bytes in both directions.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -26,6 +26,16 @@ pub type Connection = Box<dyn Duplex>;
 pub trait NodeWorkers: Send + Sync {
     /// Passes an order to its agent. `login` is the value of the secret that its store needs.
     async fn order(&self, order: VolumeOrder, login: Option<SecretValue>) -> OrderState;
+
+    /// The same for an order with an encrypted archive. `keys` are the values of its [`VolumeOrder::key_secrets`].
+    async fn order_with_keys(
+        &self,
+        _order: VolumeOrder,
+        _login: Option<SecretValue>,
+        _keys: Vec<SecretValue>,
+    ) -> OrderState {
+        OrderState::Failed(TransferError::lasting("these workers know no encrypted archives"))
+    }
 
     /// The requests that the ingress beside an agent has answered, and the id of that node.
     ///

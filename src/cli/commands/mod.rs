@@ -1,6 +1,7 @@
 //! One module for each command, named like it. It has the arguments of the command and the function that runs it.
 //! What several commands need is in `mesita_project`, in `mesita_client`, or beside this module.
 
+pub(crate) mod alert;
 pub(crate) mod checkpoint;
 pub(crate) mod cluster;
 pub(crate) mod completion;

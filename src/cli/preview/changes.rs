@@ -228,6 +228,7 @@ impl Fields {
             match name.as_str() {
                 RESTART => fields.add("restart", json!(value), value),
                 DEPENDS_ON => fields.add("depends_on", json!(value), value),
+                mesita_api::backup_policy::BACKUPS => fields.add("backups", json!(value), ""),
                 HEALTH => fields.add("healthcheck", json!(value), ""),
                 NETWORKS => fields.add("networks", json!(value), ""),
                 _ => fields.add(&format!("labels.{name}"), json!(value), value),

@@ -114,7 +114,8 @@ impl PlannedService {
     }
 
     fn json(&self) -> Value {
-        let ServiceSummary { name, app_id, image, build, ports, volumes, depends_on } = &self.summary;
+        let ServiceSummary { name, app_id, image, build, ports, volumes, backups, depends_on } =
+            &self.summary;
         json!({
             "name": name,
             "app": app_id,
@@ -123,6 +124,7 @@ impl PlannedService {
             "build": build,
             "ports": ports,
             "volumes": volumes,
+            "backups": backups,
             "depends_on": depends_on,
             "changes": self.changes.iter().map(FieldChange::json).collect::<Vec<_>>(),
             "replacement": self.replacement,
@@ -148,6 +150,7 @@ impl PlannedService {
                 lines.extend(row(label, &entries.join(", ")));
             }
         }
+        lines.extend(summary.backups.iter().flat_map(|backup| row("backup", backup)));
         for (index, change) in self.changes.iter().enumerate() {
             lines.extend(row(if index == 0 { "changes" } else { "" }, &change.text()));
         }
@@ -206,6 +209,7 @@ mod tests {
             ports: texts("127.0.0.1:8080:80", 9),
             volumes: texts("/home/me/notes/data:/data", 9),
             depends_on: texts("db", 2),
+            backups: Vec::new(),
         };
         let service = PlannedService {
             summary,

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use mesita_api::archives::SnapshotPath;
+use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::docker;
 use mesita_api::marathon::App;
 use mesita_compose::reader::model::{BuildContext, HostPort, Mount, MountSource, Port, Protocol, Service};
@@ -23,6 +24,8 @@ pub(crate) struct ServiceSummary {
     pub(crate) ports: Vec<String>,
     /// Mounts, such as `data:/var/lib/data` or `/etc/app:/etc/app:ro`. One without a colon is a volume without a name.
     pub(crate) volumes: Vec<String>,
+    /// The backups that it declares.
+    pub(crate) backups: Vec<String>,
     /// What must start first: services of the same file, or IDs of apps.
     pub(crate) depends_on: Vec<String>,
 }
@@ -41,6 +44,7 @@ impl ServiceSummary {
             build: context,
             ports: service.networking.ports.iter().map(port).collect(),
             volumes: service.mounts.iter().map(mount).collect(),
+            backups: Vec::new(),
             depends_on: service.depends_on.keys().cloned().collect(),
         }
     }
@@ -73,9 +77,15 @@ impl ServiceSummary {
                 .chain(published.map(|parameter| parameter.value.clone()))
                 .collect(),
             volumes: volumes.chain(spec.parameters().filter_map(engine_mount)).collect(),
+            backups: backups(app),
             depends_on: app.dependencies.iter().chain(labelled).cloned().collect(),
         }
     }
+}
+
+/// The backups that an app declares, each in a few words.
+pub(crate) fn backups(app: &App) -> Vec<String> {
+    BackupPolicy::of(&app.labels).into_iter().flatten().map(|policy| policy.to_string()).collect()
 }
 
 fn port(port: &Port) -> String {

@@ -1,13 +1,17 @@
-//! Carries the archives of backups between this machine and a node, through a master.
+//! Carries the archives of backups between this machine and a node, through a master, and creates their keys.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use mesita_api::backup_policy::{IDENTITIES_SECRET, RECIPIENTS_SECRET};
 use mesita_api::interfaces::volumes::Connection;
 use mesita_api::transfers::{BACKUP_FILES_PATH, BackupFile, BackupStore, Machine, UPLOAD_PREFIX};
 use mesita_api::volume_orders::TransferError;
-use mesita_volumes::{ProgressMeter, archive, blocking, files, link};
+use mesita_volumes::{ProgressMeter, archive, blocking, encryption, files, link};
 
+use super::client::MarathonClient;
+use super::operations::OperationClient;
+use super::secrets;
 use crate::ClientError;
 use crate::cluster::target::Target;
 
@@ -21,6 +25,56 @@ pub fn upload_place(node: &Machine) -> BackupFile {
     let store =
         BackupStore::Node { node: node.name.clone(), agent_id: node.agent_id.clone(), directory: None };
     BackupFile { store, name: format!("{UPLOAD_PREFIX}{:016x}.tar", rand::random::<u64>()) }
+}
+
+/// Whether an archive on this machine is encrypted, so that only the cluster can check it.
+///
+/// # Errors
+/// It cannot be read.
+pub fn is_encrypted(path: &Path) -> Result<bool, ClientError> {
+    let mut start = Vec::new();
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(encryption::MAGIC.len() as u64).read_to_end(&mut start));
+    read.map(|_| start == encryption::MAGIC)
+        .map_err(|error| failed(mesita_volumes::failed("read", path, error)))
+}
+
+/// Lets the cluster encrypt its backups, for a key of its own and for a new recovery key, which goes to a new file at `path`.
+/// Returns the public half of the recovery key.
+///
+/// # Errors
+/// The cluster has a key already or an earlier version, or the file exists or cannot be written.
+pub async fn create_key(target: &Target, path: &Path) -> Result<String, ClientError> {
+    OperationClient::new(target)?.check_has_copies().await?;
+    let services = MarathonClient::new(target)?;
+    let names = services.secret_names().await?;
+    if names.iter().any(|name| name == RECIPIENTS_SECRET) {
+        let remedy = format!(
+            "to replace the recovery key for future backups, first run `mesita secret rm {RECIPIENTS_SECRET}`"
+        );
+        return Err(ClientError::new("the cluster has a key for its backups already").hint(remedy));
+    }
+    let ((recovery, recovery_public), (mut own, own_public)) =
+        (encryption::generate_key(), encryption::generate_key());
+    if names.iter().any(|name| name == IDENTITIES_SECRET) {
+        // Earlier backups need the earlier keys.
+        own += services.get(&secrets::path(IDENTITIES_SECRET)?).await?["value"].as_str().unwrap_or_default();
+    }
+    if path.symlink_metadata().is_ok() {
+        return Err(ClientError::new(format!(
+            "{} exists, and may be the key of other backups",
+            path.display()
+        ))
+        .hint("name a new file"));
+    }
+    // In this order, no backup is ever encrypted for a key that nobody has.
+    files::create(path, |to| files::copy(&mut recovery.as_bytes(), to, path)).map_err(failed)?;
+    secrets::store(&services, IDENTITIES_SECRET, own.as_bytes()).await?;
+    let recipients =
+        secrets::encoded(format!("# recovery key\n{recovery_public}\n# cluster\n{own_public}\n").as_bytes());
+    services
+        .check(target.client()?.put(&secrets::path(RECIPIENTS_SECRET)?, &recipients).await?)
+        .map(|_| recovery_public)
 }
 
 /// Reads a whole archive on this machine. Returns the names of its volumes.

@@ -1,5 +1,8 @@
-//! The labels that say where the instances of a service run and how they are replaced.
+//! The labels that say where the instances of a service run, how they are replaced, and how their volumes are backed up.
 
+use std::collections::BTreeSet;
+
+use mesita_api::backup_policy::{BACKUPS, BackupPolicy};
 use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy, UpdateOrder};
 use mesita_api::releases::{FAILURE_ACTION, MONITOR};
 use serde_json::json;
@@ -13,6 +16,7 @@ const OVERLAP: &str = "with the order start-first, old and new containers write 
 
 /// Adds the labels. A service without such keys gets none.
 pub(super) fn add(draft: &mut Draft<'_>) {
+    add_backups(draft);
     let service = draft.service;
     let (rollout, policy) = (&service.rollout, &service.rollout.policy);
     if *policy != DeployPolicy::default() {
@@ -39,6 +43,25 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     if writes_to_volume && policy.update.is_some_and(|update| update.order == Some(UpdateOrder::StartFirst)) {
         draft.warn(draft.key("deploy.update_config.order"), WarningKind::PartlyHonoured { limit: OVERLAP });
     }
+}
+
+fn add_backups(draft: &mut Draft<'_>) {
+    let keys = draft.service.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume { name, .. } => name.as_ref(),
+        _ => None,
+    });
+    let mut policies = Vec::new();
+    for volume in
+        keys.collect::<BTreeSet<_>>().into_iter().filter_map(|key| draft.context.project.volumes.get(key))
+    {
+        policies.extend(
+            volume
+                .backups
+                .iter()
+                .map(|policy| BackupPolicy { volume: volume.name.clone(), ..policy.clone() }),
+        );
+    }
+    draft.labels.extend((!policies.is_empty()).then(|| (BACKUPS.to_owned(), json!(policies).to_string())));
 }
 
 #[cfg(test)]

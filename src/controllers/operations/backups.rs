@@ -90,7 +90,7 @@ pub(super) fn deletion(file: &BackupFile) -> VolumeOrder {
 }
 
 /// The volume whose record has a backup.
-fn owner(backup: &Backup) -> &str {
+pub(super) fn owner(backup: &Backup) -> &str {
     backup.volumes.first().map_or("", String::as_str)
 }
 
@@ -144,6 +144,12 @@ impl View {
                 .as_ref()
                 .is_some_and(|source| current.is_none_or(|own| own.identity != source.identity))
         });
+        let is_comparable = |one: &&Backup| {
+            !one.is_of_old_copy
+                && one.volumes == transfer.names()
+                && one.file.is_encrypted() == file.is_encrypted()
+        };
+        let previous_bytes = record.backups.iter().rfind(is_comparable).map(|one| one.bytes);
         record.backups.push(Backup {
             number: transfer.number,
             time: transfer.released.unwrap_or(transfer.started),
@@ -155,6 +161,9 @@ impl View {
             is_of_earlier_volume,
             is_of_old_copy: volume.is_old_copy,
             removal_failure: None,
+            previous_bytes,
+            verified: None,
+            verification_failure: None,
         });
         let unneeded = own.map(|at| expired(record, &record.schedules[at])).unwrap_or_default();
         let unneeded: Vec<Backup> =
@@ -176,7 +185,7 @@ impl View {
 
     fn is_restored(&self, backup: &Backup) -> bool {
         let mut open = self.records().open_transfers();
-        open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } if file.name == backup.file.name))
+        open.any(|transfer| matches!(&transfer.purpose, Purpose::Restore { file, .. } | Purpose::Verify { file, .. } if file.name == backup.file.name))
     }
 
     fn delete_backup(&self, backup: Backup, draft: &mut RecordsDraft, now: Timestamp) {
@@ -193,7 +202,7 @@ impl View {
         let (backup, mut draft) = (self.find_backup("", Some(number))?, RecordsDraft::new(self.state()));
         if self.is_restored(backup) {
             return Err(MarathonError::Exists(format!(
-                "a restore reads the backup {number}; wait for its end"
+                "a restore or a verification reads the backup {number}; wait for its end"
             )));
         }
         self.delete_backup(backup.clone(), &mut draft, now);

@@ -16,6 +16,7 @@ mod autoscaling;
 mod backups;
 mod copies;
 mod copy_plan;
+mod declared_backups;
 mod holds;
 mod machines;
 mod migration;
@@ -30,6 +31,7 @@ mod transfer_orders;
 mod transfer_plan;
 mod transfer_updates;
 mod transfers;
+mod verification;
 mod volume_groups;
 
 pub use autoscaling::Scale;

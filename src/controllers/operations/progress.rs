@@ -11,6 +11,7 @@ use mesita_definitions::{AppSpec, Instance, State};
 use super::autoscaling::Autoscaler;
 use super::backups::CleanupProgress;
 use super::copies::{CopyProgress, instance_volumes};
+use super::declared_backups::DeclaredBackups;
 use super::migration::MigrationProgress;
 use super::rebalancing::Rebalancer;
 use super::records::{Records, RecordsDraft};
@@ -25,6 +26,7 @@ pub struct Operations {
     pub(super) transfers: BTreeMap<u64, TransferWork>,
     cleanups: CleanupProgress,
     copies: CopyProgress,
+    declared: DeclaredBackups,
     pub(super) surveys: Surveys,
     pub(super) migration: MigrationProgress,
     pub(super) rebalancer: Rebalancer,
@@ -148,7 +150,11 @@ impl Operations {
             Part::Migration => self.migration.advance(turn, agenda),
             Part::Autoscaling => self.autoscaler.advance(turn, agenda),
             Part::Rebalancing => self.rebalancer.advance(turn, agenda),
-            Part::Schedules => view.advance_schedules(agenda, turn.now),
+            Part::Schedules => self
+                .declared
+                .advance(view, agenda, turn.now)
+                .or_else(|| view.advance_verifications(turn.now.wall))
+                .or_else(|| view.advance_schedules(agenda, turn.now)),
             Part::Cleanups => self.cleanups.advance(turn, agenda),
             Part::SurveyOrders => self.surveys.order_surveys(turn, agenda),
         }
@@ -184,7 +190,7 @@ impl Operations {
 
     /// Notes a new definition of an app, or its removal.
     pub fn note_app(&mut self, id: &str, app: Option<&AppSpec>) {
-        self.is_due |= self.autoscaler.note_app(id, app);
+        self.is_due |= self.autoscaler.note_app(id, app) | self.declared.note_app(id, app);
     }
 
     /// Notes a change of an agent.

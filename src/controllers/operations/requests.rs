@@ -45,7 +45,10 @@ impl Operations {
                 (json!({}), Some(view.cancel_transfer(view.transfer(*number)?, now.wall)?))
             }
             OperationRequest::Backups => (
-                json!({ "backups": view.backups(), "schedules": view.shown_schedules(), "removals": view.open_removals() }),
+                json!({
+                    "backups": view.backups(), "schedules": view.shown_schedules(), "removals": view.open_removals(),
+                    "unscheduled": view.unscheduled_volumes(),
+                }),
                 None,
             ),
             OperationRequest::Copies => (json!({ "volumes": view.all_copies() }), None),

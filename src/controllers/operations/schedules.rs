@@ -1,8 +1,9 @@
 //! The schedules of backups. A volume can have several, and each removes only archives that it has made itself.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mesita_api::backup_policy::MAX_SCHEDULES;
 use mesita_api::cron::Timetable;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
@@ -19,9 +20,7 @@ use super::transfer_plan::refused;
 use crate::View;
 
 /// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
-const MAX_SLEEP: Duration = Duration::from_secs(15);
-/// Most schedules of one volume. Their backups take turns.
-const MAX_SCHEDULES: usize = 10;
+pub(super) const MAX_SLEEP: Duration = Duration::from_secs(15);
 
 /// When the next backup of a schedule is due.
 fn next_backup(schedule: &Schedule) -> Option<Timestamp> {
@@ -46,12 +45,26 @@ pub(super) fn expired<'a>(record: &'a VolumeRecord, schedule: &Schedule) -> Vec<
         .iter()
         .rev()
         .filter(|backup| schedule.has_made(backup) && !backup.is_of_earlier_volume);
-    let mut counts: BTreeMap<&String, usize> = BTreeMap::new();
-    own.filter(|backup| {
-        backup.volumes.iter().for_each(|volume| *counts.entry(volume).or_default() += 1);
-        backup.volumes.iter().all(|volume| counts[volume] > schedule.schedule.keep)
-    })
-    .collect()
+    // Backups on which the service does not work must not push out the last one on which it did.
+    let proved =
+        own.clone().find(|backup| backup.verified.is_some() && backup.verification_failure.is_none());
+    let mut kept = BTreeSet::from_iter(proved.map(|backup| backup.number));
+    for volume in own.clone().flat_map(|backup| &backup.volumes).collect::<BTreeSet<_>>() {
+        let with_volume = own.clone().filter(|backup| backup.volumes.contains(volume));
+        let times: Vec<Timestamp> = with_volume.clone().map(|backup| backup.time.0).collect();
+        let stays = schedule.retention().kept(&times, &schedule.schedule.time_zone);
+        kept.extend(with_volume.zip(stays).filter(|(_, stays)| *stays).map(|(backup, _)| backup.number));
+    }
+    own.filter(|backup| !kept.contains(&backup.number)).collect()
+}
+
+/// The number of a schedule, if a command may change it.
+fn undeclared(volume: &str, schedule: &Schedule) -> Result<u32, MarathonError> {
+    let Some(declared) = &schedule.declared else { return Ok(schedule.number) };
+    refused(format!(
+        "{} declares the schedule {} of {volume}; change its file, and deploy",
+        declared.app, schedule.number
+    ))
 }
 
 impl View {
@@ -74,19 +87,22 @@ impl View {
         let request = ScheduleRequest { store: self.checked_store(&request.store)?, ..request.clone() };
         let mut draft = RecordsDraft::new(self.state());
         let record = draft.volume(self.records(), volume);
-        let is_same = |known: &Schedule| {
-            known.schedule.cron == request.cron && known.schedule.store.is_same(&request.store)
-        };
-        let number = match record.schedules.iter().position(is_same) {
-            Some(at) => record.schedules.remove(at).number,
+        let number = match record.schedules.iter().position(|known| known.schedule.is_same(&request)) {
+            Some(at) => undeclared(volume, &record.schedules.remove(at))?,
             None => self.new_schedule_number(volume, record)?,
         };
-        record.schedules.push(Schedule { number, schedule: request, done_until: Time(now), failure: None });
+        record.schedules.push(Schedule {
+            number,
+            schedule: request,
+            done_until: Time(now),
+            failure: None,
+            declared: None,
+        });
         record.schedules.sort_by_key(|schedule| schedule.number);
         Ok(draft)
     }
 
-    /// A number that no schedule and no backup of the volume has, so that the new schedule inherits no archives.
+    /// The number of a schedule that a command adds.
     fn new_schedule_number(&self, volume: &str, record: &VolumeRecord) -> Result<u32, MarathonError> {
         if record.schedules.len() >= MAX_SCHEDULES {
             return refused(format!(
@@ -103,13 +119,18 @@ impl View {
                 Err(MarathonError::NotImplemented(problem))
             };
         }
+        Ok(self.unused_schedule_number(volume, record))
+    }
+
+    /// A number that no schedule and no backup of the volume has, so that the new schedule inherits no archives.
+    pub(super) fn unused_schedule_number(&self, volume: &str, record: &VolumeRecord) -> u32 {
         let open = self.transfer_of(volume).and_then(|transfer| match transfer.purpose {
             Purpose::Backup { schedule, .. } => schedule,
             _ => None,
         });
         let of_backups = record.backups.iter().filter_map(Backup::schedule_number);
         let used = record.schedules.iter().map(|schedule| schedule.number).chain(of_backups).chain(open);
-        Ok(used.max().map_or(FIRST_SCHEDULE, |highest| highest.saturating_add(1)))
+        used.max().map_or(FIRST_SCHEDULE, |highest| highest.saturating_add(1))
     }
 
     /// Removes the schedule with a number, or all. Their backups stay.
@@ -122,7 +143,7 @@ impl View {
         let schedules = &mut draft.volume(self.records(), volume).schedules;
         let removed =
             schedules.extract_if(.., |schedule| number.is_none_or(|number| number == schedule.number));
-        if removed.count() == 0 {
+        if removed.map(|schedule| undeclared(volume, &schedule)).collect::<Result<Vec<_>, _>>()?.is_empty() {
             let number = number.map(|number| format!(" {number}")).unwrap_or_default();
             return Err(MarathonError::NotFound(format!(
                 "{volume} has no schedule{number}; `mesita volume backups` lists them"
@@ -132,7 +153,7 @@ impl View {
     }
 
     /// All schedules, each with its volume and the record of that.
-    fn schedules(&self) -> impl Iterator<Item = (&String, &VolumeRecord, &Schedule)> {
+    pub(super) fn schedules(&self) -> impl Iterator<Item = (&String, &VolumeRecord, &Schedule)> {
         let records = self.records().volumes.iter();
         records
             .flat_map(|(name, record)| record.schedules.iter().map(move |schedule| (name, record, schedule)))
@@ -143,6 +164,7 @@ impl View {
             json!({
                 "volume": name, "number": schedule.number, "schedule": schedule.schedule, "next": next_backup(schedule).map(Time),
                 "failure": schedule.failure, "lastSuccess": record.last_success(schedule),
+                "retention": schedule.retention(), "declaredBy": schedule.declared.as_ref().map(|declared| &declared.app),
             })
         };
         self.schedules().map(shown).collect()
@@ -152,6 +174,7 @@ impl View {
     pub(super) fn advance_schedules(&self, agenda: &mut Agenda, now: Now) -> Option<RecordsDraft> {
         let times = self
             .schedules()
+            .filter(|(.., one)| one.declared.as_ref().is_none_or(|declared| !declared.is_blocked))
             .filter_map(|(name, _, one)| Some((next_backup(one)?, name.clone(), one.clone())));
         let mut times: Vec<(Timestamp, String, Schedule)> = times.collect();
         times.sort_by_key(|(due, ..)| *due);
@@ -162,7 +185,14 @@ impl View {
             }
             let planned = self.free_group(&name, false).and_then(|group| {
                 let ScheduleRequest { store, hooks, .. } = &schedule.schedule;
-                self.plan_backup(group, Some(store), hooks.as_ref(), Some(schedule.number), now.wall)
+                self.plan_backup(
+                    group,
+                    Some(store),
+                    hooks.as_ref(),
+                    schedule.policy().is_some_and(|policy| policy.pause),
+                    Some(schedule.number),
+                    now.wall,
+                )
             });
             let mut draft = match planned {
                 Ok(transfer) => self.begin_transfer(&transfer),

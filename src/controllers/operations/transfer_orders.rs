@@ -38,6 +38,10 @@ impl View {
             (Purpose::Backup { file, .. }, _) if transfer.phase == Phase::Storing => {
                 vec![(from, Step::Store(file.clone()))]
             }
+            (Purpose::Backup { pauses: true, .. }, true) => vec![(from, Step::PausedSnapshot)],
+            (Purpose::Verify { file, command, .. }, _) => {
+                vec![(from, Step::Verify { file: file.clone(), command: command.clone() })]
+            }
             (Purpose::Backup { hooks, .. }, _) => {
                 let (task, has_hooks) = (self.hook_task(transfer).unwrap_or_default(), hooks.is_some());
                 let hooks = hooks.clone().filter(|_| is_final && transfer.stopped.is_none());

@@ -1,11 +1,12 @@
 //! Checks the request for a transfer, and makes its record. Whatever can be known is refused here, before a service stops.
 
+use mesita_api::backup_policy::RECIPIENTS_SECRET;
 use mesita_api::copies::CopyState;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{
-    BackupFile, BackupStore, Hooks, MAX_BACKUPS, Machine, OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer,
-    TransferRequest, is_file_name, other_volume_problem,
+    BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS, Machine, OTHER_VOLUME_REMEDY, Phase,
+    Purpose, Transfer, TransferRequest, is_file_name, other_volume_problem,
 };
 use mesita_base::time::{Timestamp, rough_duration};
 
@@ -49,7 +50,7 @@ impl View {
                 self.check_target(&group, to)?;
                 Ok(self.new_transfer(Purpose::Move, group, from, to.machine(), now))
             }
-            TransferRequest::Backup { volume, store, hooks, copy } => {
+            TransferRequest::Backup { volume, store, hooks, copy, pauses } => {
                 let group = match copy {
                     Some(copy) => self.old_copy_group(volume, copy)?,
                     None => self.free_group(volume, false)?,
@@ -60,13 +61,23 @@ impl View {
                         "{volume} has {MAX_BACKUPS} backups, which is the limit; remove some with `mesita volume backups --rm`"
                     ));
                 }
-                let schedule =
-                    record.schedules.first().map(|first| &first.schedule).filter(|_| store.is_none());
-                let hooks = hooks.as_ref().or_else(|| schedule?.hooks.as_ref()).filter(|_| copy.is_none());
+                let first = record.schedules.first().filter(|_| store.is_none());
+                let obstacle = first
+                    .and_then(|first| first.declared.as_ref())
+                    .and_then(|declared| self.backup_obstacle(&declared.policy));
+                obstacle.map_or(Ok(()), refused)?;
+                let schedule = first.map(|first| &first.schedule);
+                let hooks = hooks
+                    .as_ref()
+                    .or_else(|| schedule.filter(|_| !pauses)?.hooks.as_ref())
+                    .filter(|_| copy.is_none());
+                let pauses =
+                    *pauses || first.and_then(|first| first.policy()).is_some_and(|policy| policy.pause);
                 self.plan_backup(
                     group,
                     store.as_ref().or_else(|| schedule.map(|schedule| &schedule.store)),
                     hooks,
+                    pauses && hooks.is_none() && copy.is_none(),
                     None,
                     now,
                 )
@@ -82,6 +93,9 @@ impl View {
                     None => self.find_backup(volume, *backup)?.file.clone(),
                 };
                 self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)
+            }
+            TransferRequest::Verify { volume, backup, command } => {
+                self.plan_verification(volume, *backup, command.as_ref(), now)
             }
             TransferRequest::UseCopy { volume, copy, only } => self.plan_choice(volume, copy, *only, now),
             TransferRequest::RemoveCopy { volume, node } => self.plan_removal(volume, node, now),
@@ -179,9 +193,13 @@ impl View {
         group: VolumeGroup,
         store: Option<&BackupStore>,
         hooks: Option<&Hooks>,
+        pauses: bool,
         schedule: Option<u32>,
         now: Timestamp,
     ) -> Result<Transfer, MarathonError> {
+        if pauses {
+            self.check_containers(&group, "a pause")?;
+        }
         let machine = self.readable_machine(&group)?;
         let mut current = group.volumes.iter().filter(|volume| !volume.is_old_copy);
         if let Some(problem) = current.find_map(|volume| self.unreadable(&volume.name)) {
@@ -204,12 +222,23 @@ impl View {
             .take_while(|letter| *letter != '.')
             .filter(char::is_ascii_alphanumeric)
             .collect();
-        let name = format!("{}-{time}Z-{}.tar", plain.collect::<String>(), self.next_transfer_number());
+        // Clients fetch their files from the node of the volume, and expect plain ones.
+        let is_encrypted = self.state().secrets().get(RECIPIENTS_SECRET).is_some()
+            && (schedule.is_some() || !store.is_same(&own));
+        if is_encrypted && !self.has_copy_records() {
+            return Err(MarathonError::NotImplemented(
+                "upgrade all masters for encrypted backups".to_owned(),
+            ));
+        }
+        let suffix = if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
+        let name =
+            format!("{}-{time}Z-{}.tar{suffix}", plain.collect::<String>(), self.next_transfer_number());
         let purpose = Purpose::Backup {
             file: BackupFile { store, name },
             hooks: hooks.cloned(),
             is_scheduled: schedule.is_some(),
             schedule,
+            pauses,
         };
         Ok(self.new_transfer(purpose, group, machine.clone(), machine, now))
     }
@@ -377,24 +406,13 @@ impl View {
 
     /// Checks a store, and fills in its agent.
     pub(super) fn checked_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
+        store.problem().map_or(Ok(()), refused)?;
         match store {
-            BackupStore::Node { directory: Some(directory), .. } if !directory.starts_with('/') => {
-                refused(format!("the directory {directory:?} of a node must be an absolute path"))
-            }
             BackupStore::Node { node, agent_id, directory } => {
                 let recorded = self.nodes().get(agent_id).filter(|agent| agent.is_reachable);
                 let Machine { name, agent_id, .. } =
                     recorded.map_or_else(|| self.agent_named(node), Ok)?.machine();
                 Ok(BackupStore::Node { node: name, agent_id, directory: directory.clone() })
-            }
-            BackupStore::S3(bucket)
-                if !["http://", "https://"].iter().any(|scheme| bucket.endpoint.starts_with(scheme))
-                    || bucket.endpoint.contains('@') =>
-            {
-                refused(
-                    "the endpoint of a store must be a URL with http:// or https://, and without a password"
-                        .to_owned(),
-                )
             }
             BackupStore::S3(bucket) if self.state().secrets().get(&bucket.secret).is_none() => {
                 refused(format!(
@@ -406,7 +424,7 @@ impl View {
         }
     }
 
-    fn usable_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
+    pub(super) fn usable_store(&self, store: &BackupStore) -> Result<BackupStore, MarathonError> {
         match self.checked_store(store)? {
             BackupStore::Node { node, agent_id, .. } if !self.is_reachable(&agent_id) => {
                 refused(format!("{node}, which keeps the backups, is down; start it"))

@@ -21,16 +21,19 @@ impl View {
         let mut draft = RecordsDraft::new(self.state());
         transfer.is_source_lost |= transfer.replaces_data() && !self.is_reachable(&transfer.from.agent_id);
         match (&transfer.purpose, transfer.phase) {
-            (Purpose::Backup { hooks, .. }, Phase::Copying) => {
-                let stops =
-                    !transfer.backs_up_old_copy() && (hooks.is_none() || self.hook_task(&transfer).is_none());
+            (Purpose::Backup { hooks, pauses, .. }, Phase::Copying) => {
+                let stops = !pauses
+                    && !transfer.backs_up_old_copy()
+                    && (hooks.is_none() || self.hook_task(&transfer).is_none());
                 transfer.volumes = self.with_sources(&transfer);
                 (transfer.phase, transfer.stopped) = (Phase::Finishing, stops.then_some(Time(now)));
             }
             (Purpose::Backup { .. }, Phase::Finishing) => {
                 (transfer.phase, transfer.released) = (Phase::Storing, Some(Time(now)))
             }
-            (Purpose::Backup { .. }, _) => return self.end_transfer(transfer, Phase::Done, None, now),
+            (Purpose::Backup { .. } | Purpose::Verify { .. }, _) => {
+                return self.end_transfer(transfer, Phase::Done, None, now);
+            }
             (Purpose::RemoveCopy, _) => {
                 draft = self.end_transfer(transfer.clone(), Phase::Done, None, now);
                 transfer.volumes.iter().for_each(|volume| self.forget_copy(volume, &transfer.to, &mut draft));
@@ -220,6 +223,11 @@ impl View {
         let unneeded = match &transfer.purpose {
             Purpose::Backup { file, .. } => Some(file).filter(|_| was_storing && phase != Phase::Done),
             Purpose::Restore { file, .. } => Some(file).filter(|file| file.name.starts_with(UPLOAD_PREFIX)),
+            Purpose::Verify { backup, .. } => {
+                let cancelled = (phase == Phase::Cancelled).then(|| "it was cancelled".to_owned());
+                self.note_verification(*backup, transfer.problem.clone().or(cancelled), &mut draft, now);
+                None
+            }
             Purpose::Move | Purpose::UseCopy | Purpose::RemoveCopy => None,
         };
         if transfer.purpose != Purpose::RemoveCopy {

@@ -247,6 +247,7 @@ impl View {
                 .find(|status| {
                     is_copied
                         && !transfer.backs_up_old_copy()
+                        && !matches!(transfer.purpose, Purpose::Verify { .. })
                         && status.is_one_off()
                         && !status.is_unreachable
                 })
@@ -315,6 +316,10 @@ impl View {
             |failure: &&TransferError| failure.is_lasting || work.broken_attempts >= MAX_BROKEN_ATTEMPTS;
         if let Some(failure) = work.failure.as_ref().filter(is_final) {
             return Some(failure.reason.clone());
+        }
+        // The restore of the volume on another machine must not wait for this.
+        if matches!(transfer.purpose, Purpose::Verify { .. }) {
+            return self.loss(transfer);
         }
         // The cluster may notice the loss only after a user has asked for the restore.
         let lost =

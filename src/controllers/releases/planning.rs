@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesita_api::backup_policy::BACKUPS;
 use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
@@ -162,6 +163,7 @@ impl ReleaseDraft<'_> {
         for service in &apply.services {
             let app = self.read(service)?;
             let id = app.id.clone();
+            self.warnings.extend(self.view.backup_warnings(&app));
             if !self.order.started.insert(id.clone()) {
                 return Err(MarathonError::BadRequest(format!(
                     "the request lists the app {id} twice; list it once"
@@ -443,7 +445,9 @@ fn has_same_containers(stored: &App, app: &App) -> bool {
         let generated_ports = stored.generated_ports.clone();
         let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
         essence.labels.remove(mesita_api::deploy_policy::DEPLOY_POLICY);
-        essence.labels.retain(|name, _| ![FAILURE_ACTION, MONITOR, SCHEDULE].contains(&name.as_str()));
+        essence
+            .labels
+            .retain(|name, _| ![BACKUPS, FAILURE_ACTION, MONITOR, SCHEDULE].contains(&name.as_str()));
         essence.labels.retain(|name, _| name != KEPT_CONTAINER && name != DEPENDS_ON);
         essence
     };

@@ -2,15 +2,13 @@
 
 use std::cmp::Reverse;
 
+use mesita_api::backup_policy::{BackupPolicy, DEFAULT_S3_SECRET};
 use mesita_api::marathon::MarathonError;
 use mesita_api::task_labels::PROJECT;
 use serde_json::Value;
 
 use super::records::{ADMINS, Kind, Owners, owner_of, stored, top_group, used_by};
 use crate::{AppSpec, Command, SecretChange, State, project_group};
-
-/// The secret with which backups log in, unless a command names another one.
-const DEFAULT_LOGIN: &str = "backup/s3";
 
 /// Number of records of a project above which only an admin adds more. Every master has them in memory.
 pub(super) const MAX_RECORDS: usize = 10_000;
@@ -56,7 +54,7 @@ impl Owners {
         if !owners.0.is_empty() {
             return owners;
         }
-        owners.set(Kind::Login, DEFAULT_LOGIN, ADMINS);
+        owners.set(Kind::Login, DEFAULT_S3_SECRET, ADMINS);
         owners.note_logins(state.operations().records().values().map(|text| text.as_str()));
         let mut uses = Vec::new();
         for (id, entry) in state.apps().iter() {
@@ -88,6 +86,13 @@ impl Owners {
     /// Claims what an app uses. What has another owner is shared, unless an admin's deployment hands it over.
     fn note_app(&mut self, app: &AppSpec, is_admin: bool, state: &State) -> Result<(), MarathonError> {
         let owner = owner_of(app);
+        for login in BackupPolicy::of(&app.definition.labels)
+            .into_iter()
+            .flatten()
+            .filter_map(|policy| policy.s3_secret)
+        {
+            self.claim(Kind::Login, &login, ADMINS);
+        }
         for used @ (kind, name) in &used_by(app) {
             self.claim(*kind, name, owner);
             let Some(other) = self.get(*kind, name).filter(|other| is_admin && *other != owner) else {

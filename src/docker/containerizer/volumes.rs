@@ -3,6 +3,7 @@
 
 pub(super) mod creation;
 pub(super) mod data;
+mod scratch;
 pub(super) mod user_access;
 
 use std::collections::HashMap;

@@ -25,6 +25,7 @@ use super::store::{Store, StoreError};
 pub(crate) struct ArchiveUploads {
     pub(crate) store: Store,
     pub(crate) registry: Registry,
+    pub(crate) refuses_host_paths: bool,
     pub(crate) clock: Arc<SystemClock>,
     #[cfg(feature = "docker")]
     pub(crate) descriptions: mesita_docker::engine::ImageDescriptions,
@@ -55,6 +56,7 @@ impl ArchivesApi for ArchiveUploads {
         });
         Ok(ArchivesStatus {
             has_several_machines: machines.len() + others.count() > 1,
+            refuses_host_paths: self.refuses_host_paths,
             images: images.collect(),
             machines: machines.into_values().collect(),
         })

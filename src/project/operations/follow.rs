@@ -51,6 +51,7 @@ impl<'a> Follower<'a> {
         let since = engine_time();
         let receipt =
             if session.is_dry_run { client.dry_run(change).await? } else { client.change(change).await? };
+        receipt.warnings.iter().for_each(|warning| session.reporter.warning(warning));
         Ok(Self { session, client, engine, graph, since, receipt, steps: Steps::default() })
     }
 

@@ -125,6 +125,7 @@ impl DataWorld {
                     store: Some(store),
                     hooks: None,
                     copy: only.then_some(copy),
+                    pauses: false,
                 },
                 Vec::new(),
             ),

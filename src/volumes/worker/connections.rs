@@ -8,6 +8,7 @@ use mesita_base::id::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Worker;
+use super::archives::StoreAccess;
 use super::copies::VolumeStore;
 use super::places::identity;
 use crate::link::{self, read_message, write_message};
@@ -21,6 +22,8 @@ const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 pub enum Request {
     /// From a master: an order with the login for its store. The answer is its state.
     Order(VolumeOrder, Option<String>),
+    /// The same with the keys for its archive. A node that would write it in clear text cannot read this request.
+    OrderWithKeys(VolumeOrder, Option<String>, String),
     /// From a master: the agent of this order may connect. The answer is empty.
     Expect(VolumeOrder),
     /// From a master: the answer has the counters of the ingress, if it has answered.
@@ -114,7 +117,15 @@ impl Worker {
                 .await;
             }
             Request::Order(order, login) => {
-                write_message(&mut connection, &self.answer_order(order, login).await).await
+                write_message(
+                    &mut connection,
+                    &self.answer_order(order, StoreAccess { login, keys: String::new() }).await,
+                )
+                .await
+            }
+            Request::OrderWithKeys(order, login, keys) => {
+                write_message(&mut connection, &self.answer_order(order, StoreAccess { login, keys }).await)
+                    .await
             }
             Request::Expect(order) => {
                 self.jobs().expect(order);

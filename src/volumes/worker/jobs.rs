@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::Worker;
+use super::archives::StoreAccess;
 use crate::{ProgressMeter, Result, SentFiles};
 
 /// Interval at which the entries age.
@@ -119,8 +120,8 @@ impl Jobs {
 
 impl Worker {
     /// Begins the work of an order unless it goes on already, and says what has become of it.
-    pub(super) async fn answer_order(&self, order: VolumeOrder, login: Option<String>) -> OrderState {
-        let (mut outcome, meter) = self.join_job(&order, login);
+    pub(super) async fn answer_order(&self, order: VolumeOrder, access: StoreAccess) -> OrderState {
+        let (mut outcome, meter) = self.join_job(&order, access);
         let ended = tokio::time::timeout(ANSWER_DELAY, outcome.wait_for(Option::is_some)).await;
         let Ok(ended) = ended.map(|ended| ended.ok().and_then(|outcome| outcome.clone())) else {
             return OrderState::Working(meter.read());
@@ -132,7 +133,7 @@ impl Worker {
     fn join_job(
         &self,
         order: &VolumeOrder,
-        login: Option<String>,
+        access: StoreAccess,
     ) -> (watch::Receiver<Option<OrderState>>, ProgressMeter) {
         let mut jobs = self.jobs();
         if let Some(job) = jobs.running.iter_mut().find(|job| is_same(&job.order, order)) {
@@ -143,7 +144,7 @@ impl Worker {
             (watch::channel(None), ProgressMeter::default(), JoinSet::new());
         let (worker, own_order, own_meter) = (self.clone(), order.clone(), meter.clone());
         task.spawn(async move {
-            let outcome = Box::pin(worker.carry_out(&own_order, login, &own_meter)).await;
+            let outcome = Box::pin(worker.carry_out(&own_order, access, &own_meter)).await;
             report.send_replace(Some(outcome.unwrap_or_else(OrderState::Failed)));
         });
         jobs.running.push(RunningOrder {

@@ -42,12 +42,29 @@ impl Worker {
 #[async_trait]
 impl NodeWorkers for Worker {
     async fn order(&self, order: VolumeOrder, login: Option<SecretValue>) -> OrderState {
-        let login = login.map(|login| String::from_utf8_lossy(login.bytes()).into_owned());
+        self.order_with_keys(order, login, Vec::new()).await
+    }
+
+    async fn order_with_keys(
+        &self,
+        order: VolumeOrder,
+        login: Option<SecretValue>,
+        keys: Vec<SecretValue>,
+    ) -> OrderState {
+        let text = |secret: SecretValue| String::from_utf8_lossy(secret.bytes()).into_owned();
+        let request = match order.key_secrets() {
+            [] => Request::Order(order.clone(), login.map(text)),
+            _ => Request::OrderWithKeys(
+                order.clone(),
+                login.map(text),
+                keys.into_iter().map(|key| text(key) + "\n").collect(),
+            ),
+        };
         let asking = async {
             if let Some(peer) = order.peer() {
                 self.ask::<()>(peer, Request::Expect(order.clone())).await?;
             }
-            self.ask(&order.agent_id, Request::Order(order.clone(), login)).await
+            self.ask(&order.agent_id, request).await
         };
         asking.await.unwrap_or_else(OrderState::Failed)
     }

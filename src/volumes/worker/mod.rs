@@ -5,7 +5,10 @@
 //! 3. `steps` does the work with the rest of this crate, on the directories that `places` finds. `copies` keeps what a step replaces.
 //! 4. On the other node, `connections` accepts data only for an order that a master has announced.
 
+mod archives;
 mod connections;
+#[cfg(feature = "docker")]
+mod containers;
 mod copies;
 mod hooks;
 mod jobs;

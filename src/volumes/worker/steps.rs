@@ -1,24 +1,18 @@
 //! Carries out the steps of orders. Each can be repeated, also after a crash in its middle.
 
-use std::io::Read;
-use std::path::PathBuf;
-
 use mesita_agent::core::copies;
 use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::interfaces::volumes::Connection;
-use mesita_api::transfers::{
-    BackupFile, BackupStore, Hooks, OTHER_VOLUME_REMEDY, Volume, other_volume_problem,
-};
+use mesita_api::transfers::{Hooks, Volume};
 use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError, VolumeOrder};
 
 use super::Worker;
+use super::archives::StoreAccess;
 use super::connections::Request;
 use super::places::identity;
-use crate::{
-    Place, ProgressMeter, Result, Staging, archive, blocking, copy_final, copy_live, files, link, measure, s3,
-};
+use crate::{Place, ProgressMeter, Result, Staging, blocking, copy_final, copy_live, link, measure};
 
-fn sum(one: DataSize, other: DataSize) -> DataSize {
+pub(super) fn sum(one: DataSize, other: DataSize) -> DataSize {
     DataSize {
         bytes: one.bytes + other.bytes,
         active_bytes: one.active_bytes + other.active_bytes,
@@ -27,18 +21,11 @@ fn sum(one: DataSize, other: DataSize) -> DataSize {
     }
 }
 
-/// Where an archive is, as seen from this node.
-enum ArchivePlace {
-    Here(PathBuf),
-    OtherNode(Connection),
-    Bucket(Box<s3::BucketObject>),
-}
-
 impl Worker {
     pub(super) async fn carry_out(
         &self,
         order: &VolumeOrder,
-        login: Option<String>,
+        access: StoreAccess,
         meter: &ProgressMeter,
     ) -> Result<OrderState> {
         let (epoch, mut size) = (order.epoch, DataSize::default());
@@ -62,29 +49,39 @@ impl Worker {
                 size = self.snapshot_between(order, hooks, task, meter).await?;
             }
             Step::Store(file) => {
-                size = self.store(order, self.archive_place(order, file, login, meter).await?, meter).await?
+                size = self.store(order, self.open_archive(order, file, access, meter).await?, meter).await?
             }
             Step::Fetch { file, replaces, refuses_other_volume } => {
                 self.check_all_unused(order).await?;
-                let from = self.archive_place(order, file, login, meter).await?;
+                let from = self.open_archive(order, file, access, meter).await?;
                 size = self.fetch(order, from, replaces, *refuses_other_volume, meter).await?;
                 // The services stop next, and the archive may have taken long.
                 self.check_all_unused(order).await?;
             }
-            Step::Delete(file) => match self.archive_place(order, file, login, meter).await? {
-                ArchivePlace::Here(path) => blocking(move || files::remove(&path)).await?,
-                ArchivePlace::Bucket(object) => blocking(move || object.remove()).await?,
-                ArchivePlace::OtherNode(_) => {
-                    return Err(TransferError::lasting("only its own node removes an archive"));
-                }
-            },
+            Step::Delete(file) => self.open_archive(order, file, access, meter).await?.remove().await?,
+            #[cfg(feature = "docker")]
+            Step::PausedSnapshot => size = self.snapshot_in_pause(order, meter).await?,
+            #[cfg(feature = "docker")]
+            Step::Verify { file, command } => {
+                let from = self.open_archive(order, file, access, meter).await?;
+                size = Box::pin(self.verify(order, from, command.as_deref(), meter)).await?;
+            }
+            #[cfg(feature = "docker")]
+            Step::Discard => {
+                self.release_containers(order).await?;
+                self.for_each_volume(order, meter).await?;
+            }
+            #[cfg(not(feature = "docker"))]
+            Step::PausedSnapshot | Step::Verify { .. } => {
+                return Err(TransferError::lasting("this needs a node with the feature `docker`"));
+            }
             _ => size = self.for_each_volume(order, meter).await?,
         }
         Ok(OrderState::Done(size))
     }
 
     /// Checks that only tasks use the volumes of an order, so that the services do not stop in vain.
-    async fn check_all_unused(&self, order: &VolumeOrder) -> Result<()> {
+    pub(super) async fn check_all_unused(&self, order: &VolumeOrder) -> Result<()> {
         for volume in &order.volumes {
             self.check_unused(volume, &volume.name, true).await?;
         }
@@ -113,7 +110,11 @@ impl Worker {
         Ok(())
     }
 
-    async fn for_each_volume(&self, order: &VolumeOrder, meter: &ProgressMeter) -> Result<DataSize> {
+    pub(super) async fn for_each_volume(
+        &self,
+        order: &VolumeOrder,
+        meter: &ProgressMeter,
+    ) -> Result<DataSize> {
         let mut size = DataSize::default();
         for (index, volume) in order.volumes.iter().enumerate() {
             size = sum(size, Box::pin(self.for_volume(order, index, volume, meter.clone())).await?);
@@ -141,8 +142,9 @@ impl Worker {
                     self.connect(to, &Request::Volume(order.clone(), index, identity(&place.data))).await?;
                 self.copy(order, volume, place, connection, *is_final, meter).await?
             }
-            Step::Snapshot { is_final, hooks } => {
-                if *is_final && hooks.is_none() {
+            Step::Snapshot { .. } | Step::PausedSnapshot => {
+                let is_final = !matches!(order.step, Step::Snapshot { is_final: false, .. });
+                if matches!(order.step, Step::Snapshot { is_final: true, hooks: None }) {
                     self.check_unused(volume, &name, false).await?;
                 }
                 let ((near, far), snapshot) = (link::pipe(), self.snapshot(agent_id, volume)?);
@@ -150,7 +152,7 @@ impl Worker {
                     crate::receive(link, &snapshot, epoch, true, Staging::install)
                 });
                 // The sender learns the error of the receiver.
-                tokio::join!(self.copy(order, volume, place, near, *is_final, meter), receiving).0?
+                tokio::join!(self.copy(order, volume, place, near, is_final, meter), receiving).0?
             }
             Step::CheckUsers => {
                 for name in [&volume.name, &name] {
@@ -248,103 +250,5 @@ impl Worker {
         }
         let _ = images;
         Ok(())
-    }
-
-    async fn archive_place(
-        &self,
-        order: &VolumeOrder,
-        file: &BackupFile,
-        login: Option<String>,
-        meter: &ProgressMeter,
-    ) -> Result<ArchivePlace> {
-        Ok(match (&file.store, order.peer()) {
-            (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::BucketObject::new(
-                bucket,
-                &file.name,
-                &login.unwrap_or_default(),
-                meter,
-            )?)),
-            (_, Some(peer)) => {
-                ArchivePlace::OtherNode(self.connect(peer, &Request::Archive(order.clone())).await?)
-            }
-            (_, None) => ArchivePlace::Here(self.archive_path(&order.agent_id, file)?),
-        })
-    }
-
-    async fn store(&self, order: &VolumeOrder, to: ArchivePlace, meter: &ProgressMeter) -> Result<DataSize> {
-        let snapshot = |volume: &Volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?));
-        let (snapshots, epoch, meter) =
-            (order.volumes.iter().map(snapshot).collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
-        let (roots, counter) =
-            (Vec::from_iter(snapshots.iter().map(|(_, place)| place.data.clone())), meter.clone());
-        let size = move || -> Result<DataSize> {
-            roots.iter().try_fold(DataSize::default(), |size, root| Ok(sum(size, measure(root, &counter)?)))
-        };
-        let write = move |to: &mut dyn std::io::Write| {
-            // No other order may change or remove the snapshots meanwhile.
-            let locks = snapshots.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
-            if !locks.iter().all(Staging::is_installed) {
-                return Err(TransferError::lasting("the snapshot for the backup is gone"));
-            }
-            archive::write(
-                &snapshots.into_iter().map(|(name, place)| (name, place.data)).collect::<Vec<_>>(),
-                to,
-                &meter,
-            )
-        };
-        match to {
-            ArchivePlace::Here(path) => blocking(move || files::create(&path, write)).await,
-            ArchivePlace::OtherNode(connection) => {
-                link::run(connection, move |link| files::send(link, write)).await
-            }
-            ArchivePlace::Bucket(object) => blocking(move || object.upload(size()?, write)).await,
-        }
-    }
-
-    async fn fetch(
-        &self,
-        order: &VolumeOrder,
-        from: ArchivePlace,
-        replaces: &[String],
-        refuses_other_volume: bool,
-        meter: &ProgressMeter,
-    ) -> Result<DataSize> {
-        let (mut places, epoch, meter) = (Vec::new(), order.epoch, meter.clone());
-        for volume in &order.volumes {
-            places.push((
-                volume.name.clone(),
-                self.needed_place(&order.agent_id, volume, true).await?,
-                replaces.contains(&volume.name),
-            ));
-        }
-        let unpack = move |from: &mut dyn Read| {
-            let mut stagings =
-                places.iter().map(|(_, place, _)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
-            // A late order must not undo what the next step counts on.
-            if stagings.iter().all(Staging::is_sealed) {
-                return Ok(DataSize::default());
-            }
-            let opened = places.iter().zip(&mut stagings).map(|((name, _, may_replace), staging)| {
-                Ok((name.clone(), staging.open(*may_replace, true)?))
-            });
-            let manifest = archive::read(from, &opened.collect::<Result<Vec<_>>>()?, &meter)?;
-            let problem = places.iter().find_map(|(name, ..)| other_volume_problem(name, &manifest.volumes));
-            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
-                return Err(TransferError::lasting(format!("{problem}; {OTHER_VOLUME_REMEDY}")));
-            }
-            stagings.iter_mut().try_for_each(Staging::seal)?;
-            Ok(DataSize {
-                bytes: manifest.bytes,
-                is_of_other_volume: problem.is_some(),
-                ..DataSize::default()
-            })
-        };
-        match from {
-            ArchivePlace::Here(path) => blocking(move || unpack(&mut files::open(&path)?)).await,
-            ArchivePlace::OtherNode(connection) => {
-                link::run(connection, move |link| files::receive(link, unpack)).await
-            }
-            ArchivePlace::Bucket(object) => blocking(move || unpack(&mut object.download()?)).await,
-        }
     }
 }

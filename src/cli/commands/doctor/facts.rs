@@ -193,6 +193,11 @@ async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> Cluster
     };
     let time = status.time.as_deref().and_then(|time| Timestamp::parse_rfc3339(time).ok());
     let names = names(&client, domain).await;
+    // An earlier version, a cluster without a leader, and the token of a project get no list.
+    let backups = tokio::time::timeout(ANSWER_TIMEOUT, client.get(mesita_api::transfers::BACKUPS_PATH)).await;
+    let unscheduled = backups
+        .ok()
+        .and_then(|reply| serde_json::from_value(reply.ok()?.json().get("unscheduled")?.clone()).ok());
     let masters = status.masters.into_iter().map(|master| MasterFacts {
         id: master.id,
         is_voter: master.role != "learner",
@@ -202,6 +207,7 @@ async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> Cluster
     ClusterState::Running(ClusterFacts {
         masters: masters.collect(),
         warnings: status.warnings,
+        unscheduled: unscheduled.unwrap_or_default(),
         // The leader read its clock at some time between the two readings of this one.
         clock_difference: time.map(|time| before.since(time).max(time.since(after))),
         names,

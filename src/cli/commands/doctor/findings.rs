@@ -97,6 +97,8 @@ pub(super) struct MasterFacts {
 pub(super) struct ClusterFacts {
     pub(super) masters: Vec<MasterFacts>,
     pub(super) warnings: Vec<String>,
+    /// The volumes without a schedule of backups.
+    pub(super) unscheduled: Vec<String>,
     /// The difference between the clock of this machine and that of the leader.
     pub(super) clock_difference: Option<Duration>,
     pub(super) names: NamesFacts,
@@ -186,6 +188,15 @@ pub(super) fn findings(facts: &Facts) -> Vec<Finding> {
             let warnings = cluster.warnings.iter();
             findings
                 .extend(warnings.map(|text| warning("cluster", text.clone(), "see `mesita cluster status`")));
+            findings.extend((!cluster.unscheduled.is_empty()).then(|| {
+                let problem =
+                    format!("these volumes have no scheduled backups: {}", cluster.unscheduled.join(", "));
+                warning(
+                    "backups",
+                    problem,
+                    "add `x-mesita.backup` to them, or use `mesita volume backup --schedule`",
+                )
+            }));
             findings.push(clock(cluster.clock_difference));
             findings.push(names(&cluster.names));
         }
@@ -419,6 +430,7 @@ mod tests {
         ClusterFacts {
             masters: vec![master("a", true), master("b", true), master("c", true)],
             warnings: Vec::new(),
+            unscheduled: Vec::new(),
             clock_difference: Some(Duration::from_millis(3)),
             names: NamesFacts::Resolver { domain: "mesos".to_owned(), is_found: true, is_systemd: false },
         }

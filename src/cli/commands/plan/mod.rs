@@ -308,7 +308,11 @@ async fn wanted(
         warnings.extend(reader::summaries(loaded.warnings.iter().chain(&mapped.warnings)));
         // The apps are in the order of the services.
         for ((name, service), app) in loaded.project.services.iter().zip(mapped.apps) {
-            services.push((ServiceSummary::of_service(name, &app.id, service), app));
+            let backups = crate::preview::summary::backups(&app);
+            services.push((
+                ServiceSummary { backups, ..ServiceSummary::of_service(name, &app.id, service) },
+                app,
+            ));
         }
     }
     Ok((services, warnings))

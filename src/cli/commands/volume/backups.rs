@@ -1,11 +1,13 @@
-//! `mesita volume backup`, `backups` and `restore`.
+//! `mesita volume backup`, `backups`, `backup-key`, `verify` and `restore`.
 
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::HumanBytes;
+use mesita_api::backup_policy::{DEFAULT_KEEP, DEFAULT_S3_REGION, DEFAULT_S3_SECRET};
+use mesita_api::retention::Retention;
 use mesita_api::transfers::{
-    Backup, BackupFile, BackupStore, Bucket, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
+    Backup, BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
     TransferRequest, other_volume_problem,
 };
 use mesita_client::cluster::target::Target;
@@ -33,12 +35,15 @@ pub(crate) struct BackupArgs {
     /// Run this shell command in the service after the copy, also after a failure.
     #[arg(long, value_name = "COMMAND", requires = "before")]
     after: Option<String>,
+    /// Pause the containers for the last changes, instead of stopping them. The backup is as after a power cut.
+    #[arg(long, conflicts_with_all = ["before", "copy", "schedule", "no_schedule"])]
+    pause: bool,
     /// Make no backup now, but at the times of this cron expression, such as "30 3 * * *" or @daily. This adds a
     /// schedule, unless the volume has one with the same times and the same place.
     #[arg(long, value_name = "CRON", requires = "to", conflicts_with_all = ["detach", "dry_run"])]
     schedule: Option<String>,
     /// Number of scheduled backups that stay.
-    #[arg(long, value_name = "COUNT", default_value_t = 7, requires = "schedule")]
+    #[arg(long, value_name = "COUNT", default_value_t = DEFAULT_KEEP, requires = "schedule")]
     keep: usize,
     /// Time zone of the schedule.
     #[arg(long, value_name = "ZONE", default_value = "UTC", requires = "schedule")]
@@ -78,6 +83,21 @@ pub(crate) struct RestoreArgs {
     start: StartArgs,
 }
 
+/// Arguments of `volume verify`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArgs {
+    /// Name of the volume.
+    name: String,
+    /// The number of a backup [default: the last one].
+    #[arg(long, value_name = "NUMBER")]
+    from: Option<u64>,
+    /// A shell command that must succeed in the container, after its health check [default: the declared one].
+    #[arg(long)]
+    command: Option<String>,
+    #[command(flatten)]
+    start: StartArgs,
+}
+
 /// Arguments of `volume backups`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupsArgs {
@@ -98,47 +118,22 @@ struct S3Args {
     #[arg(long, value_name = "URL")]
     s3_endpoint: Option<String>,
     /// Region of the bucket.
-    #[arg(long, value_name = "REGION", default_value = "us-east-1")]
+    #[arg(long, value_name = "REGION", default_value = DEFAULT_S3_REGION)]
     s3_region: String,
     /// The secret of the cluster that has `ACCESS_KEY:SECRET_KEY`.
-    #[arg(long, value_name = "NAME", default_value = "backup/s3")]
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_S3_SECRET)]
     s3_secret: String,
 }
 
 impl S3Args {
     /// The store that a user means. `None` for a file on this machine.
     fn store(&self, typed: &str) -> Result<Option<BackupStore>, ClientError> {
-        let malformed = || {
-            ClientError::with(Exit::Usage, format!("{typed:?} is no place for backups"))
-                .hint("use FILE, node:NAME, node:NAME:/DIRECTORY or s3://BUCKET/PREFIX")
-        };
-        if let Some(rest) = typed.strip_prefix("node:") {
-            let (node, directory) = rest.split_once(':').unwrap_or((rest, ""));
-            let directory = Some(directory.to_owned()).filter(|directory| !directory.is_empty());
-            let store = BackupStore::Node { node: node.to_owned(), agent_id: String::new(), directory };
-            return if node.is_empty() { Err(malformed()) } else { Ok(Some(store)) };
+        let store = BackupStore::parse(typed, self.s3_endpoint.as_deref(), &self.s3_region, &self.s3_secret);
+        if store.is_none() && (typed.starts_with("node:") || typed.contains("://") || typed.is_empty()) {
+            return Err(ClientError::with(Exit::Usage, format!("{typed:?} is no place for backups"))
+                .hint("use FILE, node:NAME, node:NAME:/DIRECTORY or s3://BUCKET/PREFIX"));
         }
-        let Some(rest) = typed.strip_prefix("s3://") else {
-            return if typed.contains("://") || typed.is_empty() { Err(malformed()) } else { Ok(None) };
-        };
-        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        if bucket.is_empty() {
-            return Err(malformed());
-        }
-        Ok(Some(BackupStore::S3(Bucket {
-            endpoint: self
-                .s3_endpoint
-                .clone()
-                .unwrap_or_else(|| format!("https://s3.{}.amazonaws.com", self.s3_region)),
-            region: self.s3_region.clone(),
-            bucket: bucket.to_owned(),
-            prefix: prefix
-                .split('/')
-                .filter(|part| !part.is_empty())
-                .map(|part| format!("{part}/"))
-                .collect(),
-            secret: self.s3_secret.clone(),
-        })))
+        Ok(store)
     }
 
     /// The archive that a user means, in the form in which lists show it. `None` for a file on this machine.
@@ -155,8 +150,20 @@ pub(super) async fn backup(
     target: &Target,
     printer: Printer,
 ) -> Result<Report, ClientError> {
-    let BackupArgs { name, to, before, after, schedule, keep, time_zone, no_schedule, copy, s3, start } =
-        arguments;
+    let BackupArgs {
+        name,
+        to,
+        before,
+        after,
+        pause,
+        schedule,
+        keep,
+        time_zone,
+        no_schedule,
+        copy,
+        s3,
+        start,
+    } = arguments;
     let store = to.as_deref().map(|typed| s3.store(typed)).transpose()?.flatten();
     let local = to.filter(|_| store.is_none()).map(PathBuf::from);
     if local.is_some() && (schedule.is_some() || start.detach) {
@@ -184,7 +191,7 @@ pub(super) async fn backup(
         }
         return Ok(report);
     }
-    if copy.is_some() {
+    if copy.is_some() || pause {
         operations.check_has_copies().await?;
     }
     let request = |store| TransferRequest::Backup {
@@ -192,6 +199,7 @@ pub(super) async fn backup(
         store,
         hooks: hooks.clone(),
         copy: copy.clone(),
+        pauses: pause,
     };
     match local.filter(|_| !start.dry_run) {
         Some(path) => backup_to_file(&request, path, target, printer).await,
@@ -259,13 +267,15 @@ pub(super) async fn restore(
         refuses_other_volume,
     };
     if let Some(path) = &local {
-        if let Some(problem) =
+        // A store without a node means the one that gets the data, which the plan tells.
+        let upload = file.insert(backup_files::upload_place(&Default::default()));
+        if backup_files::is_encrypted(path)? {
+            upload.name.push_str(ENCRYPTED_SUFFIX);
+        } else if let Some(problem) =
             other_volume_problem(&volume, &backup_files::check(path).await?).filter(|_| !yes)
         {
             return Err(ClientError::new(problem).hint(OTHER_VOLUME_REMEDY));
         }
-        // A store without a node means the one that gets the data, which the plan tells.
-        file = Some(backup_files::upload_place(&Default::default()));
     }
     let plan = operations.begin(&request(file, to), true).await?;
     let Purpose::Restore { file, .. } = &plan.purpose else { return Ok(transfers::report(&plan)) };
@@ -292,6 +302,32 @@ pub(super) async fn restore(
     }
     let request = request(Some(file.clone()), Some(plan.to.agent_id.clone()));
     transfers::run(&request, start, &plan.warnings, &operations, printer).await
+}
+
+pub(super) async fn verify(
+    arguments: VerifyArgs,
+    operations: &OperationClient,
+    printer: Printer,
+) -> Result<Report, ClientError> {
+    let VerifyArgs { name, from, command, start } = arguments;
+    operations.check_has_copies().await?;
+    let request =
+        TransferRequest::Verify { volume: operations.volume_name(&name).await?, backup: from, command };
+    transfers::run(&request, start, &[], operations, printer).await
+}
+
+pub(super) async fn create_key(file: &Path, target: &Target) -> Result<Report, ClientError> {
+    let (public, path) = (backup_files::create_key(target, file).await?, file.display().to_string());
+    let lines = vec![
+        format!("wrote the recovery key to {path}; the cluster encrypts its backups from now on"),
+        "keep this file elsewhere, such as in a password manager: if the cluster is lost, nothing else opens them".to_owned(),
+    ];
+    Ok(Report {
+        json: json!({ "schema": 1, "path": path, "publicKey": public }),
+        items: None,
+        lines,
+        ids: vec![public],
+    })
 }
 
 pub(super) async fn list(
@@ -321,8 +357,10 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError
     let mut backups: Vec<Backup> = serde_json::from_value(document["backups"].clone())
         .map_err(|error| ClientError::new(error.to_string()))?;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
-    let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE"]), now());
-    for Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in &backups {
+    let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE", "VERIFIED"]), now());
+    for backup @ Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in
+        &backups
+    {
         let origin = match (is_of_old_copy, is_of_earlier_volume) {
             (true, _) => " (old copy)",
             (false, true) => " (given up)",
@@ -334,6 +372,10 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError
             ago(&String::from(*time), now),
             HumanBytes(*bytes).to_string(),
             file.to_string(),
+            match (&backup.verification_failure, backup.verified) {
+                (Some(_), _) => "failed".to_owned(),
+                (None, time) => time.map_or_else(|| "never".to_owned(), |time| ago(&String::from(time), now)),
+            },
         ]);
     }
     let numbers = backups.iter().map(|backup| backup.number.to_string()).collect();
@@ -360,8 +402,10 @@ fn schedule_lines(schedules: &Value) -> Vec<String> {
         let (volume, next) = (one["volume"].as_str()?, one["next"].as_str().unwrap_or("never"));
         let store = store.to_string();
         let number = one["number"].as_u64().map(|number| format!(" (schedule {number})")).unwrap_or_default();
+        let keep =
+            serde_json::from_value(one["retention"].clone()).unwrap_or_else(|_| Retention::of_last(keep));
         let first = format!(
-            "{volume} is backed up at \"{cron}\" ({time_zone}) to {}, next at {next}; the last {keep} stay{number}",
+            "{volume} is backed up at \"{cron}\" ({time_zone}) to {}, next at {next}; {keep} stay{number}",
             store.trim_end_matches(':')
         );
         let failure = one["failure"]

@@ -15,7 +15,7 @@ use mesita_client::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
 use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
-use self::backups::{BackupArgs, BackupsArgs, RestoreArgs};
+use self::backups::{BackupArgs, BackupsArgs, RestoreArgs, VerifyArgs};
 use self::copies::UseArgs;
 use self::transfers::MoveArgs;
 use crate::interaction::data_loss;
@@ -35,10 +35,23 @@ pub(crate) enum VolumeCommand {
     /// Make a backup of a volume, now or on a schedule.
     ///
     /// The backup has all volumes to which the same services write, at one moment. The services stop for the last part of a local copy,
-    /// unless `--before` names a command that makes their data consistent.
+    /// unless they `--pause`, or `--before` names a command that makes their data consistent.
     Backup(Box<BackupArgs>),
     /// List the backups and their schedules, or remove a backup.
     Backups(BackupsArgs),
+    /// Create the recovery key, and let the cluster compress and encrypt its backups from now on.
+    ///
+    /// Keep the file outside of the cluster and of the store. The cluster restores with a key of its own, but if the cluster is
+    /// lost, only this file opens the backups.
+    BackupKey {
+        /// The new file for the recovery key.
+        file: std::path::PathBuf,
+    },
+    /// Prove that a service works on a backup, without touching the service or its volume.
+    ///
+    /// The node of the volume unpacks the backup, starts a copy of the service's container on it without any network, waits for
+    /// its health check, and removes both again.
+    Verify(VerifyArgs),
     /// Replace the data of a volume by that of a backup.
     ///
     /// If the node of the volume is down, the service starts on another one. The backup is unpacked and checked before
@@ -96,6 +109,8 @@ pub(crate) async fn volume(
         VolumeCommand::Move(arguments) => transfers::move_volume(arguments, &operations, printer).await?,
         VolumeCommand::Backup(arguments) => Box::pin(backups::backup(*arguments, target, printer)).await?,
         VolumeCommand::Backups(arguments) => backups::list(arguments, &operations, printer).await?,
+        VolumeCommand::BackupKey { file } => Box::pin(backups::create_key(&file, target)).await?,
+        VolumeCommand::Verify(arguments) => backups::verify(arguments, &operations, printer).await?,
         VolumeCommand::Restore(arguments) => Box::pin(backups::restore(*arguments, target, printer)).await?,
         VolumeCommand::Transfers { number: None } => transfers::list(&operations.transfers().await?),
         VolumeCommand::Transfers { number: Some(number) } => {

@@ -165,6 +165,7 @@ pub(crate) fn report(transfer: &Transfer) -> Report {
         (Phase::Done, Purpose::Backup { file, .. }) => {
             format!("backup {number} of {volumes} is in {file}{pause}")
         }
+        (Phase::Done, Purpose::Verify { backup, .. }) => format!("verified the backup {backup} of {volumes}"),
         (Phase::Done, Purpose::Restore { .. }) => format!("restored {volumes} on {}{pause}", to.name),
         (Phase::Done, Purpose::UseCopy) => {
             format!("the copy of {volumes} on {} is the current one{pause}", to.name)

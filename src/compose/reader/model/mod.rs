@@ -92,6 +92,8 @@ pub struct Volume {
     pub position: Position,
     /// Name in the engine, such as `notes_pgdata`.
     pub name: String,
+    /// Its schedules of backups, without its name.
+    pub backups: Vec<mesita_api::backup_policy::BackupPolicy>,
     /// Whether it must exist already. Then everything below is empty.
     pub is_external: bool,
     /// Driver; None for the engine's default.

@@ -115,7 +115,18 @@ pub(super) fn volume(key: &str, project: &str, fields: &mut Fields<'_>) -> Volum
         fields.cursor.problem(kind);
     }
     let position = fields.cursor.place.position();
-    Volume { position, name, is_external, driver, driver_options, labels: fields.text_pairs("labels") }
+    let backups = fields
+        .read("x-mesita", |cursor| cursor.fields(|own| own.read("backup", super::backup::policies))?)
+        .unwrap_or_default();
+    Volume {
+        position,
+        name,
+        backups,
+        is_external,
+        driver,
+        driver_options,
+        labels: fields.text_pairs("labels"),
+    }
 }
 
 /// Reads an entry of `secrets` or `configs`. The result is the content, or why no service can use it. Only secrets can

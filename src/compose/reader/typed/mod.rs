@@ -1,6 +1,7 @@
 //! Turns the merged document of a project into types, and checks references between its parts.
 
 mod autoscale;
+mod backup;
 mod build;
 mod definitions;
 mod deploy;

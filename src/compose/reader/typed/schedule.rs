@@ -37,12 +37,12 @@ fn rules(fields: &mut Fields<'_>) -> Option<Schedule> {
     Some(Schedule { cron: cron(&fields.required("cron")?)?, ..rules })
 }
 
-fn cron(cursor: &Cursor<'_>) -> Option<String> {
+pub(super) fn cron(cursor: &Cursor<'_>) -> Option<String> {
     let expected = "a cron expression for a time that exists, such as \"30 3 * * *\" or \"@daily\"";
     cursor.parsed(expected, |text| Timetable::new(text, "UTC").is_ok().then(|| text.to_owned()))
 }
 
-fn time_zone(cursor: &Cursor<'_>) -> Option<String> {
+pub(super) fn time_zone(cursor: &Cursor<'_>) -> Option<String> {
     let expected = "a time zone such as Europe/Berlin or UTC";
     cursor.parsed(expected, |text| Timetable::new("@daily", text).is_ok().then(|| text.to_owned()))
 }

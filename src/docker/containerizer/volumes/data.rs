@@ -13,7 +13,7 @@ use super::creation::remove_with_stopped_users;
 use crate::containerizer::archives::load_kept_image;
 use crate::containerizer::labels;
 use crate::engine::volumes::VolumeSettings;
-use crate::engine::{Engine, RegistryLogins, explain, find_image, is_absent, pull_for};
+use crate::engine::{Engine, RegistryLogins, explain, find_image, if_present, is_absent, pull_for};
 
 /// The volumes of the engine that the `docker` command would use.
 #[derive(Debug, Default)]
@@ -21,12 +21,12 @@ pub struct EngineVolumes {
     engine: Engine,
 }
 
-fn no_answer(error: &bollard::errors::Error) -> TransferError {
+pub(super) fn no_answer(error: &bollard::errors::Error) -> TransferError {
     TransferError::passing(explain(error))
 }
 
 impl EngineVolumes {
-    async fn client(&self) -> Result<&bollard::Docker, TransferError> {
+    pub(super) async fn client(&self) -> Result<&bollard::Docker, TransferError> {
         self.engine.client().await.map_err(|error| TransferError::passing(error.to_string()))
     }
 
@@ -96,6 +96,24 @@ impl EngineVolumes {
             )
         });
         Ok(described.collect())
+    }
+
+    /// Pauses a container, or lets it go on. Returns whether it was paused before. One that has ended is no error.
+    ///
+    /// # Errors
+    /// The engine refuses, or does not answer.
+    pub async fn set_paused(&self, container: &str, pauses: bool) -> Result<bool, TransferError> {
+        let client = self.client().await?;
+        let found =
+            if_present(client.inspect_container(container, None).await).map_err(TransferError::passing)?;
+        let state = found.and_then(|found| found.state).unwrap_or_default();
+        let was_paused = state.paused == Some(true);
+        let changed = match (was_paused, pauses) {
+            (false, true) if state.running == Some(true) => client.pause_container(container).await,
+            (true, false) => client.unpause_container(container).await,
+            _ => Ok(()),
+        };
+        changed.map(|()| was_paused).map_err(|error| no_answer(&error))
     }
 
     /// Removes a volume, and the stopped containers that ended tasks have left with it.

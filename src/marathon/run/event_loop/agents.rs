@@ -124,18 +124,24 @@ impl ServiceLoop {
     }
 
     pub(super) fn order_volumes(&self, term: &Term, round: u64, order: VolumeOrder) {
+        let state = self.registry.view();
+        let stored = state.service().secrets();
+        let open = |name: &str| secrets::open(stored, &self.secret_keys, name);
         let login = order.file().and_then(|file| match &file.store {
-            BackupStore::S3(bucket) => Some(secrets::open(
-                self.registry.view().service().secrets(),
-                &self.secret_keys,
-                &bucket.secret,
-            )),
+            BackupStore::S3(bucket) => Some(open(&bucket.secret)),
             BackupStore::Node { .. } => None,
         });
+        // After `cluster restore` without its keys, only the recovery key can be read. The node names the remedy if none fits.
+        let keys = order.key_secrets().iter().filter(|name| stored.get(name).is_some());
+        let keys =
+            keys.filter_map(|name| open(name).inspect_err(|error| tracing::debug!(%error)).ok()).collect();
         let workers = self.master.workers.clone();
         term.await_input(async move {
             let state = match (workers, login.transpose()) {
-                (Some(workers), Ok(login)) => workers.order(order, login).await,
+                (Some(workers), Ok(login)) if order.key_secrets().is_empty() => {
+                    workers.order(order, login).await
+                }
+                (Some(workers), Ok(login)) => workers.order_with_keys(order, login, keys).await,
                 (None, _) => OrderState::Failed(TransferError::lasting(
                     "this program was built without the feature `tls`",
                 )),

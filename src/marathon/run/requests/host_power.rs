@@ -4,6 +4,7 @@
 //! The check looks at the outcome of a request, so it also covers partial updates, groups, earlier versions, undone
 //! deployments, and services that restart because they follow a changed one.
 
+use mesita_api::backup_policy::BackupPolicy;
 use mesita_api::host_power::{check_app, check_pod};
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::MarathonError;
@@ -49,6 +50,7 @@ impl ChangeCheck<'_> {
             Command::Put(plan) => {
                 plan.apps.iter().try_for_each(|version| self.version(version))?;
                 plan.apps.iter().try_for_each(|version| self.kept_container(version))?;
+                plan.apps.iter().try_for_each(|version| self.backups(version))?;
                 let acted_on = plan.steps.iter().flatten().map(|action| &action.app_id);
                 let changed = plan.apps.iter().map(|version| &version.id).chain(&plan.removed);
                 changed.chain(acted_on).try_for_each(|id| self.stored(id))
@@ -109,6 +111,20 @@ impl ChangeCheck<'_> {
             return Ok(());
         }
         Err(format!("{} needs a token, because it has a new label {KEPT_CONTAINER}", version.id))
+    }
+
+    /// Checks that a project adds or changes no backup. Nodes write those with their own rights and logins, and remove old ones.
+    fn backups(self, version: &AppVersion) -> Result<(), String> {
+        let Confinement::Project(access) = self.confinement else { return Ok(()) };
+        let declared = |version: &AppVersion| {
+            BackupPolicy::of(&AppSpec::of_version(version).ok()?.definition.labels).ok()
+        };
+        let stored =
+            self.state.apps().get(&version.id).and_then(|entry| declared(&entry.current)).unwrap_or_default();
+        let new = declared(version).into_iter().flatten().find(|policy| !stored.contains(policy));
+        new.map_or(Ok(()), |policy| {
+            Err(access.scope().refusal(&format!("a new or changed backup of {}", policy.volume)))
+        })
     }
 
     fn refusal(self) -> String {

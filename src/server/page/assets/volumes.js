@@ -11,7 +11,7 @@ const REFRESH_INTERVAL = 2_000;
 const MAX_ROWS = 200;
 /** The states of copies and the phases of transfers that need a person. */
 const ALARMING = new Set(["missing", "outdated", "diverged", "competing", "failed"]);
-const ACTIONS = { move: "move", backup: "backup", restore: "restore", useCopy: "choice of a copy", removeCopy: "removal of a copy" };
+const ACTIONS = { move: "move", backup: "backup", restore: "restore", verify: "verification", useCopy: "choice of a copy", removeCopy: "removal of a copy" };
 
 const size = (bytes) => (bytes < 1 << 20 ? `${bytes} B` : amount("disk", bytes / (1 << 20)));
 const time = (text) => (text ? h("span", { title: text }, ago(text)) : "–");

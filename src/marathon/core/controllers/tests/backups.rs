@@ -10,7 +10,7 @@ use super::copies::{Disks, backup, mounting, restore};
 use super::operations::move_to;
 
 impl Disks {
-    fn schedule(&mut self, directory: &str, cron: &str, keep: usize) -> Result<(), String> {
+    pub(super) fn schedule(&mut self, directory: &str, cron: &str, keep: usize) -> Result<(), String> {
         let store = BackupStore::Node {
             node: "node-c".to_owned(),
             agent_id: String::new(),
@@ -23,7 +23,7 @@ impl Disks {
     }
 
     /// The number of backups in a directory.
-    fn kept_in(&self, directory: &str) -> usize {
+    pub(super) fn kept_in(&self, directory: &str) -> usize {
         self.nodes
             .script
             .core
@@ -40,7 +40,7 @@ impl Disks {
     }
 }
 
-const OFTEN: &str = "*/10 * * * * *";
+pub(super) const OFTEN: &str = "*/10 * * * * *";
 
 fn denied() -> Option<OrderState> {
     Some(OrderState::Failed(TransferError::lasting("the store answers 403")))
@@ -167,6 +167,7 @@ fn an_old_copy_is_backed_up_without_a_stop_and_is_not_the_last_backup() {
         store: None,
         hooks: None,
         copy: Some("node-a".to_owned()),
+        pauses: false,
     };
     assert_eq!(disks.transfer(of_copy)["phase"], "done");
     let stored = disks.orders.iter().rfind(|order| matches!(order.step, Step::Store(_))).expect("an order");

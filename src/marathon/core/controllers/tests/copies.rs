@@ -41,7 +41,13 @@ pub(super) fn mounting(id: &str, mounts: &[&str]) -> Value {
 }
 
 pub(super) fn backup(volume: &str) -> TransferRequest {
-    TransferRequest::Backup { volume: volume.to_owned(), store: Some(store()), hooks: None, copy: None }
+    TransferRequest::Backup {
+        volume: volume.to_owned(),
+        store: Some(store()),
+        hooks: None,
+        copy: None,
+        pauses: false,
+    }
 }
 
 pub(super) fn restore(volume: &str, only: bool) -> TransferRequest {

@@ -3,6 +3,7 @@
 mod autoscaling;
 mod backups;
 mod copies;
+mod declared_backups;
 mod jobs;
 mod operations;
 mod probation;

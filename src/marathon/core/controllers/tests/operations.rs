@@ -186,7 +186,13 @@ fn a_move_that_cannot_succeed_is_refused_before_anything_stops() {
 fn a_schedule_keeps_its_last_backups_and_those_of_users() {
     let mut nodes = with_database();
     nodes
-        .begin(TransferRequest::Backup { volume: "data".to_owned(), store: None, hooks: None, copy: None })
+        .begin(TransferRequest::Backup {
+            volume: "data".to_owned(),
+            store: None,
+            hooks: None,
+            copy: None,
+            pauses: false,
+        })
         .expect("begun");
     nodes.obey(5);
     let (cron, time_zone) = ("* * * * *".to_owned(), "UTC".to_owned());
@@ -206,8 +212,13 @@ fn a_schedule_keeps_its_last_backups_and_those_of_users() {
 #[test]
 fn a_service_of_a_lost_machine_starts_from_its_last_backup() {
     let mut nodes = with_database();
-    let backup =
-        TransferRequest::Backup { volume: "data".to_owned(), store: Some(store()), hooks: None, copy: None };
+    let backup = TransferRequest::Backup {
+        volume: "data".to_owned(),
+        store: Some(store()),
+        hooks: None,
+        copy: None,
+        pauses: false,
+    };
     nodes.begin(backup).expect("begun");
     nodes.obey(8);
     let lost = nodes.script.tasks_of("/db");

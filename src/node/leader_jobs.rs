@@ -1,4 +1,5 @@
-//! Runs the controller of the ingress while a master leads. It publishes routes and certificates in the directory.
+//! Runs the alerts and the controller of the ingress while a master leads. The latter publishes routes and certificates in the
+//! directory.
 
 use std::sync::Arc;
 
@@ -6,7 +7,8 @@ use async_trait::async_trait;
 use mesita_api::discovery::DirectoryChange;
 use mesita_api::ingress::IngressState;
 use mesita_api::interfaces::MarathonApi;
-use mesita_api::marathon::{MarathonError, Request, SecretRequest};
+use mesita_api::interfaces::cluster::{ClusterApi, ClusterStatus, NodeSelection};
+use mesita_api::marathon::{MarathonError, Request, Response, SecretRequest};
 use mesita_api::secrets::SecretValue;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
@@ -14,29 +16,35 @@ use mesita_definitions::State;
 use mesita_ingress::{Cluster, Controller};
 use mesita_network::discovery;
 use mesita_registry::run::{Leadership, Registry};
+use tokio::sync::watch;
 
+use super::in_process_leader::MasterApis;
 use super::master::Environment;
 
-/// The master on which the controller runs.
+/// The master on which they run.
 struct OwnMaster {
     registry: Registry,
     services: Arc<dyn MarathonApi>,
+    cluster: Arc<dyn ClusterApi>,
     directory: discovery::run::Handle,
+    /// What the controller of the ingress has published in this term.
+    ingress: watch::Sender<Arc<IngressState>>,
 }
 
 /// Starts the background job of one master.
 pub(super) fn start(
     jobs: &mut BackgroundJobs,
     environment: &Environment,
-    registry: &Registry,
-    services: Arc<dyn MarathonApi>,
+    apis: &MasterApis,
     clock: &Arc<SystemClock>,
 ) {
     let (config, keys) = (environment.config.ingress.clone(), environment.secret_keys.clone());
-    let (registry, clock, mut shutdown) = (registry.clone(), Arc::clone(clock), jobs.shutdown());
+    let (registry, clock, mut shutdown) = (apis.registry.clone(), Arc::clone(clock), jobs.shutdown());
     let master = Arc::new(OwnMaster {
         registry: registry.clone(),
-        services,
+        services: Arc::clone(&apis.marathon),
+        cluster: Arc::clone(&apis.cluster),
+        ingress: watch::Sender::default(),
         directory: environment.directory.clone(),
     });
     let leading = async move {
@@ -47,7 +55,9 @@ pub(super) fn start(
                 if matches!(current, Leadership::Leader { .. }) {
                     let controller =
                         Controller::new(config.clone(), master.clone(), keys.clone(), clock.clone());
-                    Box::pin(controller.run(registry.watch())).await;
+                    master.ingress.send_replace(Arc::default());
+                    let alerts = Box::pin(mesita_alerts::run(&*master, &keys, &*clock));
+                    tokio::join!(Box::pin(controller.run(registry.watch())), alerts);
                 }
                 std::future::pending().await
             };
@@ -59,7 +69,7 @@ pub(super) fn start(
             }
         }
     };
-    jobs.spawn("ingress controller", async move {
+    jobs.spawn("ingress controller and alerts", async move {
         tokio::select! {
             () = leading => {}
             () = shutdown.requested() => {}
@@ -85,6 +95,27 @@ impl Cluster for OwnMaster {
     }
 
     fn publish(&self, state: Arc<IngressState>) {
+        self.ingress.send_replace(Arc::clone(&state));
         self.directory.apply(vec![DirectoryChange::Ingress(state)]);
+    }
+}
+
+#[async_trait]
+impl mesita_alerts::Cluster for OwnMaster {
+    fn state(&self) -> Arc<State> {
+        Cluster::state(self)
+    }
+
+    fn ingress(&self) -> Arc<IngressState> {
+        self.ingress.borrow().clone()
+    }
+
+    async fn status(&self) -> Option<ClusterStatus> {
+        let status = self.cluster.status(NodeSelection::ALL).await.ok()?;
+        status.masters.iter().any(|master| master.role == "leader").then_some(status)
+    }
+
+    async fn call(&self, request: Request) -> Result<Response, MarathonError> {
+        self.services.call(request, None).await
     }
 }

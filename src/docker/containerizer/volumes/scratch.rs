@@ -1,0 +1,317 @@
+//! Tries a service on the data of a backup, in a copy of its container that can change nothing else.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bollard::Docker;
+use bollard::container::LogOutput;
+use bollard::errors::Error;
+use bollard::exec::StartExecResults;
+use bollard::models::{
+    ContainerCreateBody, ContainerInspectResponse, ExecConfig, HealthConfig, HostConfig, Mount, MountPoint,
+    MountType,
+};
+use bollard::query_parameters::{
+    CreateContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
+    RemoveContainerOptionsBuilder,
+};
+use futures_util::{Stream, StreamExt as _};
+use mesita_api::kept_container::compose_labels;
+use mesita_api::volume_orders::TransferError;
+
+use super::data::{EngineVolumes, no_answer};
+use crate::containerizer::containers::is_running;
+use crate::containerizer::labels;
+use crate::engine::{explain, if_present};
+
+/// Time in which the service must pass. The leader gives a transfer up after ten minutes without progress.
+const TIMEOUT: Duration = Duration::from_secs(9 * 60);
+/// Pause between two attempts of a check.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes at the end of an output that an error repeats.
+const SHOWN_OUTPUT_BYTES: usize = 500;
+
+impl EngineVolumes {
+    /// Starts a container with this `name` as the service of some volumes runs, but with other directories for them and
+    /// without any network. Waits until its health check passes, and then runs `command` once. Without a health check, it
+    /// repeats `command` instead. The container stays until [`Self::remove_scratch`].
+    ///
+    /// # Errors
+    /// The service does not work, has no container on this machine, or the engine does not answer.
+    pub async fn try_service(
+        &self,
+        name: &str,
+        volumes: &BTreeMap<String, PathBuf>,
+        command: Option<&str>,
+    ) -> Result<(), TransferError> {
+        let client = self.client().await?;
+        let original = writer(client, volumes).await.map_err(|error| no_answer(&error))?;
+        let original = original
+            .ok_or_else(|| TransferError::passing("no service has a container with the volume; start it"))?;
+        let mut checks = health_check(&original).into_iter().chain(command.map(shell));
+        let first = checks.next().ok_or_else(|| {
+            TransferError::lasting(
+                "the service has no health check; give it one, or name a command that checks its data",
+            )
+        })?;
+        let mut last_failure = "it has not ended".to_owned();
+        let trying = async {
+            let options = CreateContainerOptionsBuilder::new().name(name).build();
+            client.create_container(Some(options), scratch_container(original, volumes)).await?;
+            client.start_container(name, None).await?;
+            while let Some(failure) = run(client, name, first.clone()).await? {
+                last_failure = failure;
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            "it has not ended".clone_into(&mut last_failure);
+            let Some(second) = checks.next() else { return Ok(None) };
+            run(client, name, second).await
+        };
+        let problem = match tokio::time::timeout(TIMEOUT, Box::pin(trying)).await {
+            Ok(Ok(None)) => return Ok(()),
+            Ok(Ok(Some(failure))) => format!("the command has failed with {failure}"),
+            Ok(Err(error)) => explain(&error),
+            Err(_) => {
+                format!("the check has not passed in {} minutes: {last_failure}", TIMEOUT.as_secs() / 60)
+            }
+        };
+        Err(TransferError::lasting(early_end(client, name).await.unwrap_or(problem)))
+    }
+
+    /// Removes that container with its unnamed volumes. A missing one is no error.
+    ///
+    /// # Errors
+    /// The engine refuses, or does not answer.
+    pub async fn remove_scratch(&self, name: &str) -> Result<(), TransferError> {
+        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+        if_present(self.client().await?.remove_container(name, Some(options)).await)
+            .map(drop)
+            .map_err(TransferError::passing)
+    }
+}
+
+/// The container of a service with these volumes: one that writes to them, has a health check and runs, in this order.
+async fn writer(
+    client: &Docker,
+    volumes: &BTreeMap<String, PathBuf>,
+) -> Result<Option<ContainerInspectResponse>, Error> {
+    let filters = HashMap::from([("volume", volumes.keys().map(String::as_str).collect::<Vec<_>>())]);
+    let mut all = Vec::new();
+    for listed in client
+        .list_containers(Some(ListContainersOptionsBuilder::new().all(true).filters(&filters).build()))
+        .await?
+    {
+        let has = |label: &str| listed.labels.as_ref().is_some_and(|own| own.contains_key(label));
+        if has(labels::AGENT) && !has(labels::ONE_OFF) && !has(labels::CLAIM) {
+            all.push(client.inspect_container(&listed.id.unwrap_or_default(), None).await?);
+        }
+    }
+    let is_written = |mount: &MountPoint| {
+        mount.rw == Some(true) && mount.name.as_ref().is_some_and(|name| volumes.contains_key(name))
+    };
+    Ok(all.into_iter().max_by_key(|one| {
+        (
+            one.mounts.iter().flatten().any(is_written),
+            health_check(one).is_some(),
+            is_running(one),
+            one.name.clone(),
+        )
+    }))
+}
+
+fn shell(command: &str) -> Vec<String> {
+    ["/bin/sh", "-c", command].map(str::to_owned).into()
+}
+
+fn health_check(container: &ContainerInspectResponse) -> Option<Vec<String>> {
+    match container.config.as_ref()?.healthcheck.as_ref()?.test.as_ref()?.split_first()? {
+        (kind, words) if kind == "CMD" => Some(words.to_vec()),
+        (kind, words) if kind == "CMD-SHELL" => Some(shell(&words.join(" "))),
+        _ => None,
+    }
+}
+
+/// Takes only what the program needs. Ports, devices, privileges and shared namespaces would let it reach the real service.
+fn scratch_container(
+    original: ContainerInspectResponse,
+    volumes: &BTreeMap<String, PathBuf>,
+) -> ContainerCreateBody {
+    let (config, host) = (original.config.unwrap_or_default(), original.host_config.unwrap_or_default());
+    let service = config.labels.as_ref().and_then(|own| own.get(compose_labels::SERVICE));
+    let host = HostConfig {
+        network_mode: Some("none".to_owned()),
+        // Health checks often ask for these names.
+        extra_hosts: Some(
+            service.into_iter().chain(&config.hostname).map(|name| format!("{name}:127.0.0.1")).collect(),
+        ),
+        mounts: Some(scratch_mounts(
+            original.mounts.unwrap_or_default(),
+            &host.mounts.unwrap_or_default(),
+            volumes,
+        )),
+        // The unpacked files have no labels of SELinux.
+        security_opt: Some(vec!["label=disable".to_owned()]),
+        cap_drop: host.cap_drop,
+        group_add: host.group_add,
+        init: host.init,
+        memory: host.memory,
+        shm_size: host.shm_size,
+        tmpfs: host.tmpfs,
+        ulimits: host.ulimits,
+        ..HostConfig::default()
+    };
+    ContainerCreateBody {
+        image: original.image,
+        cmd: config.cmd,
+        // Without a value, the engine would take that of the image.
+        entrypoint: config.entrypoint.filter(|words| !words.is_empty()).or_else(|| Some(vec![String::new()])),
+        env: config.env,
+        hostname: config.hostname,
+        user: config.user,
+        working_dir: config.working_dir,
+        healthcheck: Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() }),
+        // A built image has the labels of its service, with which the container would count as an instance.
+        labels: Some(
+            [compose_labels::PROJECT, compose_labels::SERVICE]
+                .map(|name| (name.to_owned(), String::new()))
+                .into(),
+        ),
+        host_config: Some(host),
+        ..ContainerCreateBody::default()
+    }
+}
+
+/// `typed` are the mounts with which the original was created.
+fn scratch_mounts(
+    points: Vec<MountPoint>,
+    typed: &[Mount],
+    volumes: &BTreeMap<String, PathBuf>,
+) -> Vec<Mount> {
+    let mounts = points.into_iter().filter_map(|point| {
+        let options = typed
+            .iter()
+            .find(|mount| mount.target == point.destination)
+            .and_then(|mount| mount.volume_options.as_ref());
+        let subpath = options.and_then(|options| options.subpath.as_deref()).unwrap_or_default();
+        let (source, read_only) = match point.name.as_ref().map(|name| volumes.get(name)) {
+            // A link in the backup must not lead to a directory of the machine.
+            Some(Some(root)) => (
+                root.join(subpath)
+                    .canonicalize()
+                    .ok()
+                    .filter(|path| root.canonicalize().is_ok_and(|root| path.starts_with(root)))?,
+                false,
+            ),
+            // The backup lacks this volume, so the service must do without.
+            Some(None) if point.rw == Some(true) => return None,
+            // A socket takes requests even if it is read-only.
+            _ => (
+                point
+                    .source
+                    .as_deref()
+                    .map(Path::new)
+                    .filter(|path| path.is_file() || path.is_dir())?
+                    .to_owned(),
+                true,
+            ),
+        };
+        let (source, read_only) = (Some(source.display().to_string()), Some(read_only));
+        Some(Mount {
+            typ: Some(MountType::BIND),
+            source,
+            target: point.destination,
+            read_only,
+            ..Mount::default()
+        })
+    });
+    mounts.chain(typed.iter().filter(|mount| mount.typ == Some(MountType::TMPFS)).cloned()).collect()
+}
+
+/// Runs a command in a container. Returns its exit code and its output if it fails.
+async fn run(client: &Docker, name: &str, words: Vec<String>) -> Result<Option<String>, Error> {
+    let config = ExecConfig {
+        cmd: Some(words),
+        attach_stdout: Some(true),
+        attach_stderr: Some(true),
+        ..ExecConfig::default()
+    };
+    let id = client.create_exec(name, config).await?.id;
+    let said = match client.start_exec(&id, None).await? {
+        StartExecResults::Attached { output, .. } => last_output(output).await?,
+        StartExecResults::Detached => String::new(),
+    };
+    loop {
+        let state = client.inspect_exec(&id).await?;
+        match state.exit_code.filter(|_| state.running != Some(true)) {
+            Some(code) => return Ok((code != 0).then(|| format!("exit code {code}{said}"))),
+            None => tokio::time::sleep(CHECK_INTERVAL).await,
+        }
+    }
+}
+
+/// How a container has ended, if it has.
+async fn early_end(client: &Docker, name: &str) -> Option<String> {
+    // A command fails a moment before the engine knows of the end of its container.
+    tokio::time::sleep(CHECK_INTERVAL).await;
+    let state = client.inspect_container(name, None).await.ok().filter(|found| !is_running(found))?.state?;
+    let code = state.exit_code.filter(|_| state.error.as_deref().unwrap_or_default().is_empty())?;
+    let logs =
+        client.logs(name, Some(LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build()));
+    Some(format!(
+        "the service ends with exit code {code}{}",
+        last_output(Box::pin(logs)).await.unwrap_or_default()
+    ))
+}
+
+/// The end of an output after a colon, or nothing.
+async fn last_output(
+    mut output: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
+) -> Result<String, Error> {
+    let mut said = Vec::new();
+    while let Some(part) = output.next().await {
+        said.extend(part?.into_bytes());
+        said.drain(..said.len().saturating_sub(SHOWN_OUTPUT_BYTES));
+    }
+    let words = String::from_utf8_lossy(&said).split_whitespace().collect::<Vec<_>>().join(" ");
+    Ok(if words.is_empty() { words } else { format!(": {words}") })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_container_writes_to_nothing_but_the_backup() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let root = folder.path().canonicalize().expect("a path");
+        let [backup, socket] = ["backup", "socket"].map(|name| root.join(name));
+        std::fs::create_dir(&backup)
+            .and_then(|()| std::os::unix::fs::symlink("/etc", backup.join("link")))
+            .expect("made");
+        let _listener = std::os::unix::net::UnixListener::bind(&socket).expect("bound");
+        let original = json!({
+            "HostConfig": {
+                "Privileged": true, "NetworkMode": "host", "PidMode": "host", "Binds": ["/srv:/srv"],
+                "Mounts": [{ "Target": "/part", "VolumeOptions": { "Subpath": "link" } }],
+            },
+            "Mounts": [
+                { "Name": "data", "Source": root, "Destination": "/data", "RW": true },
+                { "Name": "data", "Source": root, "Destination": "/part", "RW": true },
+                { "Name": "other", "Source": root, "Destination": "/other", "RW": true },
+                { "Source": root, "Destination": "/config", "RW": true },
+                { "Source": socket, "Destination": "/socket", "RW": false },
+            ],
+        });
+        let volumes = [("data".to_owned(), backup.clone())].into();
+        let copy = scratch_container(serde_json::from_value(original).expect("a container"), &volumes);
+        let mounts = json!([
+            { "Type": "bind", "Source": backup, "Target": "/data", "ReadOnly": false },
+            { "Type": "bind", "Source": root, "Target": "/config", "ReadOnly": true },
+        ]);
+        let wanted = json!({ "NetworkMode": "none", "Mounts": mounts, "ExtraHosts": [], "SecurityOpt": ["label=disable"] });
+        assert_eq!(json!(copy.host_config), wanted);
+    }
+}

@@ -1,0 +1,145 @@
+//! Backups that apps declare, with their pauses and verifications.
+
+use mesita_api::backup_policy::{BACKUPS, RECIPIENTS_SECRET};
+use mesita_api::transfers::{OperationRequest, TransferRequest};
+use mesita_api::volume_orders::{DataSize, OrderState, Step, TransferError};
+use mesita_definitions::{Command, SealedSecret, SecretChange};
+use serde_json::{Value, json};
+
+use super::backups::OFTEN;
+use super::copies::{Disks, backup, mounting, restore};
+
+fn declaring(id: &str, mut policy: Value) -> Value {
+    (policy["volume"], policy["to"], policy["schedule"]) =
+        (json!("data"), json!("node:node-c:/far"), json!(OFTEN));
+    let mut app = mounting(id, &["data:/data"]);
+    app["labels"] = json!({ BACKUPS: json!([policy]).to_string() });
+    app
+}
+
+impl Disks {
+    fn create_key(&mut self) {
+        let secret = SealedSecret { name: RECIPIENTS_SECRET.to_owned(), ..SealedSecret::default() };
+        self.nodes.script.apply(Command::Secrets(SecretChange::Put(secret)));
+    }
+
+    fn data_warnings(&self) -> String {
+        self.nodes.script.core.records.volume("data").warnings("data", None).join("\n")
+    }
+
+    fn listed(&mut self, list: &str) -> Vec<Value> {
+        self.nodes.ask(&OperationRequest::Backups).expect("listed")[list].as_array().cloned().expect("a list")
+    }
+}
+
+#[test]
+fn a_declared_backup_waits_for_the_key_and_is_never_written_in_clear_text() {
+    let mut disks = Disks::running(&[declaring("/db", json!({ "keep": { "last": 2 }, "pause": true }))]);
+    let tasks = disks.nodes.script.tasks();
+    assert!(disks.data_warnings().contains("mesita volume backup-key"), "before its first time");
+    let now = TransferRequest::Backup {
+        volume: "data".to_owned(),
+        store: None,
+        hooks: None,
+        copy: None,
+        pauses: false,
+    };
+    assert!(disks.refusal(now).contains("no key"));
+    disks.run(25);
+    assert_eq!(disks.orders, []);
+    disks.create_key();
+    disks.run(55);
+    assert_eq!(
+        (disks.kept_in("/far"), disks.kept_in(".tar.zst.age"), disks.data_warnings()),
+        (2, 2, String::new())
+    );
+    assert!(
+        disks.orders.iter().any(|order| order.step == Step::PausedSnapshot)
+            && disks.nodes.script.tasks() == tasks
+    );
+    assert!(disks.orders.iter().flat_map(|order| order.key_secrets()).all(|name| *name == RECIPIENTS_SECRET));
+}
+
+#[test]
+fn a_declared_schedule_goes_with_its_last_service_and_leaves_its_backups_and_other_schedules() {
+    let mut disks =
+        Disks::running(&["/db", "/worker"].map(|id| declaring(id, json!({ "keep": { "last": 1 } }))));
+    disks.create_key();
+    disks.schedule("/near", "@yearly", 1).expect("set");
+    assert!(disks.schedule("/far", OFTEN, 9).expect_err("refused").contains("/db declares the schedule 1"));
+    assert!(disks.nodes.ask(&OperationRequest::RemoveSchedule("data".to_owned(), None)).is_err());
+    for (id, wanted) in [("/db", json!(["/worker", null])), ("/worker", json!([null]))] {
+        disks.nodes.script.put(&[mounting(id, &["data:/data"])]);
+        disks.run(35);
+        assert_eq!(
+            disks.listed("schedules").iter().map(|one| one["declaredBy"].clone()).collect::<Value>(),
+            wanted
+        );
+        assert!(disks.kept_in("/far") > 0 && disks.listed("unscheduled").is_empty());
+    }
+    disks.nodes.ask(&OperationRequest::RemoveSchedule("data".to_owned(), None)).expect("removed");
+    assert_eq!(disks.listed("unscheduled"), ["data"]);
+}
+
+#[test]
+fn backups_that_fail_their_verification_are_reported_and_push_out_no_proved_one() {
+    let mut disks =
+        Disks::running(&[declaring("/db", json!({ "keep": { "last": 1 }, "verify": true, "pause": true }))]);
+    disks.create_key();
+    disks.run(35);
+    disks.fault = |step| {
+        matches!(step, Step::Verify { .. })
+            .then(|| OrderState::Failed(TransferError::lasting("no such table")))
+    };
+    disks.orders.clear();
+    disks.run(40);
+    let proved: Vec<bool> = disks.listed("backups").iter().map(|one| one["verified"].is_string()).collect();
+    assert_eq!(proved, [true, false]);
+    assert!(
+        disks.data_warnings().ends_with("of data has failed: no such table"),
+        "{}",
+        disks.data_warnings()
+    );
+    assert_eq!(
+        disks.orders.iter().filter(|order| matches!(order.step, Step::Verify { .. })).count(),
+        4,
+        "once for each"
+    );
+    disks.fault = |_| None;
+    disks.run(20);
+    assert_eq!(disks.data_warnings(), "");
+}
+
+#[test]
+fn a_verification_keeps_its_backup_but_does_not_delay_the_restore_of_a_lost_machine() {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    disks.fault = |step| {
+        matches!(step, Step::Verify { .. }).then(|| OrderState::Failed(TransferError::passing("not yet")))
+    };
+    disks.transfer(TransferRequest::Verify { volume: "data".to_owned(), backup: None, command: None });
+    assert!(disks.nodes.ask(&OperationRequest::RemoveBackup(1)).is_err());
+    disks.set_reachable("a", false);
+    disks.run(2);
+    assert_eq!(disks.transfer(restore("data", false))["phase"], "done");
+}
+
+#[test]
+fn a_much_smaller_backup_is_reported_unless_compression_explains_it() {
+    fn of_size<const BYTES: u64>(step: &Step) -> Option<OrderState> {
+        matches!(step, Step::Store(_))
+            .then(|| OrderState::Done(DataSize { bytes: BYTES, ..DataSize::default() }))
+    }
+    let mut disks = Disks::with_database();
+    let mut warnings_after = |fault| {
+        disks.fault = fault;
+        disks.transfer(backup("data"));
+        disks.create_key();
+        disks.data_warnings()
+    };
+    assert_eq!(
+        [of_size::<9_000_000>, of_size::<2_000_000>, of_size::<1_000_000>].map(&mut warnings_after),
+        [""; 3]
+    );
+    assert!(warnings_after(of_size::<100_000>).contains("the backup 4 of data has only 10 %"));
+}

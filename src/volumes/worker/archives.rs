@@ -1,0 +1,161 @@
+//! Writes, reads and removes the archives of orders, wherever they are.
+
+use std::io::{Read, Write};
+use std::path::PathBuf;
+
+use mesita_api::interfaces::volumes::Connection;
+use mesita_api::transfers::{BackupFile, BackupStore, OTHER_VOLUME_REMEDY, Volume, other_volume_problem};
+use mesita_api::volume_orders::{DataSize, TransferError, VolumeOrder};
+
+use super::Worker;
+use super::connections::Request;
+use super::steps::sum;
+use crate::{ProgressMeter, Result, Staging, archive, blocking, encryption, files, link, measure, s3};
+
+/// The secrets that come with an order.
+pub(super) struct StoreAccess {
+    pub(super) login: Option<String>,
+    /// Public keys for an order that writes, and private ones for one that reads.
+    pub(super) keys: String,
+}
+
+/// The archive of an order.
+pub(super) struct OpenArchive {
+    place: ArchivePlace,
+    /// `None` if it is plain.
+    keys: Option<String>,
+}
+
+/// Where an archive is, as seen from this node.
+enum ArchivePlace {
+    Here(PathBuf),
+    OtherNode(Connection),
+    Bucket(Box<s3::BucketObject>),
+}
+
+impl OpenArchive {
+    /// Lets `consume` read the plain archive, on a thread.
+    pub(super) async fn read<T: Send + 'static>(
+        self,
+        consume: impl FnOnce(&mut dyn Read) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let read = move |from: &mut dyn Read| match &self.keys {
+            Some(keys) => consume(&mut encryption::decrypt(keys, from)?),
+            None => consume(from),
+        };
+        match self.place {
+            ArchivePlace::Here(path) => blocking(move || read(&mut files::open(&path)?)).await,
+            ArchivePlace::OtherNode(connection) => {
+                link::run(connection, move |link| files::receive(link, read)).await
+            }
+            ArchivePlace::Bucket(object) => blocking(move || read(&mut object.download()?)).await,
+        }
+    }
+
+    pub(super) async fn remove(self) -> Result<()> {
+        match self.place {
+            ArchivePlace::Here(path) => blocking(move || files::remove(&path)).await,
+            ArchivePlace::Bucket(object) => blocking(move || object.remove()).await,
+            ArchivePlace::OtherNode(_) => Err(TransferError::lasting("only its own node removes an archive")),
+        }
+    }
+}
+
+impl Worker {
+    pub(super) async fn open_archive(
+        &self,
+        order: &VolumeOrder,
+        file: &BackupFile,
+        StoreAccess { login, keys }: StoreAccess,
+        meter: &ProgressMeter,
+    ) -> Result<OpenArchive> {
+        let place = match (&file.store, order.peer()) {
+            (BackupStore::S3(bucket), _) => ArchivePlace::Bucket(Box::new(s3::BucketObject::new(
+                bucket,
+                &file.name,
+                &login.unwrap_or_default(),
+                meter,
+            )?)),
+            (_, Some(peer)) => {
+                ArchivePlace::OtherNode(self.connect(peer, &Request::Archive(order.clone())).await?)
+            }
+            (_, None) => ArchivePlace::Here(self.archive_path(&order.agent_id, file)?),
+        };
+        Ok(OpenArchive { place, keys: file.is_encrypted().then_some(keys) })
+    }
+
+    pub(super) async fn store(
+        &self,
+        order: &VolumeOrder,
+        OpenArchive { place, keys }: OpenArchive,
+        meter: &ProgressMeter,
+    ) -> Result<DataSize> {
+        let snapshot = |volume: &Volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?));
+        let (snapshots, epoch, meter) =
+            (order.volumes.iter().map(snapshot).collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
+        let (roots, counter) =
+            (Vec::from_iter(snapshots.iter().map(|(_, place)| place.data.clone())), meter.clone());
+        let size = move || -> Result<DataSize> {
+            roots.iter().try_fold(DataSize::default(), |size, root| Ok(sum(size, measure(root, &counter)?)))
+        };
+        let write = move |to: &mut dyn Write| {
+            // No other order may change or remove the snapshots meanwhile.
+            let locks = snapshots.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
+            if !locks.iter().all(Staging::is_installed) {
+                return Err(TransferError::lasting("the snapshot for the backup is gone"));
+            }
+            let volumes: Vec<_> = snapshots.into_iter().map(|(name, place)| (name, place.data)).collect();
+            let plain = |to: &mut dyn Write| archive::write(&volumes, to, &meter);
+            let Some(keys) = keys else { return plain(to) };
+            Ok(DataSize { bytes: encryption::encrypt(&keys, to, plain)?, ..DataSize::default() })
+        };
+        match place {
+            ArchivePlace::Here(path) => blocking(move || files::create(&path, write)).await,
+            ArchivePlace::OtherNode(connection) => {
+                link::run(connection, move |link| files::send(link, write)).await
+            }
+            ArchivePlace::Bucket(object) => blocking(move || object.upload(size()?, write)).await,
+        }
+    }
+
+    pub(super) async fn fetch(
+        &self,
+        order: &VolumeOrder,
+        from: OpenArchive,
+        replaces: &[String],
+        refuses_other_volume: bool,
+        meter: &ProgressMeter,
+    ) -> Result<DataSize> {
+        let (mut places, epoch, meter) = (Vec::new(), order.epoch, meter.clone());
+        for volume in &order.volumes {
+            places.push((
+                volume.name.clone(),
+                self.needed_place(&order.agent_id, volume, true).await?,
+                replaces.contains(&volume.name),
+            ));
+        }
+        let unpack = move |from: &mut dyn Read| {
+            let mut stagings =
+                places.iter().map(|(_, place, _)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
+            // A late order must not undo what the next step counts on.
+            if stagings.iter().all(Staging::is_sealed) {
+                return Ok(DataSize::default());
+            }
+            let opened = places.iter().zip(&mut stagings).map(|((name, _, may_replace), staging)| {
+                Ok((name.clone(), staging.open(*may_replace, true)?))
+            });
+            let manifest = archive::read(from, &opened.collect::<Result<Vec<_>>>()?, &meter)?;
+            let problem = places.iter().find_map(|(name, ..)| other_volume_problem(name, &manifest.volumes));
+            if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
+                return Err(TransferError::lasting(format!("{problem}; {OTHER_VOLUME_REMEDY}")));
+            }
+            stagings.iter_mut().try_for_each(Staging::seal)?;
+            Ok(DataSize {
+                bytes: manifest.bytes,
+                is_of_other_volume: problem.is_some(),
+                ..DataSize::default()
+            })
+        };
+        from.read(unpack).await
+    }
+}

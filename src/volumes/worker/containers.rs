@@ -1,0 +1,141 @@
+//! The steps that act on containers: the pause for a snapshot, and the verification of a backup.
+//!
+//! Each first writes the names of its containers into a file of its epoch. So the clean-up after the transfer undoes the step
+//! even if that was cancelled, or the node was killed in its middle.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use mesita_api::volume_orders::{DataSize, TransferError, VolumeOrder};
+use mesita_os::files;
+use serde::{Deserialize, Serialize};
+
+use super::Worker;
+use super::archives::OpenArchive;
+use crate::{ProgressMeter, Result, archive, blocking, failed};
+
+/// The containers on which a step acts.
+#[derive(Default, Serialize, Deserialize)]
+struct HeldContainers {
+    paused: BTreeSet<String>,
+    scratch: Option<String>,
+}
+
+fn file_name(order: &VolumeOrder) -> String {
+    format!("containers-{}.json", order.epoch)
+}
+
+impl Worker {
+    /// Completes a snapshot while the containers with its volumes are paused. That goes on if the order ends, so that they
+    /// need no leader to run again.
+    pub(super) async fn snapshot_in_pause(
+        &self,
+        order: &VolumeOrder,
+        meter: &ProgressMeter,
+    ) -> Result<DataSize> {
+        let (worker, order, meter) = (self.clone(), order.clone(), meter.clone());
+        let work = tokio::spawn(async move {
+            let copied = Box::pin(worker.pause_and_copy(&order, &meter)).await;
+            let released = worker.release_containers(&order).await;
+            copied.and_then(|size| released.map(|()| size))
+        });
+        work.await.unwrap_or_else(crate::error::crashed)
+    }
+
+    async fn pause_and_copy(&self, order: &VolumeOrder, meter: &ProgressMeter) -> Result<DataSize> {
+        self.check_all_unused(order).await?;
+        // A volume that an interrupted attempt has completed is of another moment than the others would be.
+        for volume in &order.volumes {
+            let (snapshot, epoch) = (self.snapshot(&order.agent_id, volume)?, order.epoch);
+            blocking(move || snapshot.claim(epoch)?.open(true, false)).await?;
+        }
+        let paused = self.running_users(order).await?;
+        self.hold(order, HeldContainers { paused: paused.clone(), scratch: None }).await?;
+        for container in &paused {
+            self.0.engine.set_paused(container, true).await?;
+        }
+        let size = self.for_each_volume(order, meter).await?;
+        let mut was_still = self.running_users(order).await? == paused;
+        for container in &paused {
+            was_still &= self.0.engine.set_paused(container, false).await?;
+        }
+        was_still
+            .then_some(size)
+            .ok_or_else(|| TransferError::passing("a container has started or ended during the pause"))
+    }
+
+    async fn running_users(&self, order: &VolumeOrder) -> Result<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
+        for volume in &order.volumes {
+            names.extend(self.containers_with(&volume.name).await?.into_iter().map(|(name, _)| name));
+        }
+        Ok(names)
+    }
+
+    /// Unpacks an archive in the places of the snapshots, and tries the service on that.
+    pub(super) async fn verify(
+        &self,
+        order: &VolumeOrder,
+        from: OpenArchive,
+        command: Option<&str>,
+        meter: &ProgressMeter,
+    ) -> Result<DataSize> {
+        let name = format!(
+            "mesita-verify-{}-{}",
+            order.volumes.first().map_or("", |volume| &volume.name),
+            order.epoch
+        );
+        self.hold(order, HeldContainers { scratch: Some(name.clone()), ..HeldContainers::default() }).await?;
+        let places = order
+            .volumes
+            .iter()
+            .map(|volume| Ok((volume.name.clone(), self.snapshot(&order.agent_id, volume)?)));
+        let (places, epoch, counter) = (places.collect::<Result<Vec<_>>>()?, order.epoch, meter.clone());
+        let unpacking = from.read(move |from| {
+            let mut locks = places.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
+            let roots = places
+                .into_iter()
+                .zip(&mut locks)
+                .map(|((name, _), lock)| Ok((name, lock.open(true, true)?)));
+            let roots = roots.collect::<Result<Vec<_>>>()?;
+            Ok((archive::read(from, &roots, &counter)?.bytes, roots, locks))
+        });
+        let (bytes, roots, _locks) = unpacking.await?;
+        if bytes == 0 && command.is_none() {
+            return Err(TransferError::lasting("it has no data, so a healthy service would prove nothing"));
+        }
+        meter.begin("trying the service", 0);
+        let tried = self.0.engine.try_service(&name, &roots.into_iter().collect(), command).await;
+        let released = self.release_containers(order).await;
+        tried.and(released).map(|()| DataSize { bytes, ..DataSize::default() })
+    }
+
+    /// Records the containers of a step, after it has undone what an earlier attempt has left.
+    async fn hold(&self, order: &VolumeOrder, held: HeldContainers) -> Result<()> {
+        self.release_containers(order).await?;
+        let (spool, name, text) =
+            (self.spool(&order.agent_id)?, file_name(order), serde_json::json!(held).to_string());
+        blocking(move || {
+            files::write_private(&spool, &name, text.as_bytes())
+                .map_err(|error| failed("write to", &spool, error))
+        })
+        .await
+    }
+
+    /// Ends the pause and the verification of an epoch.
+    pub(super) async fn release_containers(&self, order: &VolumeOrder) -> Result<()> {
+        let path = self.spool(&order.agent_id)?.join(file_name(order));
+        let held: HeldContainers =
+            match std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+                read => read.map_err(|error| failed("read", &path, error))?,
+            };
+        for container in &held.paused {
+            self.0.engine.set_paused(container, false).await?;
+        }
+        if let Some(name) = &held.scratch {
+            self.0.engine.remove_scratch(name).await?;
+        }
+        files::remove(&path).map_err(|error| failed("remove", &path, error))
+    }
+}

@@ -1,0 +1,202 @@
+//! Backups that a compose file declares: their encryption, their pause and their verification.
+
+use std::fs;
+use std::path::PathBuf;
+
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::engine;
+use crate::harness::needs::is_root;
+use crate::ingress::set_secret;
+use crate::nodes::{Node, command};
+use crate::support::{own_run_id, wait_for};
+
+/// A node with a database that refuses to start if its volume has the file `broken`.
+struct Shop {
+    node: Node,
+    folder: ComposeFolder,
+    volume: String,
+}
+
+fn start_node(folder: &ComposeFolder, arguments: &[&str]) -> Node {
+    let data = folder.path().join("node");
+    Node::of(&data, command(&data, arguments).args(["--name", "one"]).env("MESITA_RUN_ID", own_run_id()))
+}
+
+fn save(folder: &ComposeFolder, backup: Option<Value>) {
+    let script = "if [ -e /data/broken ]; then echo bad page; exit 7; fi; echo start >>/data/starts; : >/ready; exec sleep 1000";
+    let check = json!({ "test": "test -e /ready", "interval": "1s", "retries": 100 });
+    let db = folder.service(script, json!({ "volumes": ["data:/data"], "healthcheck": check }));
+    let data = backup.map(|mut backup| {
+        (backup["to"], backup["pause"]) =
+            (json!(format!("node:one:{}/store", folder.path().display())), json!(true));
+        json!({ "x-mesita": { "backup": backup } })
+    });
+    folder.save(&json!({ "services": { "db": db }, "volumes": { "data": data } }));
+}
+
+impl Shop {
+    /// `None` if the test is skipped.
+    fn start(backup: Option<Value>) -> Option<Self> {
+        let folder = is_root().then(ComposeFolder::new)??;
+        save(&folder, backup);
+        let shop = Self {
+            node: start_node(&folder, &["--bootstrap"]),
+            volume: format!("{}_data", folder.name),
+            folder,
+        };
+        shop.run("deploy");
+        fs::write(shop.file("customers"), "Ada Lovelace").expect("written");
+        Some(shop)
+    }
+
+    /// A shop with a key and one backup.
+    fn with_backup() -> Option<Self> {
+        let shop = Self::start(Some(json!({ "schedule": "0 0 29 2 *" })))?;
+        shop.run("volume backup-key recovery.key");
+        shop.run("volume backup DATA");
+        Some(shop)
+    }
+
+    /// Runs a command in which DATA stands for the volume. What follows two spaces is one argument.
+    fn try_run(&self, line: &str) -> Result<String, String> {
+        let (line, address) = (line.replace("DATA", &self.volume), self.node.master());
+        let mut parts = line.split("  ");
+        let words = parts.next().into_iter().flat_map(|words| words.split(' ')).chain(parts);
+        let output = self.folder.run(&words.chain(["--addr", &address]).collect::<Vec<_>>());
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.try_run(line).expect(line)
+    }
+
+    fn refuses(&self, line: &str, words: &str) {
+        let said = self.try_run(line).expect_err(line);
+        assert!(said.contains(words), "{line}: {said}");
+    }
+
+    fn listed(&self, list: &str) -> Value {
+        serde_json::from_str::<Value>(&self.run("volume backups --json")).expect("JSON")[list].take()
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        let volume = engine("GET", &format!("/volumes/{}", self.volume), b"").1;
+        PathBuf::from(volume["Mountpoint"].as_str().expect("a volume")).join(name)
+    }
+
+    fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.file(name)).expect("read")
+    }
+}
+
+impl Drop for Shop {
+    fn drop(&mut self) {
+        drop(self.try_run("down --volumes"));
+        let all = engine("GET", "/volumes", b"").1;
+        let names = all["Volumes"].as_array().into_iter().flatten().filter_map(|one| one["Name"].as_str());
+        for name in names.filter(|name| name.starts_with(&self.volume)) {
+            engine("DELETE", &format!("/volumes/{name}"), b"");
+        }
+    }
+}
+
+#[test]
+fn a_declared_backup_comes_and_goes_with_releases_and_never_restarts_its_service() {
+    let Some(shop) = Shop::start(None) else { return };
+    let (Ok(said) | Err(said)) = shop.try_run("doctor");
+    assert!(said.contains(&format!("no scheduled backups: {}", shop.volume)), "{said}");
+    save(
+        &shop.folder,
+        Some(
+            json!({ "schedule": "*/5 * * * * *", "keep": { "daily": 7 }, "verify_command": "grep Ada /data/customers" }),
+        ),
+    );
+    assert!(shop.run("plan").contains("daily"));
+    assert!(shop.run("deploy").contains("gets no backups yet: the cluster has no key"));
+    shop.refuses("volume backup-key compose.yaml", "exists");
+    assert!(shop.run("volume backup-key recovery.key").contains("keep this file elsewhere"));
+    shop.refuses("volume backup-key second.key", "has a key");
+    wait_for("a verified backup", || shop.listed("backups")[0]["verified"].is_string().then_some(()));
+    save(&shop.folder, None);
+    shop.run("deploy");
+    wait_for("the end of the schedule and of its transfers", || {
+        let transfers: Value = serde_json::from_str(&shop.run("volume transfers --json")).expect("JSON");
+        let have_ended = transfers["transfers"].as_array()?.iter().all(|one| one["ended"].is_string());
+        (have_ended && shop.listed("schedules") == json!([])).then_some(())
+    });
+    assert_eq!((shop.text("starts").as_str(), shop.folder.containers("db").len()), ("start\n", 1));
+    assert!(shop.listed("backups")[0].is_object(), "the backups stay");
+}
+
+#[test]
+fn a_laptop_ignores_declared_backups() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    save(&folder, Some(json!({ "schedule": "* * * * * *" })));
+    let up = folder.run(&["up", "-d"]);
+    assert!(up.status.success() && !String::from_utf8_lossy(&up.stderr).contains("backup"), "{up:?}");
+    assert!(!folder.says(&["volume", "backups"]).contains("backed up"));
+}
+
+#[test]
+fn only_a_whole_archive_with_its_key_replaces_the_data() {
+    let Some(shop) = Shop::with_backup() else { return };
+    let here = |name: &str| shop.folder.path().join(name);
+    let archive = here("store").join(shop.listed("backups")[0]["file"]["name"].as_str().expect("a name"));
+    let good = fs::read(&archive).expect("read");
+    assert!(["Lovelace", "customers"].iter().all(|word| !String::from_utf8_lossy(&good).contains(word)));
+    shop.run("volume backup DATA --pause --to plain.tar");
+    let (plain, mut changed) = (fs::read(here("plain.tar")).expect("read"), good.clone());
+    assert!(String::from_utf8_lossy(&plain).contains("Lovelace"), "a file on this machine stays as it was");
+    changed[good.len() - 50] ^= 1;
+    fs::write(shop.file("customers"), "Grace Hopper").expect("written");
+    for bytes in [&changed, &good[..good.len() - 1], &plain] {
+        fs::write(&archive, bytes).expect("written");
+        shop.refuses("volume restore DATA --yes", "the backup is damaged");
+    }
+    fs::write(&archive, &good).expect("written");
+    shop.run("secret rm backup-recipients");
+    shop.run("volume backup-key second.key");
+    shop.run("volume verify DATA");
+
+    // As in a new cluster.
+    shop.run("secret rm backup-identities");
+    fs::write(here("download"), &good).expect("written");
+    set_secret(&shop.node, "backup-recovery-key", &fs::read_to_string(here("second.key")).expect("read"));
+    shop.refuses("volume restore DATA --yes --from download", "no key of the cluster opens");
+    assert_eq!([shop.text("customers"), shop.text("starts")], ["Grace Hopper", "start\n"]);
+    set_secret(&shop.node, "backup-recovery-key", &fs::read_to_string(here("recovery.key")).expect("read"));
+    shop.run("volume restore DATA --yes --from download");
+    assert_eq!(shop.text("customers"), "Ada Lovelace");
+}
+
+#[test]
+fn a_verification_sees_only_the_backup_and_says_why_it_fails() {
+    let Some(shop) = Shop::with_backup() else { return };
+    fs::write(shop.file("broken"), "").expect("written");
+    shop.run("volume verify DATA --command  ! grep eth /proc/net/dev && rm /data/customers");
+    shop.refuses("volume verify DATA --command  echo no rows; exit 3", "exit code 3: no rows");
+    shop.run("volume backup DATA");
+    shop.refuses("volume verify DATA", "the service ends with exit code 7: bad page");
+    assert!(shop.run("cluster status").contains("bad page") && shop.run("volume backups").contains("failed"));
+    assert_eq!([shop.text("customers"), shop.text("starts")], ["Ada Lovelace", "start\n"]);
+}
+
+#[test]
+fn a_verification_leaves_nothing_after_a_kill_of_its_node_and_a_cancel() {
+    let Some(mut shop) = Shop::with_backup() else { return };
+    let begun: Value =
+        serde_json::from_str(&shop.run("volume verify DATA -d --json --command  sleep 1000")).expect("JSON");
+    let scratch = format!("/containers/mesita-verify-{}-{}/json", shop.volume, begun["transfer"]["epoch"]);
+    let mounted = wait_for("the container", || {
+        engine("GET", &scratch, b"").1["Mounts"][0]["Source"].as_str().map(PathBuf::from)
+    });
+    shop.node.kill();
+    // Dropping the old node would end its tasks.
+    std::mem::forget(std::mem::replace(&mut shop.node, start_node(&shop.folder, &[])));
+    shop.run("volume cancel 2");
+    wait_for("the clean-up", || (engine("GET", &scratch, b"").0 == 404 && !mounted.exists()).then_some(()));
+    assert!(shop.listed("backups")[0]["verified"].is_null());
+}
