@@ -71,8 +71,13 @@ pub struct ContainerNameServers {
 #[async_trait]
 pub trait ContainerDns: fmt::Debug + Send + Sync {
     /// Answers questions in a network, at the same address after a restart of the node. Returns `None` if this node cannot
-    /// have an address there. Without a network, the server is at an address that containers reach through their gateway.
-    async fn serve(&self, network: Option<EngineNetwork>) -> Option<ContainerNameServers>;
+    /// have an address there.
+    async fn serve(&self, network: EngineNetwork) -> Option<ContainerNameServers>;
+
+    /// The same at an address outside of all networks, which containers reach through their gateway.
+    async fn serve_routed(&self) -> Option<ContainerNameServers> {
+        None
+    }
 }
 
 /// The data of a connection in both directions.

@@ -98,7 +98,17 @@ impl fmt::Debug for ContainerListeners {
 
 #[async_trait]
 impl ContainerDns for ContainerListeners {
-    async fn serve(&self, network: Option<EngineNetwork>) -> Option<ContainerNameServers> {
+    async fn serve(&self, network: EngineNetwork) -> Option<ContainerNameServers> {
+        self.serve_in(Some(network)).await
+    }
+
+    async fn serve_routed(&self) -> Option<ContainerNameServers> {
+        self.serve_in(None).await
+    }
+}
+
+impl ContainerListeners {
+    async fn serve_in(&self, network: Option<EngineNetwork>) -> Option<ContainerNameServers> {
         let mut state = self.state.lock().await;
         state.listeners.retain(|_, listener| listener.strong_count() > 0);
         let bridge = network.as_ref().map(|network| network.bridge.clone());

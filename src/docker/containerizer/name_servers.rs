@@ -62,7 +62,11 @@ impl Shared {
             Ok(found) => {
                 let network = describe(&found).filter(|_| !is_isolated(&found))?;
                 // Podman creates a bridge with its first container, and does not remove one that has a port of ours.
-                dns.serve((is_podman().await != Ok(true)).then_some(network)).await
+                if is_podman().await == Ok(true) {
+                    dns.serve_routed().await
+                } else {
+                    dns.serve(network).await
+                }
             }
             Err(error) => {
                 // If the container needs this network, its start fails with a better message.
