@@ -458,13 +458,7 @@ impl State {
             None => Vec::new(),
         };
         if let Some(release) = plan.release {
-            for (id, task_id) in &release.kept_tasks {
-                if let Some(instance) =
-                    self.instances.get_mut(id).filter(|one| one.task_id == *task_id && one.end.is_none())
-                {
-                    Arc::make_mut(instance).version_ns = plan.version.nanos();
-                }
-            }
+            release.kept_tasks.iter().for_each(|(id, task_id)| self.keep_task(id, task_id, plan.version));
             self.projects.add_release(release, self.instances.values().map(AsRef::as_ref));
         }
         let removed = plan.removed.iter().filter_map(|id| self.apps.remove(id)).collect();
@@ -483,6 +477,15 @@ impl State {
             self.deployments.insert(plan.deployment_id, Arc::new(deployment));
         }
         Reply::Done
+    }
+
+    /// Lets a running instance count as one of a new version, unless it has another task by now.
+    fn keep_task(&mut self, id: &String, task_id: &str, version: Timestamp) {
+        if let Some(instance) =
+            self.instances.get_mut(id).filter(|one| one.task_id == task_id && one.end.is_none())
+        {
+            Arc::make_mut(instance).version_ns = version.nanos();
+        }
     }
 
     fn put_app(&mut self, version: AppVersion) {

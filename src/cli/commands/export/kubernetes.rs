@@ -14,7 +14,7 @@ use mesita_client::services::secrets;
 use mesita_client::{ClientError, Exit};
 use mesita_compose::apps::{self, Options};
 use mesita_compose::reader::model::FileContent;
-use mesita_compose::reader::{Loaded, summaries};
+use mesita_compose::reader::{Loaded, Project, summaries};
 use mesita_definitions::{AppSpec, is_in_group};
 use mesita_docker::engine::Engine;
 use mesita_images::known;
@@ -186,7 +186,12 @@ async fn add_project(
         input.paths.insert(path.clone(), found);
     }
     input.services.extend(mapped.apps.into_iter().map(AppSpec::new));
-    // Only a release records this in an app.
+    mark_optional_dependencies(input, &project);
+    Ok(())
+}
+
+/// Only a release records them in an app.
+fn mark_optional_dependencies(input: &mut Input, project: &Project) {
     for (name, service) in &project.services {
         let (id, optional) =
             (apps::app_id(&project.name, name), apps::extras(&project.name, service).optional_dependencies);
@@ -194,7 +199,6 @@ async fn add_project(
         own.flat_map(|spec| &mut spec.depends_on)
             .for_each(|one| one.is_optional = optional.contains(&one.app_id));
     }
-    Ok(())
 }
 
 /// Reads a mounted file or folder, unless it is no case for a ConfigMap. `private` has the files of secrets.
