@@ -122,6 +122,10 @@ fn described(holder: Holder, own_id: u32) -> String {
              the ports of its project free"
                 .to_owned()
         }
+        // No running container publishes the port. See moby/moby#25981.
+        Holder::Process { pid, name } if name == "docker-proxy" || name == "dockerd" => format!(
+            "the process {name} ({pid}); Docker can keep a port after a power cut, so restart it if no container has the port"
+        ),
         Holder::Process { pid, name } => format!("the process {name} ({pid}); {REMEDY}"),
         Holder::User(user) => format!("a process of {}; {REMEDY}", users::name_of(user)),
     }
