@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cron::Timetable;
 use crate::retention::Retention;
-use crate::transfers::{BackupStore, Hooks, MAX_BACKUPS, ScheduleRequest};
+use crate::transfers::{BackupStore, DumpCommands, Hooks, MAX_BACKUPS, ScheduleRequest};
 
 /// Label of an app: a list of [`BackupPolicy`] as JSON. In a project, a change of it replaces no container.
 pub const BACKUPS: &str = "mesita/backups";
@@ -53,6 +53,12 @@ pub struct BackupPolicy {
     pub before: Option<String>,
     /// See [`Hooks::after`].
     pub after: Option<String>,
+    /// See [`DumpCommands::dump`].
+    pub dump: Option<String>,
+    /// See [`DumpCommands::load`].
+    pub load: Option<String>,
+    /// Whether a bucket also gets the state of the cluster. The default is true.
+    pub cluster: Option<bool>,
     /// Pauses the containers for the last changes, instead of stopping them.
     #[serde(default)]
     pub pause: bool,
@@ -106,7 +112,18 @@ impl BackupPolicy {
                 format!("`keep` with 1 to {MAX_BACKUPS} backups in all"),
             ),
             (self.after.is_some() && self.before.is_none(), "`before` beside `after`".to_owned()),
-            (self.pause && self.before.is_some(), "only one of `pause` and `before`".to_owned()),
+            (
+                u8::from(self.pause) + u8::from(self.before.is_some()) + u8::from(self.dump.is_some()) > 1,
+                "only one of `pause`, `before` and `dump`".to_owned(),
+            ),
+            (
+                (self.dump.is_some() || self.load.is_some()) && self.dump_commands().is_none(),
+                "a command in both `dump` and `load`".to_owned(),
+            ),
+            (
+                self.cluster == Some(true) && !matches!(request.store, BackupStore::S3(_)),
+                "a bucket in `to` for the state of the cluster".to_owned(),
+            ),
             (
                 others.iter().any(|other| other.is_same(&request)),
                 "other times or another store than the backups before it".to_owned(),
@@ -117,6 +134,14 @@ impl BackupPolicy {
             Timetable::new(&request.cron, &request.time_zone).err().or_else(|| request.store.problem());
         let broken = rules.into_iter().find(|(is_broken, _)| *is_broken).map(|(_, expected)| expected);
         broken.or_else(|| invalid.map(|problem| format!("valid settings ({problem})")))
+    }
+
+    /// The commands of a backup that is a dump.
+    #[must_use]
+    pub fn dump_commands(&self) -> Option<DumpCommands> {
+        let [dump, load] =
+            [&self.dump, &self.load].map(|one| one.clone().filter(|text| !text.trim().is_empty()));
+        Some(DumpCommands { dump: dump?, load: load? })
     }
 
     /// Whether a verification follows each backup.
@@ -157,6 +182,8 @@ mod tests {
             ("keep", json!({ "daily": usize::MAX, "weekly": 2 }), "1 to 200"),
             ("after", json!("true"), "`before` beside"),
             ("before", json!("true"), "only one of"),
+            ("dump", json!("true"), "only one of"),
+            ("load", json!("true"), "both `dump` and `load`"),
         ] {
             let problem = policy(key, value).problem(&[]).unwrap_or_default();
             assert!(problem.contains(expected), "{key}: {problem}");

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// What follows `.tar` in the name of an archive that is compressed and encrypted.
 pub const ENCRYPTED_SUFFIX: &str = ".zst.age";
+/// What precedes `.tar` in the name of an archive with a dump.
+pub const DUMP_SUFFIX: &str = ".dump";
 
 /// Where backups are kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +55,12 @@ pub struct BackupFile {
 }
 
 impl BackupFile {
+    /// Whether its name is that of a dump.
+    #[must_use]
+    pub fn is_dump(&self) -> bool {
+        self.name.rsplit_once(".tar").is_some_and(|(stem, _)| stem.ends_with(DUMP_SUFFIX))
+    }
+
     /// Whether it is encrypted. The name decides, so that no plain archive can take the place of such a one.
     #[must_use]
     pub fn is_encrypted(&self) -> bool {

@@ -9,6 +9,8 @@ pub mod archives;
 pub mod autoscaling;
 pub mod backup_policy;
 mod backup_stores;
+pub mod cluster_backups;
+pub mod cluster_documents;
 pub mod config;
 pub mod copies;
 pub mod cron;

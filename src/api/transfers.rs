@@ -7,7 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::backup_stores::{BackupFile, BackupStore, Bucket, ENCRYPTED_SUFFIX};
+pub use crate::backup_stores::{BackupFile, BackupStore, Bucket, DUMP_SUFFIX, ENCRYPTED_SUFFIX};
+use crate::cluster_backups::ClusterBackup;
 use crate::copies::Stamp;
 use crate::jobs::Time;
 use crate::migration::{MigrationRequest, RebalanceRequest};
@@ -48,6 +49,8 @@ pub enum OperationRequest {
     Schedule(String, Box<ScheduleRequest>),
     /// Removes the schedule of a volume with this number, or all its schedules.
     RemoveSchedule(String, Option<u32>),
+    /// Records what the leader has stored of the cluster itself. No route leads here.
+    NoteClusterBackup(Box<ClusterBackup>),
     /// Lists the copies of all volumes.
     Copies,
     /// Shows the last migration.
@@ -183,6 +186,15 @@ pub struct Hooks {
     pub after: Option<String>,
 }
 
+/// Shell commands that take the place of a copy of the files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DumpCommands {
+    /// Prints all data of the running service.
+    pub dump: String,
+    /// Reads that output into a service on an empty volume.
+    pub load: String,
+}
+
 /// What a transfer does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "action", rename_all = "camelCase", rename_all_fields = "camelCase")]
@@ -203,6 +215,9 @@ pub enum Purpose {
         /// Whether the containers pause instead of a stop.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         pauses: bool,
+        /// Set if the archive gets the output of a command instead of the files.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        dump: Option<DumpCommands>,
     },
     /// Tries their service on a backup.
     Verify {

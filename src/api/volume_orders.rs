@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::backup_policy::{IDENTITIES_SECRET, RECIPIENTS_SECRET, RECOVERY_KEY_SECRET};
 use crate::copies::{Survey, VolumeClaim};
-use crate::transfers::{BackupFile, BackupStore, Hooks, Progress, Volume};
+use crate::transfers::{BackupFile, BackupStore, DumpCommands, Hooks, Progress, Volume};
 
 /// One step of a transfer, for one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,12 +51,17 @@ pub enum Step {
     },
     /// Completes the snapshot while the containers with the volumes are paused.
     PausedSnapshot,
+    /// Writes a dump in the place of a snapshot.
+    Dump(DumpCommands),
     /// Unpacks an archive in the place of a snapshot, and tries a copy of the service's container on it.
     Verify {
         /// The archive.
         file: BackupFile,
         /// A shell command that must succeed there, after the health check.
         command: Option<String>,
+        /// The command that loads a dump. Without this, it is the one in the archive.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        load: Option<String>,
     },
     /// Writes the snapshot into an archive.
     Store(BackupFile),
@@ -69,6 +74,9 @@ pub enum Step {
         /// Fails if the archive was made of a volume with another name.
         #[serde(default)]
         refuses_other_volume: bool,
+        /// The command that loads a dump. Without this, it is the one in the archive.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        load: Option<String>,
     },
     /// Mounts the unpacked data, and sets the mounted copies aside.
     Install,

@@ -9,10 +9,7 @@ use mesita_transport::Dialler;
 use super::StartError;
 use super::master::Environment;
 use crate::archive_store::{ArchiveKeeper, ArchiveUploads, Archives, Masters, Store};
-use crate::membership::LeaderFromAgentNode;
-
-/// Name of the directory with the archives, below the data directory of the node.
-const DIRECTORY: &str = "archives";
+use crate::membership::{ARCHIVES, LeaderFromAgentNode};
 
 /// Opens the archives of a node with a master. Adds the routes for clients that send archives to `router`.
 pub(super) fn of_master(
@@ -52,7 +49,7 @@ fn open(
     masters: Masters,
     dialler: Dialler,
 ) -> Result<Store, StartError> {
-    let path = environment.data.root().join(DIRECTORY);
+    let path = environment.data.root().join(ARCHIVES);
     let archives = Archives::open(&path, masters, dialler);
     let archives = Arc::new(archives.map_err(|source| StartError::DataDir { path, source })?);
     jobs.spawn("archives", ArchiveKeeper::new(Arc::clone(&archives)).run(jobs.shutdown()));

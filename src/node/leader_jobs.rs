@@ -1,5 +1,5 @@
-//! Runs the alerts and the controller of the ingress while a master leads. The latter publishes routes and certificates in the
-//! directory.
+//! Runs the alerts, the backups of the cluster and the controller of the ingress while a master leads. The latter publishes
+//! routes and certificates in the directory.
 
 use std::sync::Arc;
 
@@ -20,6 +20,7 @@ use tokio::sync::watch;
 
 use super::in_process_leader::MasterApis;
 use super::master::Environment;
+use super::membership::BucketBackups;
 
 /// The master on which they run.
 struct OwnMaster {
@@ -47,6 +48,14 @@ pub(super) fn start(
         ingress: watch::Sender::default(),
         directory: environment.directory.clone(),
     });
+    let backups = BucketBackups {
+        registry: registry.clone(),
+        services: Arc::clone(&apis.marathon),
+        keys: keys.clone(),
+        archives: Arc::clone(&environment.archives),
+        data_dir: environment.data.root().to_owned(),
+        clock: Arc::clone(&clock),
+    };
     let leading = async move {
         let mut leadership = registry.watch_leadership();
         loop {
@@ -57,7 +66,7 @@ pub(super) fn start(
                         Controller::new(config.clone(), master.clone(), keys.clone(), clock.clone());
                     master.ingress.send_replace(Arc::default());
                     let alerts = Box::pin(mesita_alerts::run(&*master, &keys, &*clock));
-                    tokio::join!(Box::pin(controller.run(registry.watch())), alerts);
+                    tokio::join!(Box::pin(controller.run(registry.watch())), alerts, Box::pin(backups.run()));
                 }
                 std::future::pending().await
             };
@@ -69,7 +78,7 @@ pub(super) fn start(
             }
         }
     };
-    jobs.spawn("ingress controller and alerts", async move {
+    jobs.spawn("jobs of the leader", async move {
         tokio::select! {
             () = leading => {}
             () = shutdown.requested() => {}

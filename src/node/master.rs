@@ -73,7 +73,7 @@ pub(super) struct Environment {
     /// What other nodes report to the masters of this one.
     pub(super) node_reports: NodeReports,
     /// The images and files that the masters keep for the agents. Unset if other machines cannot join the cluster.
-    pub(super) archives: OnceLock<Arc<dyn ArchiveSource>>,
+    pub(super) archives: Arc<OnceLock<Arc<dyn ArchiveSource>>>,
     /// The identity of the node, if there are other nodes.
     #[cfg(feature = "tls")]
     pub(super) credentials: OnceLock<mesita_transport::Credentials>,
@@ -120,7 +120,7 @@ impl Environment {
             names: dns.api(),
             shared_parts,
             node_reports: NodeReports::default(),
-            archives: OnceLock::new(),
+            archives: Arc::default(),
             #[cfg(feature = "tls")]
             credentials: OnceLock::new(),
             config,

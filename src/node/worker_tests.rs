@@ -174,7 +174,7 @@ impl Machines {
     }
 
     fn fetch(&self, refuses_other_volume: bool) -> Step {
-        Step::Fetch { file: self.file(), replaces: Vec::new(), refuses_other_volume }
+        Step::Fetch { file: self.file(), replaces: Vec::new(), refuses_other_volume, load: None }
     }
 
     /// Makes a backup of "first", writes "later", and unpacks the backup with the epoch 3.

@@ -1,6 +1,6 @@
 //! Which process listens on a port of this machine.
 
-pub use super::system::port_holder::{find, listeners_of};
+pub use super::system::port_holder::{find, has_public_listener, listeners_of};
 
 /// Who holds a port.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -27,6 +27,8 @@ use crate::{ProgressMeter, Result, failed, measure};
 const MANIFEST: &str = "mesita-backup.json";
 /// The version of this format.
 const FORMAT: u32 = 1;
+/// The version of an archive whose volume has a dump instead of its files. A program that knows no dumps must refuse it.
+pub(crate) const DUMP_FORMAT: u32 = 2;
 const MAX_MANIFEST_BYTES: u64 = 1 << 20;
 const TAR_BLOCK_BYTES: usize = 512;
 /// The pax keys of extended attributes: that of GNU tar, and that of libarchive, which can hold any name and value.
@@ -108,13 +110,23 @@ impl<R: Read> Read for DigestedStream<'_, R> {
 /// # Errors
 /// A file cannot be read, or `to` fails.
 pub fn write(volumes: &[(String, PathBuf)], to: &mut dyn Write, meter: &ProgressMeter) -> Result<DataSize> {
+    write_snapshots(volumes, false, to, meter)
+}
+
+pub(crate) fn write_snapshots(
+    volumes: &[(String, PathBuf)],
+    is_dump: bool,
+    to: &mut dyn Write,
+    meter: &ProgressMeter,
+) -> Result<DataSize> {
+    let format = if is_dump { DUMP_FORMAT } else { FORMAT };
     let bytes = volumes.iter().map(|(_, root)| Ok(measure(root, meter)?.bytes)).sum::<Result<u64>>()?;
     meter.begin("writing the archive", bytes);
     let unwritten = |error| failed("write", Path::new("the backup"), error);
     let mut builder =
         tar::Builder::new(DigestedStream::new(io::BufWriter::with_capacity(BLOCK_BYTES, to), meter));
     let manifest =
-        Manifest { format: FORMAT, volumes: volumes.iter().map(|(name, _)| name.clone()).collect(), bytes };
+        Manifest { format, volumes: volumes.iter().map(|(name, _)| name.clone()).collect(), bytes };
     let text = serde_json::json!(manifest).to_string();
     let mut header = header_of(&Entry { kind: FileKind::Regular.into(), mode: 0o644, ..Entry::default() })
         .map_err(unwritten)?;
@@ -219,10 +231,10 @@ fn unpack(from: &mut dyn Read, volumes: &[(String, PathBuf)], meter: &ProgressMe
         members.next().ok_or_else(|| damaged("it is empty"))?.map_err(|_| damaged("it is no tar archive"))?;
     let manifest: Manifest = serde_json::from_reader(first.take(MAX_MANIFEST_BYTES))
         .map_err(|_| damaged(format!("it has no {MANIFEST}")))?;
-    if manifest.format != FORMAT {
+    if ![FORMAT, DUMP_FORMAT].contains(&manifest.format) {
         let format = manifest.format;
         return Err(TransferError::lasting(format!(
-            "the backup has the format {format}; upgrade this version, which reads {FORMAT}"
+            "the backup has the format {format}; upgrade this version, which reads {FORMAT} and {DUMP_FORMAT}"
         )));
     }
     meter.begin("reading the archive", manifest.bytes);

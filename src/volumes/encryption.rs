@@ -72,14 +72,23 @@ pub fn encrypt<T>(
 pub fn decrypt<'a>(identities: &str, from: &'a mut dyn Read) -> Result<impl Read + use<'a>> {
     let keys: Vec<Identity> = key_lines(identities).filter_map(|line| line.parse().ok()).collect();
     let opened = Decryptor::new_buffered(io::BufReader::with_capacity(BLOCK_BYTES, from));
-    let opened = opened.and_then(|file| file.decrypt(keys.iter().map(|key| key as _))).map_err(|error| match error {
-        DecryptError::Io(error) => unreadable(error),
-        DecryptError::NoMatchingKeys => TransferError::lasting(format!(
-            "no key of the cluster opens the backup; give its recovery key to `mesita secret set {RECOVERY_KEY_SECRET}`. If you have, that is another key, or the backup is damaged"
-        )),
-        _ => damaged("it does not begin as a file of age"),
-    })?;
+    let opened =
+        opened.and_then(|file| file.decrypt(keys.iter().map(|key| key as _))).map_err(
+            |error| match error {
+                DecryptError::Io(error) => unreadable(error),
+                DecryptError::NoMatchingKeys => wrong_key(),
+                _ => damaged("it does not begin as a file of age"),
+            },
+        )?;
     Ok(CheckedReader(zstd::Decoder::new(opened).map_err(unreadable)?))
+}
+
+/// The error of [`decrypt`] if no key fits.
+#[must_use]
+pub fn wrong_key() -> TransferError {
+    TransferError::lasting(format!(
+        "no key of the cluster opens the backup; give its recovery key to `mesita secret set {RECOVERY_KEY_SECRET}`. If you have, that is another key, or the backup is damaged"
+    ))
 }
 
 /// Tells a failure of the disk or the connection from a damage.

@@ -19,6 +19,7 @@
 mod apply;
 pub mod archive;
 mod blocks;
+pub mod cluster_archive;
 mod copy_files;
 pub mod encryption;
 mod entry;

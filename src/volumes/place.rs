@@ -18,6 +18,8 @@ use crate::{Result, failed, remove_tree};
 const STATE: &str = "state.json";
 const INCOMING: &str = "incoming";
 pub(crate) const REPLACED: &str = "replaced";
+/// The directory of a dump: the only entry of its volume in an archive, and in the workspace while it is loaded.
+pub(crate) const DUMP: &str = "dump";
 
 /// Where a volume is, or will be, on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +88,7 @@ impl Place {
         }
         let is_installed = staging.is_installed();
         let state = State { epoch, stage: if is_installed { Stage::Installed } else { Stage::Discarded } };
+        staging.remove(DUMP)?;
         // A full disk may have no room for the record. A sealed copy must not vanish without it: it would count as installed.
         if staging.state.stage == Stage::Receiving {
             staging.remove(INCOMING)?;
@@ -180,6 +183,23 @@ impl Staging {
         let incoming = self.incoming();
         fs::create_dir_all(&incoming).map_err(|error| failed("create", &incoming, error))?;
         Ok(incoming)
+    }
+
+    /// Moves an unpacked dump out of the copy, which is empty afterwards. Returns its directory.
+    #[cfg(feature = "docker")]
+    pub(crate) fn take_dump(&self) -> Result<PathBuf> {
+        self.remove(DUMP)?;
+        let path = self.place.workspace.join(DUMP);
+        fs::rename(self.incoming().join(DUMP), &path)
+            .map_err(|error| failed("create", &path, error))
+            .map(|()| path)
+    }
+
+    /// Writes the copy to the disk, after another program has filled it.
+    #[cfg(feature = "docker")]
+    pub(crate) fn sync(&self) -> Result<()> {
+        mesita_os::files::sync_file_system(&self.lock)
+            .map_err(|error| failed("write", &self.incoming(), error))
     }
 
     /// The files of the copy that have not changed since this time need no further comparison.

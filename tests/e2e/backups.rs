@@ -1,4 +1,4 @@
-//! Backups that a compose file declares: their encryption, their pause and their verification.
+//! Backups that a compose file declares: their encryption, pause, dump and verification, and the return of a lost cluster.
 
 use std::fs;
 use std::path::PathBuf;
@@ -10,7 +10,8 @@ use crate::engine::engine;
 use crate::harness::needs::is_root;
 use crate::ingress::set_secret;
 use crate::nodes::{Node, command};
-use crate::support::{own_run_id, wait_for};
+use crate::seaweed::{LOGIN, Seaweed};
+use crate::support::{output_of, own_run_id, wait_for};
 
 /// A node with a database that refuses to start if its volume has the file `broken`.
 struct Shop {
@@ -27,13 +28,18 @@ fn start_node(folder: &ComposeFolder, arguments: &[&str]) -> Node {
 fn save(folder: &ComposeFolder, backup: Option<Value>) {
     let script = "if [ -e /data/broken ]; then echo bad page; exit 7; fi; echo start >>/data/starts; : >/ready; exec sleep 1000";
     let check = json!({ "test": "test -e /ready", "interval": "1s", "retries": 100 });
-    let db = folder.service(script, json!({ "volumes": ["data:/data"], "healthcheck": check }));
+    let db = folder.service(script, json!({ "volumes": ["data:/data", "./motto:/motto:ro"], "secrets": ["password"], "healthcheck": check }));
+    for (name, text) in [("motto", "never lose a row"), ("password", "open sesame")] {
+        fs::write(folder.path().join(name), text).expect("written");
+    }
     let data = backup.map(|mut backup| {
-        (backup["to"], backup["pause"]) =
-            (json!(format!("node:one:{}/store", folder.path().display())), json!(true));
+        backup["pause"] = json!(backup["dump"].is_null());
+        if backup["to"].is_null() {
+            backup["to"] = json!(format!("node:one:{}/store", folder.path().display()));
+        }
         json!({ "x-mesita": { "backup": backup } })
     });
-    folder.save(&json!({ "services": { "db": db }, "volumes": { "data": data } }));
+    folder.save(&json!({ "services": { "db": db }, "volumes": { "data": data }, "secrets": { "password": { "file": "password" } } }));
 }
 
 impl Shop {
@@ -64,7 +70,9 @@ impl Shop {
         let (line, address) = (line.replace("DATA", &self.volume), self.node.master());
         let mut parts = line.split("  ");
         let words = parts.next().into_iter().flat_map(|words| words.split(' ')).chain(parts);
-        let output = self.folder.run(&words.chain(["--addr", &address]).collect::<Vec<_>>());
+        let mut command = self.folder.command(&words.chain(["--addr", &address]).collect::<Vec<_>>());
+        let login = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"].into_iter().zip(LOGIN.split(':'));
+        let output = output_of(command.envs(login).env_remove("AWS_SESSION_TOKEN"));
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(said) } else { Err(said) }
     }
@@ -191,7 +199,10 @@ fn a_verification_leaves_nothing_after_a_kill_of_its_node_and_a_cancel() {
         serde_json::from_str(&shop.run("volume verify DATA -d --json --command  sleep 1000")).expect("JSON");
     let scratch = format!("/containers/mesita-verify-{}-{}/json", shop.volume, begun["transfer"]["epoch"]);
     let mounted = wait_for("the container", || {
-        engine("GET", &scratch, b"").1["Mounts"][0]["Source"].as_str().map(PathBuf::from)
+        let mounts = engine("GET", &scratch, b"").1["Mounts"].take();
+        mounts.as_array()?.iter().find(|mount| mount["Destination"] == "/data")?["Source"]
+            .as_str()
+            .map(PathBuf::from)
     });
     shop.node.kill();
     // Dropping the old node would end its tasks.
@@ -199,4 +210,168 @@ fn a_verification_leaves_nothing_after_a_kill_of_its_node_and_a_cancel() {
     shop.run("volume cancel 2");
     wait_for("the clean-up", || (engine("GET", &scratch, b"").0 == 404 && !mounted.exists()).then_some(()));
     assert!(shop.listed("backups")[0]["verified"].is_null());
+}
+
+fn dumping(dump: &str, load: &str) -> Value {
+    json!({ "schedule": "0 0 29 2 *", "dump": dump, "load": load })
+}
+
+#[test]
+fn a_dump_that_fails_is_no_backup_and_a_load_that_fails_replaces_nothing() {
+    let Some(shop) = Shop::start(Some(dumping("sh /data/dump | cat", "echo bad row; exit 5"))) else {
+        return;
+    };
+    shop.run("volume backup-key recovery.key");
+    for (script, words) in [
+        ("echo half; echo no more >&2; exit 4", "exit code 4: no more"),
+        ("echo half; kill -9 $$", "exit code 137"),
+        ("true", "the dump is empty"),
+    ] {
+        fs::write(shop.file("dump"), script).expect("written");
+        shop.refuses("volume backup DATA", words);
+    }
+    assert_eq!(shop.listed("backups"), json!([]));
+    // More than the buffers on the way hold, and no text.
+    let rows: Vec<u8> = (0..=250).cycle().take(5 << 20).collect();
+    fs::write(shop.file("rows"), &rows)
+        .and_then(|()| fs::write(shop.file("dump"), "echo notice >&2; cat /data/rows"))
+        .expect("written");
+    shop.run("volume backup DATA");
+    shop.refuses("volume restore DATA --yes", "the load has failed with exit code 5");
+    let declare = |load| {
+        save(&shop.folder, Some(dumping("true", load)));
+        shop.run("deploy");
+    };
+    declare("cat >/data/broken");
+    shop.refuses("volume restore DATA --yes", "the service ends with exit code 7");
+    declare("cat >/data/loaded");
+    shop.run("volume verify DATA --command  test -s /data/loaded");
+    assert_eq!([shop.text("customers"), shop.text("starts")], ["Ada Lovelace", "start\n"]);
+    shop.run("volume restore DATA --yes");
+    assert!(fs::read(shop.file("loaded")).expect("read") == rows && !shop.file("dump").exists());
+}
+
+impl Shop {
+    /// A shop with a dump in a bucket, and the command that restores its cluster from there. The load needs the mounted files.
+    fn with_bucket() -> Option<(Self, Seaweed, String)> {
+        let (store, mut backup) = (
+            Seaweed::start()?,
+            dumping("cat /data/customers", "cat /motto /run/secrets/password && cat >/data/customers"),
+        );
+        (backup["to"], backup["s3_endpoint"], backup["keep"]) =
+            (json!("s3://backups/shop"), json!(store.endpoint), json!(1));
+        let shop = Self::start(None)?;
+        shop.run("volume backup-key recovery.key");
+        set_secret(&shop.node, "backup/s3", "key:wrong");
+        save(&shop.folder, Some(backup));
+        shop.run("deploy");
+        let has_warning = || {
+            shop.run("cluster status").contains("the backup of the cluster to s3://backups/shop/ has failed")
+        };
+        wait_for("the warning", || has_warning().then_some(()));
+        set_secret(&shop.node, "backup/s3", LOGIN);
+        wait_for("its end", || (!has_warning()).then_some(()));
+        shop.run("volume backup DATA");
+        let restore = format!(
+            "cluster restore s3://backups/shop --s3-endpoint {} --key-file recovery.key --data-dir new --yes",
+            store.endpoint
+        );
+        Some((shop, store, restore))
+    }
+}
+
+/// The keys of the objects of the only cluster. Its state comes last.
+fn objects_of_cluster(store: &Seaweed) -> Vec<String> {
+    store.keys_in(&store.keys_in("shop/cluster")[0])
+}
+
+#[test]
+fn a_lost_cluster_returns_from_a_copy_of_its_bucket_and_starts_nothing_on_an_empty_volume() {
+    let Some((mut shop, store, restore)) = Shop::with_bucket() else { return };
+    let file = objects_of_cluster(&store).remove(0);
+    let first_upload = store.read(&file);
+    fs::write(shop.file("customers"), "Grace Hopper").expect("written");
+    shop.run("volume backup DATA");
+    shop.node.kill();
+    assert!(file.contains("/file-") && store.read(&file) == first_upload, "it is not sent again");
+    for key in store
+        .keys_in("shop")
+        .into_iter()
+        .filter(|key| key.ends_with(".age"))
+        .chain(objects_of_cluster(&store))
+    {
+        let content = store.read(&key);
+        assert!(
+            content.starts_with(b"age-")
+                && ["Hopper", "sesame", "motto"]
+                    .iter()
+                    .all(|word| !String::from_utf8_lossy(&content).contains(word))
+        );
+        store.write(&key.replacen("shop", "copy", 1), &content);
+        store.write(&key, b"lost");
+    }
+    let container = shop.folder.containers("db").remove(0);
+    assert_eq!(
+        engine(
+            "DELETE",
+            &format!("/containers/{}?force=true", container["Id"].as_str().expect("an id")),
+            b""
+        )
+        .0,
+        204
+    );
+    assert_eq!(engine("DELETE", &format!("/volumes/{}", shop.volume), b"").0, 204);
+
+    assert!(shop.run(&restore.replace("/shop", "/copy")).contains("volume restore --lost"));
+    let data = shop.folder.path().join("new");
+    shop.node = Node::of(&data, command(&data, &["--name", "two"]).env("MESITA_RUN_ID", own_run_id()));
+    wait_for("the plan", || {
+        shop.try_run("volume restore --lost --dry-run").ok().filter(|said| said.contains("two"))
+    });
+    assert_eq!(shop.folder.containers("db").len(), 0);
+    shop.run("volume restore --lost");
+    assert_eq!(shop.text("customers"), "Grace Hopper");
+    let read = shop.folder.says(&[
+        "--addr",
+        &shop.node.master(),
+        "exec",
+        "db",
+        "cat",
+        "/motto",
+        "/run/secrets/password",
+    ]);
+    assert_eq!(read, "never lose a rowopen sesame");
+    assert!(shop.run("volume restore --lost").contains("no volume with a backup is lost"));
+}
+
+#[test]
+fn a_cluster_is_restored_only_from_whole_objects_with_its_key() {
+    let Some((shop, store, restore)) = Shop::with_bucket() else { return };
+    let objects = objects_of_cluster(&store);
+    let [file, .., state] = &objects[..] else { panic!("{objects:?}") };
+    assert_eq!(objects.iter().filter(|key| key.contains("/state-")).count(), 1, "the first one has expired");
+    shop.run("secret rm backup-recipients");
+    shop.run("volume backup-key other.key");
+    shop.refuses(&restore.replace("recovery.key", "other.key"), "the key does not open");
+    shop.refuses(&restore.replace(" --key-file recovery.key", ""), "--key-file");
+    shop.refuses(&restore.replace("/shop", "/shoq"), "has no state of a cluster");
+    shop.refuses(&restore.replace("--data-dir new", "--data-dir node"), "is not empty");
+    for key in [state, file] {
+        let good = store.read(key);
+        let mut changed = good.clone();
+        changed[good.len() - 20] ^= 1;
+        for bytes in [&changed, &good[..good.len() - 1]] {
+            store.write(key, bytes);
+            shop.refuses(&restore, "is damaged");
+        }
+        store.write(key, &good);
+    }
+    // It has the right key, but another content.
+    store.write(file, &store.read(state));
+    shop.refuses(&restore, "--no-images");
+    store.write("shop/cluster/staging/state-000009-1.tar.zst.age", b"another");
+    shop.refuses(&restore, "s3://backups/shop/cluster/staging (of 1970");
+    let mut left = fs::read_dir(shop.folder.path()).expect("listed").flatten().map(|entry| entry.file_name());
+    assert!(!left.any(|name| name == "new" || name.to_string_lossy().contains("restoring")));
+    shop.run(&restore.replace("/shop", &format!("/{state} --no-images")));
 }

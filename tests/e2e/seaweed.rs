@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::{Child, Command};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -12,6 +13,8 @@ use crate::support::wait_for;
 
 /// What the store accepts as `ACCESS_KEY:SECRET_KEY`.
 pub(crate) const LOGIN: &str = "key:secret";
+/// The last byte of the address of the next store.
+static NEXT_HOST: AtomicU8 = AtomicU8::new(200);
 
 /// A store with the empty bucket `backups`.
 pub(crate) struct Seaweed {
@@ -36,7 +39,7 @@ impl Seaweed {
             .expect("written");
         // No other test uses this address, so its ports stay free.
         let [_, _, high, low] = std::process::id().to_be_bytes();
-        let ip = Ipv4Addr::new(127, high | 0x80, low, 200);
+        let ip = Ipv4Addr::new(127, high | 0x80, low, NEXT_HOST.fetch_add(1, Ordering::Relaxed));
         let listeners = [(); 8].map(|()| TcpListener::bind((ip, 0)).expect("a free port"));
         let ports = listeners.map(|listener| listener.local_addr().expect("an address").port());
         let mut command = Command::new("weed");
@@ -65,16 +68,32 @@ impl Seaweed {
 
     /// The sizes of the objects whose keys begin with `directory/`.
     pub(crate) fn sizes_in(&self, directory: &str) -> Vec<u64> {
+        self.entries(directory).iter().filter_map(|one| one["FileSize"].as_u64()).collect()
+    }
+
+    /// The keys of these objects, and of the directories among them.
+    pub(crate) fn keys_in(&self, directory: &str) -> Vec<String> {
+        let key = |one: &Value| Some(one["FullPath"].as_str()?.strip_prefix("/buckets/backups/")?.to_owned());
+        self.entries(directory).iter().filter_map(key).collect()
+    }
+
+    pub(crate) fn read(&self, key: &str) -> Vec<u8> {
+        let answer = minreq::get(format!("{}/buckets/backups/{key}", self.filer)).send().expect("an answer");
+        assert_eq!(answer.status_code, 200, "{key}");
+        answer.into_bytes()
+    }
+
+    pub(crate) fn write(&self, key: &str, content: &[u8]) {
+        let answer = minreq::put(format!("{}/buckets/backups/{key}", self.filer)).with_body(content).send();
+        assert_eq!(answer.expect("an answer").status_code, 201, "{key}");
+    }
+
+    fn entries(&self, directory: &str) -> Vec<Value> {
         let request = minreq::get(format!("{}/buckets/backups/{directory}/", self.filer));
         let answer = request.with_header("Accept", "application/json").send().expect("an answer");
         // The directory vanishes with its last object.
         let listing: Value = serde_json::from_slice(answer.as_bytes()).unwrap_or_default();
-        listing["Entries"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(|one| one["FileSize"].as_u64())
-            .collect()
+        listing["Entries"].as_array().cloned().unwrap_or_default()
     }
 }
 

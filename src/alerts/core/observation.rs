@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mesita_api::cluster_backups::{ClusterBackup, RECORD_KEY};
+use mesita_api::cluster_documents::{Availability, BrokenLink, ClusterStatus};
 use mesita_api::copies::CopyState;
 use mesita_api::ingress::Certificate;
-use mesita_api::interfaces::cluster::{Availability, BrokenLink, ClusterStatus};
 use mesita_api::node_health::{CertificateStatus, Level, NodeHealth};
 use mesita_api::projects::Verdict;
 use mesita_api::task_labels::ONE_OFF;
@@ -102,6 +103,12 @@ impl Observation {
             }
         }
         state.projects().by_group().values().for_each(|project| self.add_releases(project));
+        for backup in
+            ClusterBackup::parse_all(state.operations().records().get(RECORD_KEY).map(|text| text.as_str()))
+        {
+            let Some(failure) = &backup.failure else { continue };
+            self.add(Kind::Backup, &format!("the cluster to {}", backup.store()), failure);
+        }
         for (key, text) in state.operations().records() {
             let Some(name) = key.strip_prefix(KEY_PREFIX) else { continue };
             self.add_volume(name, &VolumeRecord::parse(text).unwrap_or_default());

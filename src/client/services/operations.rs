@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mesita_api::cluster_backups::{ClusterSchedule, RecoveryPlan};
 use mesita_api::copies::{COPIES_PATH, VolumeCopies};
 use mesita_api::migration::{
     MIGRATION_PATH, MigrationRequest, MigrationStatus, REBALANCING_PATH, RebalanceRequest, RebalancingStatus,
@@ -114,6 +115,29 @@ impl OperationClient {
     /// The document with the `backups` and their `schedules`.
     pub async fn backups(&self) -> Result<Value, ClientError> {
         self.get(BACKUPS_PATH).await
+    }
+
+    /// How the lost volumes would return.
+    pub async fn recovery_plan(&self) -> Result<RecoveryPlan, ClientError> {
+        self.check_has_copies().await?;
+        read(self.backups().await?["recovery"].take())
+    }
+
+    /// Waits until the buckets have a state of the cluster that knows a backup. Returns the warnings of those that fail.
+    pub async fn await_cluster_backups(&self, backup: u64) -> Result<Vec<String>, ClientError> {
+        let is_awaited = |one: &ClusterSchedule| {
+            one.is_due
+                && one.last.failure.is_none()
+                && one.newest_backups.contains(&backup)
+                && !one.last.backups.contains(&backup)
+        };
+        loop {
+            let all: Option<Vec<ClusterSchedule>> = read(self.backups().await?["cluster"].take())?;
+            if !all.iter().flatten().any(is_awaited) {
+                return Ok(all.iter().flatten().filter_map(|one| one.last.warning()).collect());
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// The copies of all volumes. Empty for a cluster of an earlier version, and for the token of a project.

@@ -147,7 +147,7 @@ impl View {
         let is_comparable = |one: &&Backup| {
             !one.is_of_old_copy
                 && one.volumes == transfer.names()
-                && one.file.is_encrypted() == file.is_encrypted()
+                && (one.file.is_encrypted(), one.file.is_dump()) == (file.is_encrypted(), file.is_dump())
         };
         let previous_bytes = record.backups.iter().rfind(is_comparable).map(|one| one.bytes);
         record.backups.push(Backup {
@@ -166,8 +166,15 @@ impl View {
             verification_failure: None,
         });
         let unneeded = own.map(|at| expired(record, &record.schedules[at])).unwrap_or_default();
-        let unneeded: Vec<Backup> =
-            unneeded.into_iter().filter(|backup| !self.is_restored(backup)).cloned().collect();
+        // The cluster may be lost before its bucket has a state that knows the new backup.
+        let is_last_known = |backup: &Backup| {
+            self.records().cluster_backups.iter().any(|one| one.backups.contains(&backup.number))
+        };
+        let unneeded: Vec<Backup> = unneeded
+            .into_iter()
+            .filter(|backup| !self.is_restored(backup) && !is_last_known(backup))
+            .cloned()
+            .collect();
         unneeded.into_iter().for_each(|backup| self.delete_backup(backup, draft, now));
     }
 

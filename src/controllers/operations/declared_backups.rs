@@ -138,8 +138,10 @@ impl View {
 
     /// The volumes with a name of their own and with data that no schedule backs up. Empty for a laptop.
     pub(super) fn unscheduled_volumes(&self) -> Vec<String> {
-        let has_schedule =
-            |name: &String| self.records().volumes.get(name).is_some_and(|one| !one.schedules.is_empty());
+        let schedules =
+            |name: &String| self.records().volumes.get(name).map_or(&[][..], |one| &one.schedules);
+        // A dump has only its own volume.
+        let has_whole_group = |one: &Schedule| one.policy().is_none_or(|policy| policy.dump.is_none());
         let mut names = Vec::new();
         for group in self
             .volume_groups(false)
@@ -152,12 +154,12 @@ impl View {
                 .filter_map(|id| self.app(id))
                 .flat_map(AppSpec::named_volumes)
                 .collect();
-            if !group.volumes.iter().any(|volume| has_schedule(&volume.name)) {
+            if !group.volumes.iter().any(|volume| schedules(&volume.name).iter().any(has_whole_group)) {
                 let own = group
                     .volumes
                     .iter()
                     .filter(|one| one.role.is_some() || named.contains(&one.name.as_str()));
-                names.extend(own.map(|volume| volume.name.clone()));
+                names.extend(own.map(|volume| volume.name.clone()).filter(|name| schedules(name).is_empty()));
             }
         }
         names

@@ -14,6 +14,7 @@
 
 mod autoscaling;
 mod backups;
+mod cluster_backups;
 mod copies;
 mod copy_plan;
 mod declared_backups;
@@ -24,6 +25,7 @@ mod migration_plan;
 mod progress;
 mod rebalancing;
 mod records;
+mod recovery_plan;
 mod requests;
 mod schedules;
 mod surveys;

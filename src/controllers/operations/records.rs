@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mesita_api::cluster_backups::{self, ClusterBackup};
 use mesita_api::jobs::Time;
 use mesita_api::migration::{Migration, Rebalancing};
 use mesita_api::transfers::{Backup, Transfer};
@@ -41,6 +42,7 @@ pub struct Records {
     pub(super) scales: BTreeMap<String, Scale>,
     pub(super) migration: Option<Migration>,
     pub(super) rebalancing: Rebalancing,
+    pub(super) cluster_backups: Vec<ClusterBackup>,
 }
 
 impl Records {
@@ -65,6 +67,7 @@ impl Records {
             Some((SCALE, id)) => set(&mut self.scales, id.to_owned(), text),
             Some((MIGRATION, _)) => self.migration = parse(text),
             Some((REBALANCING, _)) => self.rebalancing = parse(text).unwrap_or_default(),
+            _ if key == cluster_backups::RECORD_KEY => self.cluster_backups = ClusterBackup::parse_all(text),
             _ => {}
         }
     }
@@ -185,6 +188,11 @@ impl RecordsDraft {
 
     pub(super) fn set_scale(&mut self, app_id: &str, scale: Option<&Scale>) {
         self.set(SCALE, app_id, scale);
+    }
+
+    pub(super) fn put_cluster_backups(&mut self, all: &[&ClusterBackup]) {
+        let value = (!all.is_empty()).then(|| serde_json::json!(all).to_string());
+        self.update.records.push(OperationRecord { key: cluster_backups::RECORD_KEY.to_owned(), value });
     }
 
     pub(super) fn put_migration(&mut self, migration: &Migration) {

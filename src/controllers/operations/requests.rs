@@ -44,13 +44,10 @@ impl Operations {
             OperationRequest::Cancel(number) => {
                 (json!({}), Some(view.cancel_transfer(view.transfer(*number)?, now.wall)?))
             }
-            OperationRequest::Backups => (
-                json!({
-                    "backups": view.backups(), "schedules": view.shown_schedules(), "removals": view.open_removals(),
-                    "unscheduled": view.unscheduled_volumes(),
-                }),
-                None,
-            ),
+            OperationRequest::Backups => (view.backups_document(now), None),
+            OperationRequest::NoteClusterBackup(new) => {
+                (json!({}), view.update_cluster_backups(Some(new), now.wall))
+            }
             OperationRequest::Copies => (json!({ "volumes": view.all_copies() }), None),
             OperationRequest::RemoveBackup(number) => {
                 view.remove_backup(*number, now.wall).map(|(document, draft)| (document, Some(draft)))?
@@ -85,6 +82,14 @@ impl Operations {
 }
 
 impl View {
+    fn backups_document(&self, now: Now) -> Value {
+        json!({
+            "backups": self.backups(), "schedules": self.shown_schedules(), "removals": self.open_removals(),
+            "unscheduled": self.unscheduled_volumes(), "cluster": self.cluster_schedules(now.wall),
+            "recovery": self.recovery_plan(), "revision": self.state().operations().revision(),
+        })
+    }
+
     /// The move that a client asks for again, because it has lost its connection.
     fn open_move(&self, request: &TransferRequest) -> Option<&Transfer> {
         let TransferRequest::Move { volume, to, .. } = request else { return None };

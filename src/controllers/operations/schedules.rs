@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use super::transfer_plan::refused;
+use super::transfer_plan::{BackupMethod, refused};
 use crate::View;
 
 /// Longest time between two looks at a schedule. Its next time is one of the wall clock, which may be set forward.
@@ -184,15 +184,8 @@ impl View {
                 break;
             }
             let planned = self.free_group(&name, false).and_then(|group| {
-                let ScheduleRequest { store, hooks, .. } = &schedule.schedule;
-                self.plan_backup(
-                    group,
-                    Some(store),
-                    hooks.as_ref(),
-                    schedule.policy().is_some_and(|policy| policy.pause),
-                    Some(schedule.number),
-                    now.wall,
-                )
+                let (store, method) = (Some(&schedule.schedule.store), BackupMethod::of(&schedule));
+                self.plan_backup(group, store, method, Some(schedule.number), now.wall)
             });
             let mut draft = match planned {
                 Ok(transfer) => self.begin_transfer(&transfer),

@@ -13,23 +13,11 @@ impl View {
     pub(super) fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
         let Transfer { from, to, .. } = transfer;
         let (is_final, volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
-        let may_replace = |name: &str| {
-            self.records()
-                .volumes
-                .get(name)
-                .is_some_and(|record| record.copies.iter().any(|one| one.machine.host == to.host))
-        };
-        let is_home =
-            |name: &str| self.state().volumes().get(name).is_some_and(|location| location.host == to.host);
-        // The name of a persistent volume is unique, so whatever has it is a copy.
-        let replaced = transfer
-            .volumes
-            .iter()
-            .filter(|volume| volume.role.is_some() || is_home(&volume.name) || may_replace(&volume.name));
-        let replaces = replaced.map(|volume| volume.name.clone()).collect();
+        let replaces = self.replaced_volumes(transfer);
         let images = Step::Pull(
             transfer.services.iter().filter_map(|id| self.app(id)).flat_map(plain_images).collect(),
         );
+        let load = self.load_command(transfer);
         let steps: Vec<(&Machine, Step)> = match (&transfer.purpose, is_final) {
             (Purpose::Move, false) => {
                 vec![(to, images), (from, Step::Send { to: to.agent_id.clone(), replaces, is_final })]
@@ -38,9 +26,12 @@ impl View {
             (Purpose::Backup { file, .. }, _) if transfer.phase == Phase::Storing => {
                 vec![(from, Step::Store(file.clone()))]
             }
+            (Purpose::Backup { dump: Some(dump), .. }, _) => {
+                Vec::from_iter(is_final.then(|| (from, Step::Dump(dump.clone()))))
+            }
             (Purpose::Backup { pauses: true, .. }, true) => vec![(from, Step::PausedSnapshot)],
             (Purpose::Verify { file, command, .. }, _) => {
-                vec![(from, Step::Verify { file: file.clone(), command: command.clone() })]
+                vec![(from, Step::Verify { file: file.clone(), command: command.clone(), load })]
             }
             (Purpose::Backup { hooks, .. }, _) => {
                 let (task, has_hooks) = (self.hook_task(transfer).unwrap_or_default(), hooks.is_some());
@@ -57,8 +48,12 @@ impl View {
                 }
             }
             (Purpose::Restore { file, refuses_other_volume }, false) => {
-                let fetch =
-                    Step::Fetch { file: file.clone(), replaces, refuses_other_volume: *refuses_other_volume };
+                let fetch = Step::Fetch {
+                    file: file.clone(),
+                    replaces,
+                    refuses_other_volume: *refuses_other_volume,
+                    load,
+                };
                 (!is_in_place(transfer)).then_some((to, images)).into_iter().chain([(to, fetch)]).collect()
             }
             (Purpose::Restore { .. }, true) => vec![(to, Step::Install)],
@@ -80,6 +75,33 @@ impl View {
         let with_sources =
             |(machine, step)| VolumeOrder { volumes: volumes.clone(), ..order(transfer, machine, step) };
         steps.into_iter().map(with_sources).collect()
+    }
+
+    /// The volumes of a transfer that the cluster knows on its target.
+    fn replaced_volumes(&self, transfer: &Transfer) -> Vec<String> {
+        let to = &transfer.to;
+        let may_replace = |name: &str| {
+            self.records()
+                .volumes
+                .get(name)
+                .is_some_and(|record| record.copies.iter().any(|one| one.machine.host == to.host))
+        };
+        let is_home =
+            |name: &str| self.state().volumes().get(name).is_some_and(|location| location.host == to.host);
+        // The name of a persistent volume is unique, so whatever has it is a copy.
+        let replaced = transfer
+            .volumes
+            .iter()
+            .filter(|volume| volume.role.is_some() || is_home(&volume.name) || may_replace(&volume.name));
+        replaced.map(|volume| volume.name.clone()).collect()
+    }
+
+    /// The command that loads the dumps of a transfer's volume now, so that an operator can correct a wrong one. With several,
+    /// only the archive knows its own.
+    fn load_command(&self, transfer: &Transfer) -> Option<String> {
+        let schedules = &self.records().volumes.get(&transfer.volumes.first()?.name)?.schedules;
+        let mut all = schedules.iter().filter_map(|schedule| schedule.policy()?.load.as_ref());
+        all.next().filter(|first| all.all(|other| other == *first)).cloned()
     }
 
     /// The volumes of a transfer. Unless it names their sources, these are their current copies.

@@ -1,13 +1,14 @@
 //! Checks the request for a transfer, and makes its record. Whatever can be known is refused here, before a service stops.
 
-use mesita_api::backup_policy::RECIPIENTS_SECRET;
+use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
 use mesita_api::copies::CopyState;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{
-    BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS, Machine, OTHER_VOLUME_REMEDY, Phase,
-    Purpose, Transfer, TransferRequest, is_file_name, other_volume_problem,
+    BackupFile, BackupStore, DUMP_SUFFIX, DumpCommands, ENCRYPTED_SUFFIX, Hooks, MAX_BACKUPS, Machine,
+    OTHER_VOLUME_REMEDY, Phase, Purpose, Transfer, TransferRequest, is_file_name, other_volume_problem,
 };
+use mesita_api::volume_record::Schedule;
 use mesita_base::time::{Timestamp, rough_duration};
 
 use super::records::RecordsDraft;
@@ -20,6 +21,24 @@ const MAX_OPEN_TRANSFERS: usize = 16;
 const MAX_ENDED_TRANSFERS: usize = 50;
 /// Most characters of a volume's name in that of its backup.
 const MAX_NAME_CHARACTERS: usize = 120;
+
+/// How a backup gets consistent data. By default, the services stop.
+#[derive(Default)]
+pub(super) struct BackupMethod {
+    hooks: Option<Hooks>,
+    pauses: bool,
+    dump: Option<DumpCommands>,
+}
+
+impl BackupMethod {
+    pub(super) fn of(schedule: &Schedule) -> Self {
+        Self {
+            hooks: schedule.schedule.hooks.clone(),
+            pauses: schedule.policy().is_some_and(|policy| policy.pause),
+            dump: schedule.policy().and_then(BackupPolicy::dump_commands),
+        }
+    }
+}
 
 pub(super) fn refused<T>(problem: String) -> Result<T, MarathonError> {
     Err(MarathonError::BadRequest(problem))
@@ -66,25 +85,16 @@ impl View {
                     .and_then(|first| first.declared.as_ref())
                     .and_then(|declared| self.backup_obstacle(&declared.policy));
                 obstacle.map_or(Ok(()), refused)?;
-                let schedule = first.map(|first| &first.schedule);
-                let hooks = hooks
-                    .as_ref()
-                    .or_else(|| schedule.filter(|_| !pauses)?.hooks.as_ref())
-                    .filter(|_| copy.is_none());
-                let pauses =
-                    *pauses || first.and_then(|first| first.policy()).is_some_and(|policy| policy.pause);
-                self.plan_backup(
-                    group,
-                    store.as_ref().or_else(|| schedule.map(|schedule| &schedule.store)),
-                    hooks,
-                    pauses && hooks.is_none() && copy.is_none(),
-                    None,
-                    now,
-                )
+                let method = match (copy, hooks, pauses) {
+                    (Some(_), ..) => BackupMethod::default(),
+                    (None, None, false) => first.map(BackupMethod::of).unwrap_or_default(),
+                    _ => BackupMethod { hooks: hooks.clone(), pauses: hooks.is_none(), dump: None },
+                };
+                let store = store.as_ref().or_else(|| first.map(|first| &first.schedule.store));
+                self.plan_backup(group, store, method, None, now)
             }
             TransferRequest::Restore { volume, backup, file, to, only, refuses_other_volume } => {
-                let group =
-                    self.narrowed(self.free_group(volume, false)?, |one| !only || one.name == *volume);
+                let group = self.free_group(volume, false)?;
                 let file = match file {
                     Some(file) if !is_file_name(&file.name) => {
                         return refused(format!("{:?} is not the name of a file", file.name));
@@ -92,6 +102,7 @@ impl View {
                     Some(file) => file.clone(),
                     None => self.find_backup(volume, *backup)?.file.clone(),
                 };
+                let group = self.narrowed(group, |one| !only && !file.is_dump() || one.name == *volume);
                 self.plan_restore(group, file, to.as_deref(), *refuses_other_volume, now)
             }
             TransferRequest::Verify { volume, backup, command } => {
@@ -190,14 +201,16 @@ impl View {
     /// Plans the backup of a group. Without a store, it goes to the machine of the data.
     pub(super) fn plan_backup(
         &self,
-        group: VolumeGroup,
+        mut group: VolumeGroup,
         store: Option<&BackupStore>,
-        hooks: Option<&Hooks>,
-        pauses: bool,
+        BackupMethod { hooks, pauses, dump }: BackupMethod,
         schedule: Option<u32>,
         now: Timestamp,
     ) -> Result<Transfer, MarathonError> {
-        if pauses {
+        if dump.is_some() {
+            group.volumes.truncate(1);
+            self.check_containers(&group, "a dump")?;
+        } else if pauses {
             self.check_containers(&group, "a pause")?;
         }
         let machine = self.readable_machine(&group)?;
@@ -224,21 +237,26 @@ impl View {
             .collect();
         // Clients fetch their files from the node of the volume, and expect plain ones.
         let is_encrypted = self.state().secrets().get(RECIPIENTS_SECRET).is_some()
-            && (schedule.is_some() || !store.is_same(&own));
+            && (schedule.is_some() || dump.is_some() || !store.is_same(&own));
         if is_encrypted && !self.has_copy_records() {
             return Err(MarathonError::NotImplemented(
                 "upgrade all masters for encrypted backups".to_owned(),
             ));
         }
         let suffix = if is_encrypted { ENCRYPTED_SUFFIX } else { "" };
-        let name =
-            format!("{}-{time}Z-{}.tar{suffix}", plain.collect::<String>(), self.next_transfer_number());
+        let kind = if dump.is_some() { DUMP_SUFFIX } else { "" };
+        let name = format!(
+            "{}-{time}Z-{}{kind}.tar{suffix}",
+            plain.collect::<String>(),
+            self.next_transfer_number()
+        );
         let purpose = Purpose::Backup {
             file: BackupFile { store, name },
-            hooks: hooks.cloned(),
+            hooks,
             is_scheduled: schedule.is_some(),
             schedule,
             pauses,
+            dump,
         };
         Ok(self.new_transfer(purpose, group, machine.clone(), machine, now))
     }

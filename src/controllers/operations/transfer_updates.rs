@@ -21,8 +21,9 @@ impl View {
         let mut draft = RecordsDraft::new(self.state());
         transfer.is_source_lost |= transfer.replaces_data() && !self.is_reachable(&transfer.from.agent_id);
         match (&transfer.purpose, transfer.phase) {
-            (Purpose::Backup { hooks, pauses, .. }, Phase::Copying) => {
+            (Purpose::Backup { hooks, pauses, dump, .. }, Phase::Copying) => {
                 let stops = !pauses
+                    && dump.is_none()
                     && !transfer.backs_up_old_copy()
                     && (hooks.is_none() || self.hook_task(&transfer).is_none());
                 transfer.volumes = self.with_sources(&transfer);

@@ -1,8 +1,10 @@
 //! Removes volumes of the engine. `creation` creates those that a container needs, `user_access` lets a container
 //! that is not root use them, and `data` finds their files.
 
+mod commands;
 pub(super) mod creation;
 pub(super) mod data;
+mod dumps;
 mod scratch;
 pub(super) mod user_access;
 

@@ -10,7 +10,8 @@
 //! and `leader_from_master_node` forwards agents and API requests to the leading master.
 //!
 //! **Operators** use [`ClusterOperations`] (status, join tokens, API tokens, removal of nodes, snapshots), and
-//! [`Recovery`] and [`restore`] when no majority of masters is left.
+//! [`Recovery`] and [`restore`] when no majority of masters is left. `bucket_backups` stores the cluster in buckets, and
+//! [`StoredCluster`] brings it back from there.
 //!
 //! This module does not elect leaders or replicate commands (`consensus`, `registry`), and it does not start masters or
 //! agents (`node`).
@@ -20,6 +21,10 @@ mod api_tokens;
 #[cfg(feature = "tls")]
 mod authority;
 mod broken_links;
+#[cfg(feature = "tls")]
+mod bucket_backups;
+#[cfg(feature = "tls")]
+mod bucket_restore;
 #[cfg(feature = "tls")]
 mod certificate_renewal;
 mod cluster_api;
@@ -48,6 +53,10 @@ mod volume_warnings;
 
 #[cfg(feature = "tls")]
 pub(crate) use api_tokens::{ApiTokens, TokenSource, warn_if_open};
+#[cfg(feature = "tls")]
+pub(crate) use bucket_backups::BucketBackups;
+#[cfg(feature = "tls")]
+pub use bucket_restore::StoredCluster;
 pub use cluster_api::ClusterOperations;
 #[cfg(feature = "tls")]
 pub(crate) use endpoint::{LocalApis, Opened, PeerEndpoint};
@@ -66,6 +75,9 @@ pub use snapshots::{Contents, Snapshot, SnapshotError};
 
 /// Directory of a master's registry below its data directory.
 pub(crate) const REGISTRY: &str = "registry";
+/// The same for the images and files of projects.
+#[cfg(feature = "tls")]
+pub(crate) const ARCHIVES: &str = "archives";
 
 /// The error with which a node ends after an operator removed it from the cluster.
 #[cfg(feature = "tls")]

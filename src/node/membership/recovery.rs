@@ -24,11 +24,11 @@ const NEW_REGISTRY: &str = "registry.new";
 #[error("{0}")]
 pub struct RecoveryError(String);
 
-fn failed(problem: impl std::fmt::Display) -> RecoveryError {
+pub(super) fn failed(problem: impl std::fmt::Display) -> RecoveryError {
     RecoveryError(problem.to_string())
 }
 
-fn at(path: &Path) -> impl Fn(std::io::Error) -> RecoveryError {
+pub(super) fn at(path: &Path) -> impl Fn(std::io::Error) -> RecoveryError {
     move |error| RecoveryError(format!("{}: {error}", path.display()))
 }
 
@@ -130,12 +130,25 @@ impl Recovery {
 /// # Errors
 /// The directory is not empty, or a file operation failed.
 pub fn restore(snapshot: &Snapshot, root: &Path) -> Result<(), RecoveryError> {
+    restore_with(snapshot, root, &mut |_, _| Ok(()))
+}
+
+/// Adds files to a new data directory, and changes its state, before the directory gets its name.
+type Completion<'a> = &'a mut dyn FnMut(&Path, &mut State) -> Result<(), RecoveryError>;
+
+pub(super) fn restore_with(
+    snapshot: &Snapshot,
+    root: &Path,
+    complete: Completion<'_>,
+) -> Result<(), RecoveryError> {
     check_empty(root)?;
     let parent =
         root.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     std::fs::create_dir_all(parent).map_err(at(parent))?;
     let making = tempfile::Builder::new().prefix(".mesita-restoring-").tempdir_in(parent);
     let making = making.map_err(at(parent))?;
+    // Other users must not read the directory while it is being written.
+    files::private_directory(making.path()).map_err(at(root))?;
     let backup = &snapshot.backup;
     let mut state = backup.state.clone();
     let time = SystemClock::new().now().wall;
@@ -158,9 +171,8 @@ pub fn restore(snapshot: &Snapshot, root: &Path) -> Result<(), RecoveryError> {
         }
         None => RegistryConfig::alone(String::new()).id,
     };
+    complete(making.path(), &mut state)?;
     write_registry(&making.path().join(REGISTRY), id, &state, (backup.index.max(1), 1))?;
-    // Other users must not read the directory while it is being written.
-    files::private_directory(making.path()).map_err(at(root))?;
     let made = making.keep();
     std::fs::rename(&made, root).map_err(|error| {
         // If the clean-up fails too, the error names the directory that is left.

@@ -19,6 +19,14 @@ pub fn find(address: SocketAddr, is_udp: bool) -> Option<Holder> {
     Some(pid.map_or(Holder::User(socket.user), |pid| Holder::Process { pid, name: program_of(pid) }))
 }
 
+/// Whether a TCP port is open on all addresses, in the network namespace of a process. False if that has ended.
+#[must_use]
+pub fn has_public_listener(pid: i64) -> bool {
+    let tables =
+        ["tcp", "tcp6"].into_iter().flat_map(|table| socket_table::of_process(&pid.to_string(), table));
+    tables.flatten().any(|socket| socket.state == Socket::LISTENS && socket.local.ip().is_unspecified())
+}
+
 /// The addresses on which the processes of a program listen, each with whether it is for UDP. Only processes that this
 /// one may look at count, in its network namespace. Blocks.
 #[must_use]

@@ -28,7 +28,12 @@ pub(super) fn find(table: &str, is_wanted: impl Fn(&Socket) -> bool) -> io::Resu
 /// # Errors
 /// See [`find`].
 pub(super) fn all(table: &str) -> io::Result<Vec<Socket>> {
-    let text = fs::read_to_string(format!("/proc/net/{table}"))?;
+    of_process("self", table)
+}
+
+/// The same in the network namespace of a process.
+pub(super) fn of_process(process: &str, table: &str) -> io::Result<Vec<Socket>> {
+    let text = fs::read_to_string(format!("/proc/{process}/net/{table}"))?;
     Ok(text.lines().skip(1).filter_map(Socket::parse).collect())
 }
 

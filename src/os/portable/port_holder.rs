@@ -23,6 +23,12 @@ pub fn find(address: SocketAddr, is_udp: bool) -> Option<Holder> {
     )
 }
 
+/// False: this system has no network namespaces, and does not see the processes of containers.
+#[must_use]
+pub fn has_public_listener(_pid: i64) -> bool {
+    false
+}
+
 /// The addresses on which the processes of a program listen, each with whether it is for UDP. Only processes that this
 /// one may look at count. Blocks.
 #[must_use]

@@ -11,8 +11,8 @@ use std::io::{self, Read, Write};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_api::transfers::Bucket;
 use mesita_api::volume_orders::{DataSize, TransferError};
 use mesita_crypto::proxy::Matcher;
@@ -94,6 +94,20 @@ impl BucketObject {
         let found = self.wait(self.store.get(&self.key))?;
         let (tag, rest) = (found.meta.e_tag.clone(), Bytes::new());
         Ok(Download { object: self, tag, body: found.into_stream(), rest, received: 0, requested_at: 0 })
+    }
+
+    /// The objects whose keys begin with this one and a slash, without that beginning.
+    ///
+    /// # Errors
+    /// The store refuses or does not answer.
+    pub fn list_below(&self) -> Result<Vec<String>> {
+        let (all, first): (Vec<_>, _) =
+            (self.wait(self.store.list(Some(&self.key)).try_collect())?, format!("{}/", self.key));
+        Ok(all
+            .iter()
+            .filter_map(|one| one.location.as_ref().strip_prefix(&first))
+            .map(str::to_owned)
+            .collect())
     }
 
     /// Removes the object, and unfinished uploads of it. For S3, a missing one is no error.

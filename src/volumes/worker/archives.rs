@@ -98,6 +98,7 @@ impl Worker {
         let size = move || -> Result<DataSize> {
             roots.iter().try_fold(DataSize::default(), |size, root| Ok(sum(size, measure(root, &counter)?)))
         };
+        let is_dump = order.file().is_some_and(BackupFile::is_dump);
         let write = move |to: &mut dyn Write| {
             // No other order may change or remove the snapshots meanwhile.
             let locks = snapshots.iter().map(|(_, place)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
@@ -105,7 +106,7 @@ impl Worker {
                 return Err(TransferError::lasting("the snapshot for the backup is gone"));
             }
             let volumes: Vec<_> = snapshots.into_iter().map(|(name, place)| (name, place.data)).collect();
-            let plain = |to: &mut dyn Write| archive::write(&volumes, to, &meter);
+            let plain = |to: &mut dyn Write| archive::write_snapshots(&volumes, is_dump, to, &meter);
             let Some(keys) = keys else { return plain(to) };
             Ok(DataSize { bytes: encryption::encrypt(&keys, to, plain)?, ..DataSize::default() })
         };
@@ -126,7 +127,10 @@ impl Worker {
         refuses_other_volume: bool,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        let (mut places, epoch, meter) = (Vec::new(), order.epoch, meter.clone());
+        // An earlier attempt may still load a dump.
+        #[cfg(feature = "docker")]
+        self.release_containers(order).await?;
+        let (mut places, epoch, counter) = (Vec::new(), order.epoch, meter.clone());
         for volume in &order.volumes {
             places.push((
                 volume.name.clone(),
@@ -139,23 +143,31 @@ impl Worker {
                 places.iter().map(|(_, place, _)| place.claim(epoch)).collect::<Result<Vec<_>>>()?;
             // A late order must not undo what the next step counts on.
             if stagings.iter().all(Staging::is_sealed) {
-                return Ok(DataSize::default());
+                return Ok(None);
             }
             let opened = places.iter().zip(&mut stagings).map(|((name, _, may_replace), staging)| {
                 Ok((name.clone(), staging.open(*may_replace, true)?))
             });
-            let manifest = archive::read(from, &opened.collect::<Result<Vec<_>>>()?, &meter)?;
+            let manifest = archive::read(from, &opened.collect::<Result<Vec<_>>>()?, &counter)?;
             let problem = places.iter().find_map(|(name, ..)| other_volume_problem(name, &manifest.volumes));
             if let Some(problem) = problem.as_ref().filter(|_| refuses_other_volume) {
                 return Err(TransferError::lasting(format!("{problem}; {OTHER_VOLUME_REMEDY}")));
             }
-            stagings.iter_mut().try_for_each(Staging::seal)?;
-            Ok(DataSize {
-                bytes: manifest.bytes,
-                is_of_other_volume: problem.is_some(),
-                ..DataSize::default()
-            })
+            Ok(Some((manifest, stagings, problem.is_some())))
         };
-        from.read(unpack).await
+        let Some((manifest, stagings, is_of_other_volume)) = from.read(unpack).await? else {
+            return Ok(DataSize::default());
+        };
+        let mut stagings = match manifest.format {
+            #[cfg(feature = "docker")]
+            archive::DUMP_FORMAT => Box::pin(self.load_dump(order, stagings, meter)).await?,
+            #[cfg(not(feature = "docker"))]
+            archive::DUMP_FORMAT => {
+                return Err(TransferError::lasting("a dump needs a node with the feature `docker`"));
+            }
+            _ => stagings,
+        };
+        blocking(move || stagings.iter_mut().try_for_each(Staging::seal)).await?;
+        Ok(DataSize { bytes: manifest.bytes, is_of_other_volume, ..DataSize::default() })
     }
 }

@@ -80,12 +80,7 @@ impl Worker {
         command: Option<&str>,
         meter: &ProgressMeter,
     ) -> Result<DataSize> {
-        let name = format!(
-            "mesita-verify-{}-{}",
-            order.volumes.first().map_or("", |volume| &volume.name),
-            order.epoch
-        );
-        self.hold(order, HeldContainers { scratch: Some(name.clone()), ..HeldContainers::default() }).await?;
+        let name = self.hold_scratch(order).await?;
         let places = order
             .volumes
             .iter()
@@ -98,16 +93,28 @@ impl Worker {
                 .zip(&mut locks)
                 .map(|((name, _), lock)| Ok((name, lock.open(true, true)?)));
             let roots = roots.collect::<Result<Vec<_>>>()?;
-            Ok((archive::read(from, &roots, &counter)?.bytes, roots, locks))
+            Ok((archive::read(from, &roots, &counter)?, roots, locks))
         });
-        let (bytes, roots, _locks) = unpacking.await?;
+        let (archive::Manifest { format, bytes, .. }, roots, locks) = unpacking.await?;
+        let size = DataSize { bytes, ..DataSize::default() };
+        if format == archive::DUMP_FORMAT {
+            return Box::pin(self.load_dump(order, locks, meter)).await.map(|_| size);
+        }
         if bytes == 0 && command.is_none() {
             return Err(TransferError::lasting("it has no data, so a healthy service would prove nothing"));
         }
         meter.begin("trying the service", 0);
         let tried = self.0.engine.try_service(&name, &roots.into_iter().collect(), command).await;
         let released = self.release_containers(order).await;
-        tried.and(released).map(|()| DataSize { bytes, ..DataSize::default() })
+        tried.and(released).map(|()| size)
+    }
+
+    /// Records and returns the name for the copy of a service's container.
+    pub(super) async fn hold_scratch(&self, order: &VolumeOrder) -> Result<String> {
+        let volume = order.volumes.first().map_or("", |volume| &volume.name);
+        let name = format!("mesita-verify-{volume}-{}", order.epoch);
+        self.hold(order, HeldContainers { scratch: Some(name.clone()), ..HeldContainers::default() }).await?;
+        Ok(name)
     }
 
     /// Records the containers of a step, after it has undone what an earlier attempt has left.

@@ -10,6 +10,8 @@ mod connections;
 #[cfg(feature = "docker")]
 mod containers;
 mod copies;
+#[cfg(feature = "docker")]
+mod dumps;
 mod hooks;
 mod jobs;
 mod master;

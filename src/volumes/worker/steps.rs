@@ -51,7 +51,7 @@ impl Worker {
             Step::Store(file) => {
                 size = self.store(order, self.open_archive(order, file, access, meter).await?, meter).await?
             }
-            Step::Fetch { file, replaces, refuses_other_volume } => {
+            Step::Fetch { file, replaces, refuses_other_volume, .. } => {
                 self.check_all_unused(order).await?;
                 let from = self.open_archive(order, file, access, meter).await?;
                 size = self.fetch(order, from, replaces, *refuses_other_volume, meter).await?;
@@ -62,7 +62,9 @@ impl Worker {
             #[cfg(feature = "docker")]
             Step::PausedSnapshot => size = self.snapshot_in_pause(order, meter).await?,
             #[cfg(feature = "docker")]
-            Step::Verify { file, command } => {
+            Step::Dump(commands) => size = Box::pin(self.dump(order, commands, meter)).await?,
+            #[cfg(feature = "docker")]
+            Step::Verify { file, command, .. } => {
                 let from = self.open_archive(order, file, access, meter).await?;
                 size = Box::pin(self.verify(order, from, command.as_deref(), meter)).await?;
             }
@@ -72,7 +74,7 @@ impl Worker {
                 self.for_each_volume(order, meter).await?;
             }
             #[cfg(not(feature = "docker"))]
-            Step::PausedSnapshot | Step::Verify { .. } => {
+            Step::PausedSnapshot | Step::Dump(_) | Step::Verify { .. } => {
                 return Err(TransferError::lasting("this needs a node with the feature `docker`"));
             }
             _ => size = self.for_each_volume(order, meter).await?,

@@ -56,7 +56,7 @@ pub(crate) enum ClusterCommand {
         #[command(subcommand)]
         command: SnapshotCommand,
     },
-    /// Create the data directory for the first node of a new cluster from a snapshot.
+    /// Create the data directory for the first node of a new cluster from a snapshot, or from the bucket of its backups.
     Restore(RestoreArgs),
     /// Recover a cluster from one stopped master after all other masters are lost for good.
     Recover(RecoverArgs),
@@ -152,7 +152,11 @@ pub(crate) async fn cluster(
             snapshot::save(&file, &target()?).await
         }
         ClusterCommand::Snapshot { command: SnapshotCommand::Inspect { file } } => snapshot::inspect(&file),
-        ClusterCommand::Restore(arguments) => snapshot::restore(&arguments),
+        ClusterCommand::Restore(arguments) => {
+            tokio::task::spawn_blocking(move || snapshot::restore(&arguments))
+                .await
+                .map_err(|error| ClientError::new(error.to_string()))?
+        }
         ClusterCommand::Recover(arguments) => snapshot::recover(&arguments, node),
     }
 }

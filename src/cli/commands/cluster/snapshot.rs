@@ -4,11 +4,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use mesita_api::backup_policy::DEFAULT_S3_REGION;
 use mesita_api::interfaces::cluster::PATH;
+use mesita_api::transfers::BackupStore;
 use mesita_client::cluster::target::Target;
 use mesita_client::{ClientError, Exit};
 use mesita_crypto::secrets::KEY_FILE;
-use mesita_node::membership::{Contents, Recovery, Snapshot, check_empty, restore as restore_into};
+use mesita_node::membership::{
+    Contents, Recovery, Snapshot, StoredCluster, check_empty, restore as restore_into,
+};
 use mesita_node::settings::{self, Settings};
 use serde_json::{Value, json};
 
@@ -32,8 +36,21 @@ pub(crate) enum SnapshotCommand {
 /// Arguments of `cluster restore`.
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Snapshot file.
+    /// Snapshot file, or `s3://BUCKET/PREFIX` as in a declared backup. The login for that is in `AWS_ACCESS_KEY_ID` and
+    /// `AWS_SECRET_ACCESS_KEY`.
     pub(crate) file: PathBuf,
+    /// The file with the recovery key, for a bucket.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// URL of the S3 store [default: that of Amazon in the region].
+    #[arg(long, value_name = "URL")]
+    s3_endpoint: Option<String>,
+    /// Region of the bucket.
+    #[arg(long, value_name = "REGION", default_value = DEFAULT_S3_REGION)]
+    s3_region: String,
+    /// Leave out the images and files of the projects, which you then deploy again.
+    #[arg(long, requires = "key_file")]
+    no_images: bool,
     /// Data directory to create. It must be empty or absent.
     #[arg(long, env = "MESITA_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
@@ -84,9 +101,11 @@ pub(crate) fn inspect(path: &Path) -> Result<Report, ClientError> {
     Ok(report(&snapshot.contents(), described(&snapshot), vec![taken(&snapshot)]))
 }
 
-/// Creates the data directory for the first node of a new cluster from a snapshot.
+/// Creates the data directory for the first node of a new cluster from a snapshot. Blocks.
 pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
-    let snapshot = read(&arguments.file)?;
+    let stored = read_bucket(arguments)?;
+    let snapshot =
+        stored.as_ref().map_or_else(|| read(&arguments.file), |stored| Ok(stored.snapshot().clone()))?;
     let root = &arguments.data_dir;
     check_empty(root).map_err(|error| ClientError::new(error.to_string()))?;
     let contents = snapshot.contents();
@@ -100,8 +119,29 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
     confirm(
         arguments.confirmation.yes,
         "make sure that the old cluster never runs again: otherwise both clusters would run the same apps",
-        &format!("mesita cluster restore {} --data-dir {} --yes", arguments.file.display(), root.display()),
+        &match stored {
+            Some(_) => "the same command with --yes".to_owned(),
+            None => format!(
+                "mesita cluster restore {} --data-dir {} --yes",
+                arguments.file.display(),
+                root.display()
+            ),
+        },
     )?;
+    if let Some(stored) = stored {
+        let token = stored
+            .restore(root, !arguments.no_images)
+            .map_err(|error| ClientError::new(error.to_string()))?;
+        json["join_token"] = json!(token);
+        let mut report = report(&contents, json, lines);
+        report.lines.extend([
+            "restored; services with volumes wait for the last of these steps:".to_owned(),
+            format!("  here:           mesita node install --data-dir {} --peer-addr IP:5052", root.display()),
+            format!("  other machines: MESITA_JOIN_TOKEN={token} mesita node install --join IP:5052 --peer-addr OWN_IP:5052"),
+            "  then here:      mesita volume restore --lost".to_owned(),
+        ]);
+        return Ok(report);
+    }
     restore_into(&snapshot, root).map_err(|error| ClientError::new(error.to_string()))?;
     let (command, others) =
         if contents.masters.is_empty() { ("dev", "") } else { ("node", " --peer-addr IP:PORT") };
@@ -116,6 +156,42 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
         ));
     }
     Ok(report(&contents, json, lines))
+}
+
+/// Reads the state in a bucket. `None` if the arguments name a file.
+fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>, ClientError> {
+    let usage = |problem: &str, hint: &str| ClientError::with(Exit::Usage, problem).hint(hint);
+    let (typed, endpoint) = (arguments.file.to_string_lossy(), arguments.s3_endpoint.as_deref());
+    let (bucket, key_file) =
+        match (BackupStore::parse(&typed, endpoint, &arguments.s3_region, ""), &arguments.key_file) {
+            (Some(BackupStore::S3(bucket)), Some(key_file)) => (bucket, key_file),
+            (Some(BackupStore::S3(_)), None) => {
+                return Err(usage(
+                    "the state in a bucket is encrypted",
+                    "name the recovery key with --key-file",
+                ));
+            }
+            (_, Some(_)) => {
+                return Err(usage(
+                    "--key-file is for a bucket",
+                    "give s3://BUCKET/PREFIX, or a snapshot file alone",
+                ));
+            }
+            (_, None) => return Ok(None),
+        };
+    let variables = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+    let [Some(id), Some(secret), token] =
+        variables.map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
+    else {
+        return Err(usage(
+            "there is no login for the bucket",
+            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+        ));
+    };
+    let login = format!("{}:{}\n{}", id.trim(), secret.trim(), token.unwrap_or_default()).trim().to_owned();
+    let keys = std::fs::read_to_string(key_file)
+        .map_err(|error| ClientError::new(format!("{}: {error}", key_file.display())))?;
+    StoredCluster::read(bucket, login, keys).map(Some).map_err(|error| ClientError::new(error.to_string()))
 }
 
 /// Changes the data directory of a stopped master so that the master can continue alone.

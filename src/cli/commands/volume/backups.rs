@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::backup_policy::{DEFAULT_KEEP, DEFAULT_S3_REGION, DEFAULT_S3_SECRET};
+use mesita_api::cluster_backups::ClusterSchedule;
 use mesita_api::retention::Retention;
 use mesita_api::transfers::{
     Backup, BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
@@ -64,7 +65,11 @@ pub(crate) struct BackupArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
     /// Name of the volume.
-    name: String,
+    #[arg(required_unless_present = "lost")]
+    name: Option<String>,
+    /// Restore each volume whose data no running node has, from its last backup. All are checked before the first begins.
+    #[arg(long, conflicts_with_all = ["name", "from", "to", "only", "detach"])]
+    lost: bool,
     /// The number of a backup, a file on this machine, `node:NAME:FILE` or `s3://BUCKET/KEY` [default: the last backup].
     #[arg(long, value_name = "BACKUP")]
     from: Option<String>,
@@ -246,7 +251,9 @@ pub(super) async fn restore(
     target: &Target,
     printer: Printer,
 ) -> Result<Report, ClientError> {
-    let RestoreArgs { name, from, to, only, yes, s3, start } = arguments;
+    let RestoreArgs { name: Some(name), lost: false, from, to, only, yes, s3, start } = arguments else {
+        return super::recovery::restore_lost(arguments.yes, arguments.start.dry_run, target, printer).await;
+    };
     let backup: Option<u64> = from.as_deref().and_then(|typed| typed.parse().ok());
     let from = from.filter(|_| backup.is_none());
     let mut file = from.as_deref().map(|typed| s3.file(typed)).transpose()?.flatten();
@@ -385,6 +392,18 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError
     report.json["schedules"] =
         schedules.filter(|one| volume.is_none_or(|volume| one["volume"] == volume)).cloned().collect();
     report.lines.extend(schedule_lines(&report.json["schedules"]));
+    let of_cluster: Vec<ClusterSchedule> =
+        serde_json::from_value(document["cluster"].clone()).unwrap_or_default();
+    let shown = of_cluster.into_iter().map(|ClusterSchedule { last, .. }| {
+        let age = last.time.map_or_else(
+            || "not stored yet".to_owned(),
+            |time| format!("stored {}", ago(&String::from(time), now)),
+        );
+        report.lines.push(format!("the state of the cluster in {} was {age}", last.store()));
+        report.lines.extend(last.warning().map(|warning| format!("warning: {warning}")));
+        json!({ "store": last.store(), "time": last.time, "failure": last.failure })
+    });
+    report.json["cluster"] = shown.collect();
     report.lines.extend(backups.iter().filter_map(|backup| {
         Some(format!(
             "warning: the backup {} could not be removed: {}",

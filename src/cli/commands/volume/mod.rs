@@ -3,6 +3,7 @@
 
 mod backups;
 mod copies;
+mod recovery;
 pub(crate) mod transfers;
 
 use clap::Subcommand;

@@ -80,6 +80,9 @@ pub(super) async fn run(
     }
     let ended = follow(transfer.number, operations, printer).await?;
     warn(&ended, &transfer.warnings);
+    if matches!(ended.purpose, Purpose::Backup { .. }) {
+        operations.await_cluster_backups(ended.number).await?.iter().for_each(|text| printer.warning(text));
+    }
     Ok(report(&ended))
 }
 

@@ -28,6 +28,9 @@ fn policy(fields: &mut Fields<'_>) -> Option<BackupPolicy> {
         s3_secret: fields.text("s3_secret"),
         before: fields.text("before"),
         after: fields.text("after"),
+        dump: fields.text("dump"),
+        load: fields.text("load"),
+        cluster: fields.read("cluster", Cursor::boolean),
         pause: fields.flag("pause"),
         verify: fields.flag("verify"),
         verify_command: fields.text("verify_command"),
@@ -92,6 +95,8 @@ mod tests {
             ("{to: 's3://b', schedule: '@daily', keep: 0}", "1 to 200"),
             ("{to: 's3://b', schedule: '@daily', keep: -1}", "a number of backups"),
             ("{to: 's3://b', schedule: '@daily', keep: {daily: 1, montly: 6}}", "monthly"),
+            ("{to: 's3://b', schedule: '@daily', dump: pg_dump, load: ' '}", "both `dump` and `load`"),
+            ("{to: 'node:two', schedule: '@daily', cluster: true}", "a bucket in `to`"),
             ("'s3://b'", "list"),
         ] {
             let problem = declared(backup).expect_err(backup);

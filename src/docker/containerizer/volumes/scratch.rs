@@ -5,21 +5,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bollard::Docker;
-use bollard::container::LogOutput;
 use bollard::errors::Error;
-use bollard::exec::StartExecResults;
 use bollard::models::{
-    ContainerCreateBody, ContainerInspectResponse, ExecConfig, HealthConfig, HostConfig, Mount, MountPoint,
-    MountType,
+    ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, Mount, MountPoint, MountType,
 };
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
     RemoveContainerOptionsBuilder,
 };
-use futures_util::{Stream, StreamExt as _};
 use mesita_api::kept_container::compose_labels;
 use mesita_api::volume_orders::TransferError;
+use mesita_os::port_holder;
 
+use super::commands::{CHECK_INTERVAL, Streams, last_output, run, shell};
 use super::data::{EngineVolumes, no_answer};
 use crate::containerizer::containers::is_running;
 use crate::containerizer::labels;
@@ -27,10 +25,21 @@ use crate::engine::{explain, if_present};
 
 /// Time in which the service must pass. The leader gives a transfer up after ten minutes without progress.
 const TIMEOUT: Duration = Duration::from_secs(9 * 60);
-/// Pause between two attempts of a check.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes at the end of an output that an error repeats.
-const SHOWN_OUTPUT_BYTES: usize = 500;
+
+/// How a service runs.
+#[derive(Clone, serde::Serialize, serde::Deserialize)]
+pub(super) struct ServiceContainer {
+    pub(super) settings: ContainerInspectResponse,
+    /// Whether a copy is ready only with an open port. On an empty volume, the images of databases first run a temporary server
+    /// without one, which passes the usual health checks.
+    pub(super) awaits_port: bool,
+}
+
+/// The copy of a service's container.
+pub(super) struct ScratchContainer<'a> {
+    pub(super) client: &'a Docker,
+    pub(super) name: &'a str,
+}
 
 impl EngineVolumes {
     /// Starts a container with this `name` as the service of some volumes runs, but with other directories for them and
@@ -46,37 +55,17 @@ impl EngineVolumes {
         command: Option<&str>,
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
-        let original = writer(client, volumes).await.map_err(|error| no_answer(&error))?;
-        let original = original
-            .ok_or_else(|| TransferError::passing("no service has a container with the volume; start it"))?;
+        let names: Vec<&str> = volumes.keys().map(String::as_str).collect();
+        let original =
+            writer(client, &names).await.map_err(|error| no_answer(&error))?.ok_or_else(no_writer)?;
         let mut checks = health_check(&original).into_iter().chain(command.map(shell));
         let first = checks.next().ok_or_else(|| {
             TransferError::lasting(
                 "the service has no health check; give it one, or name a command that checks its data",
             )
         })?;
-        let mut last_failure = "it has not ended".to_owned();
-        let trying = async {
-            let options = CreateContainerOptionsBuilder::new().name(name).build();
-            client.create_container(Some(options), scratch_container(original, volumes)).await?;
-            client.start_container(name, None).await?;
-            while let Some(failure) = run(client, name, first.clone()).await? {
-                last_failure = failure;
-                tokio::time::sleep(CHECK_INTERVAL).await;
-            }
-            "it has not ended".clone_into(&mut last_failure);
-            let Some(second) = checks.next() else { return Ok(None) };
-            run(client, name, second).await
-        };
-        let problem = match tokio::time::timeout(TIMEOUT, Box::pin(trying)).await {
-            Ok(Ok(None)) => return Ok(()),
-            Ok(Ok(Some(failure))) => format!("the command has failed with {failure}"),
-            Ok(Err(error)) => explain(&error),
-            Err(_) => {
-                format!("the check has not passed in {} minutes: {last_failure}", TIMEOUT.as_secs() / 60)
-            }
-        };
-        Err(TransferError::lasting(early_end(client, name).await.unwrap_or(problem)))
+        let (original, second) = (ServiceContainer { settings: original, awaits_port: false }, checks.next());
+        ScratchContainer { client, name }.start(original, volumes, first, second).await
     }
 
     /// Removes that container with its unnamed volumes. A missing one is no error.
@@ -91,12 +80,72 @@ impl EngineVolumes {
     }
 }
 
+impl ScratchContainer<'_> {
+    /// Creates and starts it, and waits until `check` passes. Then runs `command` once.
+    pub(super) async fn start(
+        &self,
+        original: ServiceContainer,
+        volumes: &BTreeMap<String, PathBuf>,
+        check: Vec<String>,
+        command: Option<Vec<String>>,
+    ) -> Result<(), TransferError> {
+        let (&Self { client, name }, mut last_failure) = (self, "it has opened no port".to_owned());
+        let trying = async {
+            let options = CreateContainerOptionsBuilder::new().name(name).build();
+            client.create_container(Some(options), scratch_container(original.settings, volumes)).await?;
+            client.start_container(name, None).await?;
+            let is_starting = |found| is_running(&found) && !listens(&found);
+            while original.awaits_port && is_starting(client.inspect_container(name, None).await?) {
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            "it has not ended".clone_into(&mut last_failure);
+            while let Some(failure) = run(client, name, check.clone(), Streams::default()).await? {
+                last_failure = failure;
+                tokio::time::sleep(CHECK_INTERVAL).await;
+            }
+            "it has not ended".clone_into(&mut last_failure);
+            let Some(command) = command else { return Ok(None) };
+            run(client, name, command, Streams::default()).await
+        };
+        let Ok(outcome) = tokio::time::timeout(TIMEOUT, Box::pin(trying)).await else {
+            let minutes = TIMEOUT.as_secs() / 60;
+            return Err(TransferError::lasting(format!(
+                "the check has not passed in {minutes} minutes: {last_failure}"
+            )));
+        };
+        self.judge("the command", outcome).await
+    }
+
+    /// Turns the outcome of [`run`] into an error. The end of the service explains more than that of its command.
+    pub(super) async fn judge(
+        &self,
+        subject: &str,
+        outcome: Result<Option<String>, Error>,
+    ) -> Result<(), TransferError> {
+        let problem = match outcome {
+            Ok(None) => return Ok(()),
+            Ok(Some(failure)) => format!("{subject} has failed with {failure}"),
+            Err(error) => explain(&error),
+        };
+        Err(TransferError::lasting(early_end(self.client, self.name).await.unwrap_or(problem)))
+    }
+}
+
+/// Whether a container has a TCP port open on all its addresses.
+pub(super) fn listens(container: &ContainerInspectResponse) -> bool {
+    container.state.as_ref().and_then(|state| state.pid).is_some_and(port_holder::has_public_listener)
+}
+
+pub(super) fn no_writer() -> TransferError {
+    TransferError::passing("no service has a container with the volume; start it")
+}
+
 /// The container of a service with these volumes: one that writes to them, has a health check and runs, in this order.
-async fn writer(
+pub(super) async fn writer(
     client: &Docker,
-    volumes: &BTreeMap<String, PathBuf>,
+    volumes: &[&str],
 ) -> Result<Option<ContainerInspectResponse>, Error> {
-    let filters = HashMap::from([("volume", volumes.keys().map(String::as_str).collect::<Vec<_>>())]);
+    let filters = HashMap::from([("volume", volumes.to_vec())]);
     let mut all = Vec::new();
     for listed in client
         .list_containers(Some(ListContainersOptionsBuilder::new().all(true).filters(&filters).build()))
@@ -108,7 +157,7 @@ async fn writer(
         }
     }
     let is_written = |mount: &MountPoint| {
-        mount.rw == Some(true) && mount.name.as_ref().is_some_and(|name| volumes.contains_key(name))
+        mount.rw == Some(true) && mount.name.as_ref().is_some_and(|name| volumes.contains(&name.as_str()))
     };
     Ok(all.into_iter().max_by_key(|one| {
         (
@@ -120,11 +169,7 @@ async fn writer(
     }))
 }
 
-fn shell(command: &str) -> Vec<String> {
-    ["/bin/sh", "-c", command].map(str::to_owned).into()
-}
-
-fn health_check(container: &ContainerInspectResponse) -> Option<Vec<String>> {
+pub(super) fn health_check(container: &ContainerInspectResponse) -> Option<Vec<String>> {
     match container.config.as_ref()?.healthcheck.as_ref()?.test.as_ref()?.split_first()? {
         (kind, words) if kind == "CMD" => Some(words.to_vec()),
         (kind, words) if kind == "CMD-SHELL" => Some(shell(&words.join(" "))),
@@ -169,6 +214,8 @@ fn scratch_container(
         env: config.env,
         hostname: config.hostname,
         user: config.user,
+        stop_signal: config.stop_signal,
+        stop_timeout: config.stop_timeout,
         working_dir: config.working_dir,
         healthcheck: Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..HealthConfig::default() }),
         // A built image has the labels of its service, with which the container would count as an instance.
@@ -228,28 +275,6 @@ fn scratch_mounts(
     mounts.chain(typed.iter().filter(|mount| mount.typ == Some(MountType::TMPFS)).cloned()).collect()
 }
 
-/// Runs a command in a container. Returns its exit code and its output if it fails.
-async fn run(client: &Docker, name: &str, words: Vec<String>) -> Result<Option<String>, Error> {
-    let config = ExecConfig {
-        cmd: Some(words),
-        attach_stdout: Some(true),
-        attach_stderr: Some(true),
-        ..ExecConfig::default()
-    };
-    let id = client.create_exec(name, config).await?.id;
-    let said = match client.start_exec(&id, None).await? {
-        StartExecResults::Attached { output, .. } => last_output(output).await?,
-        StartExecResults::Detached => String::new(),
-    };
-    loop {
-        let state = client.inspect_exec(&id).await?;
-        match state.exit_code.filter(|_| state.running != Some(true)) {
-            Some(code) => return Ok((code != 0).then(|| format!("exit code {code}{said}"))),
-            None => tokio::time::sleep(CHECK_INTERVAL).await,
-        }
-    }
-}
-
 /// How a container has ended, if it has.
 async fn early_end(client: &Docker, name: &str) -> Option<String> {
     // A command fails a moment before the engine knows of the end of its container.
@@ -260,21 +285,8 @@ async fn early_end(client: &Docker, name: &str) -> Option<String> {
         client.logs(name, Some(LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build()));
     Some(format!(
         "the service ends with exit code {code}{}",
-        last_output(Box::pin(logs)).await.unwrap_or_default()
+        last_output(Box::pin(logs), None).await.unwrap_or_default()
     ))
-}
-
-/// The end of an output after a colon, or nothing.
-async fn last_output(
-    mut output: impl Stream<Item = Result<LogOutput, Error>> + Unpin,
-) -> Result<String, Error> {
-    let mut said = Vec::new();
-    while let Some(part) = output.next().await {
-        said.extend(part?.into_bytes());
-        said.drain(..said.len().saturating_sub(SHOWN_OUTPUT_BYTES));
-    }
-    let words = String::from_utf8_lossy(&said).split_whitespace().collect::<Vec<_>>().join(" ");
-    Ok(if words.is_empty() { words } else { format!(": {words}") })
 }
 
 #[cfg(test)]

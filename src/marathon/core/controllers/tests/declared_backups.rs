@@ -18,7 +18,7 @@ fn declaring(id: &str, mut policy: Value) -> Value {
 }
 
 impl Disks {
-    fn create_key(&mut self) {
+    pub(super) fn create_key(&mut self) {
         let secret = SealedSecret { name: RECIPIENTS_SECRET.to_owned(), ..SealedSecret::default() };
         self.nodes.script.apply(Command::Secrets(SecretChange::Put(secret)));
     }
@@ -27,7 +27,7 @@ impl Disks {
         self.nodes.script.core.records.volume("data").warnings("data", None).join("\n")
     }
 
-    fn listed(&mut self, list: &str) -> Vec<Value> {
+    pub(super) fn listed(&mut self, list: &str) -> Vec<Value> {
         self.nodes.ask(&OperationRequest::Backups).expect("listed")[list].as_array().cloned().expect("a list")
     }
 }
@@ -142,4 +142,37 @@ fn a_much_smaller_backup_is_reported_unless_compression_explains_it() {
         [""; 3]
     );
     assert!(warnings_after(of_size::<100_000>).contains("the backup 4 of data has only 10 %"));
+}
+
+#[test]
+fn a_dump_stops_nothing_and_stands_only_for_its_own_volume() {
+    let dumping = |load: &str| {
+        let mut app = declaring("/db", json!({ "dump": "print", "load": load }));
+        app["container"] = mounting("/db", &["data:/data", "files:/files"])["container"].take();
+        app
+    };
+    let mut disks = Disks::running(&[dumping("wrong")]);
+    let tasks = disks.nodes.script.tasks();
+    disks.create_key();
+    disks.run(35);
+    assert!(disks.kept_in(".dump.tar.zst.age") > 0 && disks.nodes.script.tasks() == tasks);
+    assert!(
+        disks.orders.iter().all(|order| matches!(order.step, Step::Dump(_) | Step::Store(_) | Step::Discard))
+    );
+    assert_eq!(disks.listed("unscheduled"), ["files"]);
+
+    let good = disks.listed("backups");
+    disks.fault =
+        |step| matches!(step, Step::Dump(_)).then(|| OrderState::Failed(TransferError::lasting("cut off")));
+    disks.nodes.script.put(&[dumping("right")]);
+    disks.run(25);
+    assert!(disks.data_warnings().ends_with("cut off") && disks.listed("backups") == good);
+    let restored = disks.transfer(restore("data", false));
+    assert!(restored["phase"] == "done" && restored["volumes"][1].is_null(), "{restored}");
+    assert!(
+        disks
+            .orders
+            .iter()
+            .any(|order| matches!(&order.step, Step::Fetch { load: Some(load), .. } if load == "right"))
+    );
 }

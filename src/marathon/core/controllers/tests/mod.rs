@@ -7,6 +7,7 @@ mod declared_backups;
 mod jobs;
 mod operations;
 mod probation;
+mod recovery;
 mod releases;
 mod rollback;
 mod start_stop;

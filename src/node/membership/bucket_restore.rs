@@ -1,0 +1,138 @@
+//! Makes the data directory of a first node from the state in a bucket. All functions block, and need a Tokio runtime.
+
+use std::path::Path;
+use std::time::Duration;
+
+use mesita_api::archives::ArchiveId;
+use mesita_api::transfers::{BackupStore, Bucket};
+use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::{Clock as _, Timestamp};
+use mesita_crypto::secrets::{KEY_FILE, SecretKeys};
+use mesita_definitions::{
+    self as definitions, OperationRecord, OperationsUpdate, SealedSecret, SecretChange,
+};
+use mesita_os::files;
+use mesita_registry::core::{Change, Command, Standing, State, TokenEntry};
+use mesita_transport::{Authority, Token, secret_digest};
+use mesita_volumes::cluster_archive::{ClusterFolder, ClusterState};
+use mesita_volumes::encryption::wrong_key;
+
+use super::ARCHIVES;
+use super::recovery::{RecoveryError, at, failed, restore_with};
+use super::snapshots::Snapshot;
+
+/// How long other machines can join with the token that a restore gives.
+const JOIN_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3_600);
+
+/// A state that was read from a bucket.
+pub struct StoredCluster {
+    folder: ClusterFolder,
+    stored: ClusterState,
+    snapshot: Snapshot,
+}
+
+impl StoredCluster {
+    /// Reads the newest state at an address. `login` is `ACCESS_KEY:SECRET_KEY`, and `keys` the text of the recovery key.
+    ///
+    /// # Errors
+    /// The store refuses, the address has no state or those of several clusters, the key is another one, or the state is damaged.
+    pub fn read(bucket: Bucket, login: String, keys: String) -> Result<Self, RecoveryError> {
+        let (folder, name) = ClusterFolder::find(bucket, login, keys).map_err(failed)?;
+        let address =
+            format!("{}cluster/{}/{name}", BackupStore::S3(folder.bucket.clone()), folder.cluster_id);
+        let stored = folder.get_state(&name).map_err(|error| match error == wrong_key() {
+            true => failed(format!("the key does not open {address}; use the file that `mesita volume backup-key` wrote for this cluster")),
+            false => failed(format!("{address}: {error}")),
+        })?;
+        let snapshot =
+            Snapshot::decode(&stored.snapshot).map_err(|problem| failed(format!("{address}: {problem}")))?;
+        Ok(Self { folder, stored, snapshot })
+    }
+
+    /// Its snapshot of the registry.
+    #[must_use]
+    pub fn snapshot(&self) -> &Snapshot {
+        &self.snapshot
+    }
+
+    /// Writes the data directory, and returns a token with which masters can join.
+    ///
+    /// # Errors
+    /// The directory is not empty or cannot be written, or an image is missing or damaged. Nothing is left then.
+    pub fn restore(&self, root: &Path, has_images: bool) -> Result<String, RecoveryError> {
+        let authority =
+            self.snapshot.backup.state.authority().ok_or_else(|| failed("no node can join this cluster"))?;
+        let authority = Authority::from_pem(&authority.certificate, &authority.key).map_err(failed)?;
+        let token = Token::generate(authority.digest()).map_err(failed)?;
+        restore_with(&self.snapshot, root, &mut |directory, state| {
+            files::write_private(directory, KEY_FILE, &self.stored.secret_keys).map_err(at(root))?;
+            for (id, name) in self.stored.index.files.iter().filter(|_| has_images) {
+                let archive = ArchiveId::parse(id).ok_or_else(|| failed(format!("{id:?} is no archive")))?;
+                self.folder.get_file(archive, name, &directory.join(ARCHIVES).join(id)).map_err(|error| {
+                    failed(format!(
+                        "{name}: {error}. With --no-images, you get the rest and deploy the projects again"
+                    ))
+                })?;
+            }
+            let time = SystemClock::new().now().wall;
+            let entry = TokenEntry {
+                for_masters: true,
+                expires: Some(time.after(JOIN_TOKEN_LIFETIME)),
+                once: false,
+                spent: false,
+            };
+            let mut changes = vec![
+                Change::PutToken { digest: secret_digest(token.secret()).to_vec(), entry },
+                self.new_login(&SecretKeys::open(directory).map_err(at(root))?, state, time)?,
+                self.new_address(state),
+            ];
+            // Nodes without a master would count as present, with their volumes, until a timeout.
+            let admitted = state.agents().filter(|(_, entry)| entry.standing == Standing::Admitted);
+            changes.extend(admitted.map(|(id, _)| Change::MarkUnreachable { agent_id: id.clone() }));
+            for change in changes {
+                state.apply(Command { time, change });
+            }
+            Ok(())
+        })?;
+        Ok(token.reveal())
+    }
+
+    /// Gives the cluster the login of the operator. Its own may be revoked by now, or allow more than a drill should.
+    fn new_login(&self, keys: &SecretKeys, state: &State, now: Timestamp) -> Result<Change, RecoveryError> {
+        let name = self.stored.index.bucket.secret.clone();
+        let key = state.service().secrets().get(&name).and_then(|old| keys.get(&old.key_id));
+        let key = key.ok_or_else(|| {
+            failed(format!("the state has no key for the secret {name}; name an earlier one"))
+        })?;
+        let sealed = key.seal(&name, self.folder.login.as_bytes()).map_err(failed)?;
+        let secret = SealedSecret { name, key_id: key.id(), sealed, changed_ns: now.nanos() };
+        Ok(Change::Service(definitions::Command::Secrets(SecretChange::Put(secret))))
+    }
+
+    /// Lets the cluster look for its backups where the state was found, which may be a copy of the bucket.
+    fn new_address(&self, state: &State) -> Change {
+        let (old, new, operations) =
+            (&self.stored.index.bucket, &self.folder.bucket, state.service().operations());
+        let records = operations.records().iter().filter(|(key, _)| key.starts_with(KEY_PREFIX)).filter_map(
+            |(key, text)| {
+                let mut record = VolumeRecord::parse(text)?;
+                for backup in &mut record.backups {
+                    if let BackupStore::S3(own) = &mut backup.file.store
+                        && (&own.endpoint, &own.bucket) == (&old.endpoint, &old.bucket)
+                    {
+                        let prefix = if own.prefix == old.prefix { &new.prefix } else { &own.prefix };
+                        *own = Bucket { prefix: prefix.clone(), secret: own.secret.clone(), ..new.clone() };
+                    }
+                }
+                Some(OperationRecord { key: key.clone(), value: Some(record.to_stored().to_string()) })
+            },
+        );
+        let update = OperationsUpdate {
+            revision: operations.revision(),
+            records: records.collect(),
+            ..OperationsUpdate::default()
+        };
+        Change::Service(definitions::Command::Operations(Box::new(update)))
+    }
+}

@@ -1,0 +1,103 @@
+//! The steps of a backup that is the output of a command. The dump takes the place of the snapshot, so it is stored as one.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesita_api::transfers::DumpCommands;
+use mesita_api::volume_orders::{DataSize, Step, TransferError, VolumeOrder};
+use mesita_docker::containerizer::EngineVolumes;
+use mesita_os::files::private_directory;
+use tokio::sync::mpsc;
+
+use super::Worker;
+use crate::place::DUMP;
+use crate::{ProgressMeter, Result, Staging, blocking, failed, files};
+
+/// Pieces of the output that wait for the disk.
+const WAITING_PIECES: usize = 32;
+/// Interval at which a load counts as progress. It has a timeout of its own.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+fn needs_one_volume() -> TransferError {
+    TransferError::lasting("a dump is for one Docker volume; `--only` restores one volume alone")
+}
+
+impl Worker {
+    pub(super) async fn dump(
+        &self,
+        order: &VolumeOrder,
+        commands: &DumpCommands,
+        meter: &ProgressMeter,
+    ) -> Result<DataSize> {
+        let [volume] = &order.volumes[..] else { return Err(needs_one_volume()) };
+        let source = self.needed_place(&order.agent_id, volume, false).await?.data;
+        let (snapshot, epoch, meter) = (self.snapshot(&order.agent_id, volume)?, order.epoch, meter.clone());
+        let mut staging = blocking(move || {
+            let mut staging = snapshot.claim(epoch)?;
+            let root = staging.open(true, true)?;
+            // The load begins on this directory, and the service need not be root.
+            let prepared = fs::metadata(source).and_then(|found| {
+                private_directory(&root.join(DUMP))?;
+                chown(&root, Some(found.uid()), Some(found.gid()))?;
+                fs::set_permissions(&root, found.permissions())
+            });
+            prepared.map_err(|error| failed("prepare", &root, error)).map(|()| staging)
+        })
+        .await?;
+        let (directory, (sender, mut pieces)) =
+            (staging.incoming().join(DUMP), mpsc::channel::<Bytes>(WAITING_PIECES));
+        let path = directory.join(EngineVolumes::DUMP_OUTPUT);
+        meter.begin("writing the dump", 0);
+        let writing = blocking(move || {
+            files::create(&path, |file| {
+                while let Some(piece) = pieces.blocking_recv() {
+                    file.write_all(&piece).map_err(|error| failed("write", &path, error))?;
+                    meter.advance(piece.len() as u64)?;
+                }
+                Ok(meter.read().bytes)
+            })
+        });
+        let (written, dumped) =
+            tokio::join!(writing, self.0.engine.dump(&volume.name, commands, &directory, sender));
+        let bytes = written.and_then(|bytes| dumped.map(|()| bytes))?;
+        if bytes == 0 {
+            return Err(TransferError::lasting("the dump is empty; its command must print the data"));
+        }
+        blocking(move || staging.sync().and_then(|()| staging.seal()).and_then(|()| staging.install()))
+            .await?;
+        Ok(DataSize { bytes, ..DataSize::default() })
+    }
+
+    /// Replaces an unpacked dump by the files that its service makes of it.
+    pub(super) async fn load_dump(
+        &self,
+        order: &VolumeOrder,
+        mut unpacked: Vec<Staging>,
+        meter: &ProgressMeter,
+    ) -> Result<Vec<Staging>> {
+        let ([volume], Some(staging)) = (&order.volumes[..], unpacked.pop()) else {
+            return Err(needs_one_volume());
+        };
+        let (load, check) = match &order.step {
+            Step::Verify { load, command, .. } => (load.as_deref(), command.as_deref()),
+            Step::Fetch { load, .. } if volume.role.is_none() => (load.as_deref(), None),
+            _ => return Err(needs_one_volume()),
+        };
+        let (name, root) = (self.hold_scratch(order).await?, staging.incoming());
+        let (directory, staging) = blocking(move || Ok((staging.take_dump()?, staging))).await?;
+        let masters = self.0.cluster.get().and_then(|cluster| cluster.archives.as_deref());
+        meter.begin("loading the dump", 0);
+        let mut loading =
+            Box::pin(self.0.engine.load_dump(&name, (&volume.name, &root), &directory, load, check, masters));
+        let loaded = loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut loading).await {
+                Ok(loaded) => break loaded,
+                Err(_) => meter.advance(1)?,
+            }
+        };
+        loaded.and(self.release_containers(order).await)?;
+        blocking(move || staging.sync().map(|()| vec![staging])).await
+    }
+}
