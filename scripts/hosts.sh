@@ -66,6 +66,17 @@ start_node() {
     wait_until "the node of $1" on "$1" "$program" cluster status
 }
 
+# Starts SeaweedFS in the namespace `client`, on port 8333, with the bucket `backups` and the login key:secret.
+start_store() {
+    mkdir "$work/store"
+    echo '{"identities": [{"name": "lab", "credentials": [{"accessKey": "key", "secretKey": "secret"}], "actions": ["Admin"]}]}' >"$work/s3.json"
+    in_namespace client setsid --fork weed server -dir "$work/store" -ip "${address[client]}" -master.telemetry=false \
+        -master.volumeSizeLimitMB 1000 -volume.max 20 -filer.localSocket "$work/filer.sock" -s3 -s3.config "$work/s3.json" \
+        -s3.localSocket "$work/s3.sock" >"$work/store.log" 2>&1 </dev/null
+    wait_until "the store" in_namespace client curl --fail --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret \
+        --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --request PUT "http://${address[client]}:8333/backups"
+}
+
 has_ended() { [ ! -e "/proc/$1" ] || grep -q '^State:.Z' "/proc/$1/status"; }
 
 stop_node() {

@@ -144,23 +144,12 @@ kills() {
     done
 }
 
-# Its namespace reaches only the hosts.
-start_store() {
-    mkdir "$work/store"
-    echo '{"identities": [{"name": "lab", "credentials": [{"accessKey": "key", "secretKey": "secret"}], "actions": ["Admin"]}]}' >"$work/s3.json"
-    in_namespace client setsid --fork weed server -dir "$work/store" -ip "${address[client]}" -master.telemetry=false \
-        -master.volumeSizeLimitMB 1000 -volume.max 20 -filer.localSocket "$work/filer.sock" -s3 -s3.config "$work/s3.json" \
-        -s3.localSocket "$work/s3.sock" >"$work/store.log" 2>&1 </dev/null
-    wait_until "the store" in_namespace client curl --fail --noproxy '*' --aws-sigv4 aws:amz:us-east-1:s3 --user key:secret \
-        --header 'x-amz-content-sha256: UNSIGNED-PAYLOAD' --request PUT "http://${address[client]}:8333/backups"
-    printf key:secret | mesita secret set backup/s3 >/dev/null
-}
-
 is_down() { mesita volume restore orders_data --dry-run --json | jq -e --arg name "$1" '.transfer.to.name != $name'; }
 
 loss() {
     local lost before
     start_store
+    printf key:secret | mesita secret set backup/s3 >/dev/null
     lost=$(hosts_of_database "${west[@]}")
     desk=west$((${lost#west} % 3 + 1)) before=$(date +%s.%N)
     mesita volume backup orders_data --to s3://backups/orders --s3-endpoint "http://${address[client]}:8333"

@@ -1,6 +1,7 @@
 """Stores an order for each POST, over one database connection that it never opens again. A GET returns the version.
 
-With DATABASE_WAIT_SECONDS, an order that fails is tried again for so long, over new connections.
+With DATABASE_WAIT_SECONDS, an order that fails is tried again for so long, over new connections. With UPLOADS,
+each order also gets a file in that folder.
 """
 import os
 import signal
@@ -48,6 +49,9 @@ class Orders(BaseHTTPRequestHandler):
         except psycopg2.Error:
             self.answer(500)
             raise
+        if "UPLOADS" in os.environ:
+            with open(os.path.join(os.environ["UPLOADS"], os.path.basename(self.path)), "w") as upload:
+                upload.write(self.path[1:])
         self.answer(201)
 
     def answer(self, status: int) -> None:
