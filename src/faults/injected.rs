@@ -237,7 +237,7 @@ impl SharedFaults {
         })?;
         self.record(FaultEntry { active: active.clone(), release });
         self.link_added.notify_one();
-        for earlier in &replaced {
+        if let Some(earlier) = &replaced {
             self.end(earlier).await?;
         }
         Ok(active)

@@ -30,7 +30,8 @@ impl FaultTable {
         &self.entries
     }
 
-    /// Gives a new fault its id. Also returns the earlier faults that it replaces.
+    /// Gives a new fault its id. Faults nest, so it replaces an earlier one only in a full table: a script may change a delay
+    /// again and again without a heal.
     ///
     /// # Errors
     /// The table is full.
@@ -38,10 +39,11 @@ impl FaultTable {
         &mut self,
         fault: Fault,
         now: Timestamp,
-    ) -> Result<(ActiveFault, Vec<ActiveFault>), ApiError> {
-        let earlier = self.entries.iter().map(|entry| &entry.active);
-        let replaced: Vec<_> = earlier.filter(|earlier| replaces(&fault, &earlier.fault)).cloned().collect();
-        if self.entries.len() - replaced.len() >= MAX_ACTIVE_FAULTS {
+    ) -> Result<(ActiveFault, Option<ActiveFault>), ApiError> {
+        let is_full = self.entries.len() >= MAX_ACTIVE_FAULTS;
+        let mut earlier = self.entries.iter().map(|entry| &entry.active);
+        let replaced = earlier.rfind(|earlier| is_full && hides(&fault, &earlier.fault)).cloned();
+        if is_full && replaced.is_none() {
             return Err(ApiError::Conflict(format!(
                 "{MAX_ACTIVE_FAULTS} faults are in effect, which is the most; heal some of them first"
             )));
@@ -72,8 +74,8 @@ impl FaultEntry {
     }
 }
 
-/// Each direction of a link has at most one effect of each kind.
-fn replaces(new: &Fault, earlier: &Fault) -> bool {
+/// Whether both faults are of one kind, and share a direction of a link.
+fn hides(new: &Fault, earlier: &Fault) -> bool {
     let (Fault::Link(new), Fault::Link(earlier)) = (new, earlier) else { return false };
     let connects = |link: &LinkFault, from: &str, to: &str| link.from == from && link.to == to;
     let shares_direction = connects(earlier, &new.from, &new.to)
@@ -99,23 +101,21 @@ mod tests {
 
     fn inject(table: &mut FaultTable, fault: Fault) -> Result<Vec<u64>, ApiError> {
         let (active, replaced) = table.admit(fault, Timestamp::default())?;
-        table.remove(|earlier| replaced.contains(earlier));
+        table.remove(|earlier| replaced.as_ref() == Some(earlier));
         table.add(FaultEntry { active, release: 2 });
         Ok(replaced.iter().map(|earlier| earlier.id).collect())
     }
 
     #[test]
-    fn a_fault_replaces_those_of_its_kind_in_its_directions() {
+    fn a_fault_leaves_the_earlier_ones_of_its_kind_until_the_table_is_full() {
         let (mut table, delay) = (FaultTable::default(), |ms| LinkEffect::Delay { ms, jitter_ms: 0 });
-        for (project, link, effect, replaced) in [
-            ("shop", "web>db", delay(1), vec![]),
-            ("shop", "db>web", delay(2), vec![]),
-            ("shop", "web=db", LinkEffect::Cut, vec![]),
-            ("blog", "web=db", delay(3), vec![]),
-            ("shop", "db=web", delay(4), vec![1, 2]),
-            ("shop", "web>db", delay(5), vec![5]),
-        ] {
-            assert_eq!(inject(&mut table, fault(project, link, effect)), Ok(replaced), "{link} {effect:?}");
+        let all =
+            (1..=102).flat_map(|ms| inject(&mut table, fault("shop", "web>db", delay(ms))).expect("taken"));
+        assert_eq!(all.collect::<Vec<_>>(), [100, 101]);
+        for (project, link, effect) in
+            [("shop", "db>web", delay(1)), ("shop", "web=db", LinkEffect::Cut), ("blog", "web=db", delay(1))]
+        {
+            assert!(inject(&mut table, fault(project, link, effect)).is_err(), "{link} {effect:?}");
         }
     }
 

@@ -49,7 +49,7 @@ fn a_link_stays_broken_and_visible_until_it_is_healed() {
     assert_ne!(typed(&shop, fetch).0, 0);
     let ids: Vec<Value> =
         listed(&shop)["faults"].as_array().expect("a list").iter().map(|one| one["id"].clone()).collect();
-    assert_eq!(ids, [2, 3]);
+    assert_eq!(ids, [1, 2, 3]);
     expect(&shop, "explain db", 0, "resets connections (`mesita fault heal 3` ends it)");
     expect(&shop, "ps", 0, "resets connections");
     expect(&shop, "fault heal db web", 0, "healed fault 3");

@@ -87,6 +87,9 @@ fn faults_reach_open_connections_new_ones_and_restarted_containers() {
     shop.says(&["fault", "heal"]);
 
     shop.says(&["fault", "cut", "web", "db"]);
+    let inner = shop.says(&["fault", "cut", "web", "db", "-q"]);
+    shop.says(&["fault", "heal", inner.trim()]);
+    assert!(!connects(), "the outer cut stays");
     let before = relays();
     shop.says(&["restart", "db"]);
     wait_for("a new relay instead of the old one", || {
@@ -98,4 +101,30 @@ fn faults_reach_open_connections_new_ones_and_restarted_containers() {
     waiting.send("after");
     shop.says(&["fault", "heal"]);
     waiting.expect("after");
+}
+
+#[test]
+fn what_a_container_has_sent_into_a_cut_dies_with_it() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let db = shop.service("exec busybox nc -ll -p 7 -e busybox tee -a /got", json!({}));
+    shop.save(&json!({ "services": { "web": shop.service("exec sleep 1000", json!({})), "db": db } }));
+    shop.says(&["up", "-d"]);
+    let wait_in = |service, script| wait_for(script, || succeeds(&shop, service, script).then_some(()));
+    wait_in("db", "busybox netstat -ltn | busybox grep -q :7");
+    let echoed = |line| {
+        let mut connection = EchoConnection::open(&shop);
+        connection.send(line);
+        connection.expect(line);
+        connection
+    };
+    let mut open = echoed("before");
+    shop.says(&["fault", "cut", "web", "db"]);
+    open.send("lost");
+    wait_in("web", "busybox netstat -tn | busybox grep -q ' 5 '");
+    shop.says(&["compose", "kill", "web"]);
+    shop.says(&["fault", "heal"]);
+    shop.says(&["up", "-d"]);
+    let _later = echoed("after");
+    wait_in("db", "busybox grep -q after /got");
+    assert_eq!(shop.says(&["exec", "-T", "db", "cat", "/got"]), "before\nafter\n");
 }

@@ -8,7 +8,7 @@ use crate::faults::{ActiveFault, Fault, FaultSelection, NumberedAgent};
 /// Injects faults, and ends them.
 #[async_trait]
 pub trait FaultApi: Send + Sync {
-    /// `POST /`: returns when the fault is in effect. It replaces a fault of the same kind on the same link.
+    /// `POST /`: returns when the fault is in effect. Until its end, it hides those of its kind on the same link.
     async fn inject(&self, fault: Fault) -> Result<ActiveFault, ApiError>;
 
     /// `GET /`: the faults that are in effect, the oldest first.

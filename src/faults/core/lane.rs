@@ -1,13 +1,14 @@
 //! One direction of a link: the packets that one service has sent to another, and that have not arrived yet.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use mesita_api::faults::{LinkEffect, LinkFault};
 use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
 
-use super::packet::Packet;
+use super::netlink::Connection;
+use super::packet::{Packet, SYN, Segment};
 
 /// Bytes of the segments that wait for a heal. Beyond this, the oldest are lost, and their senders repeat them.
 pub(super) const MAX_HELD_BYTES: usize = 8 << 20;
@@ -30,7 +31,8 @@ pub(super) struct LaneEffects {
 }
 
 impl LaneEffects {
-    /// Adds a fault. `is_forward` tells whether the lane leads from `fault.from` to `fault.to`.
+    /// Adds a fault, which hides the earlier ones of its kind. `is_forward` tells whether the lane leads from
+    /// `fault.from` to `fault.to`.
     pub(super) fn add(&mut self, fault: &LinkFault, is_forward: bool) {
         match fault.effect {
             // A connection cannot end in one direction only.
@@ -41,12 +43,10 @@ impl LaneEffects {
             LinkEffect::Delay { ms, jitter_ms } => {
                 // Among the replicas of a service, requests and answers take the same lane.
                 let passes = if fault.one_way && fault.from != fault.to { 1 } else { 2 };
-                self.delay += Duration::from_millis(ms) / passes;
-                self.jitter += Duration::from_millis(jitter_ms) / passes;
+                self.delay = Duration::from_millis(ms) / passes;
+                self.jitter = Duration::from_millis(jitter_ms) / passes;
             }
-            LinkEffect::Limit { bytes_per_second: limit } => {
-                self.bytes_per_second = Some(self.bytes_per_second.map_or(limit, |other| other.min(limit)));
-            }
+            LinkEffect::Limit { bytes_per_second } => self.bytes_per_second = Some(bytes_per_second),
         }
     }
 
@@ -84,6 +84,21 @@ impl Lane {
             return self.held.drain(..).collect();
         }
         std::mem::replace(self, Self { effects, ..Self::default() }).into_packets()
+    }
+
+    /// Whether a fault holds segments.
+    pub(super) fn holds_segments(&self) -> bool {
+        (self.effects.is_cut || self.effects.hangs) && !self.held.is_empty()
+    }
+
+    /// A held segment stands for its retransmission, so it is lost once its sender no longer has the connection. A SYN stays:
+    /// no program sees it unless its sender completes the handshake.
+    pub(super) fn keep_only(&mut self, open: &BTreeSet<Connection>) {
+        let is_repeated = |one: Segment| {
+            one.has(SYN) || open.contains(&Connection { local: one.source, remote: one.destination })
+        };
+        self.held.retain(|packet| packet.tcp.is_some_and(is_repeated));
+        self.held_bytes = self.held.iter().map(|packet| packet.bytes.len()).sum();
     }
 
     /// All packets that wait.

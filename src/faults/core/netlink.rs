@@ -18,7 +18,7 @@ const AF_INET6: u8 = 10;
 const DEVICE_QUEUE_PACKETS: u32 = 4096;
 
 /// The ends of a TCP connection, as one of its two containers sees them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Connection {
     pub(super) local: SocketAddr,
     pub(super) remote: SocketAddr,
@@ -75,11 +75,11 @@ fn route_body(device: u32, route: Route) -> Vec<u8> {
     .concat()
 }
 
-/// Asks for the TCP connections that a program may wait on: one message for each family of sockets.
+/// Asks for the TCP connections that a program or its peer may wait on: one message for each family of sockets.
 pub(crate) fn list_connections() -> [Vec<u8>; 2] {
     const IPPROTO_TCP: u8 = 6;
-    /// `ESTABLISHED`, `FIN_WAIT1`, `FIN_WAIT2` and `CLOSE_WAIT`.
-    const STATES: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8;
+    /// `ESTABLISHED`, `FIN_WAIT1`, `FIN_WAIT2`, `CLOSE_WAIT`, `LAST_ACK` and `CLOSING`.
+    const STATES: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
     [AF_INET, AF_INET6].map(|family| {
         // `struct inet_diag_req_v2`, with an empty id of a socket.
         let request = [[family, IPPROTO_TCP, 0, 0].as_slice(), &STATES.to_ne_bytes(), &[0; 48]].concat();

@@ -5,7 +5,7 @@
 //! outdated, that end sends a challenge ACK, which is answered in the same way. An idle connection sends nothing, so
 //! [`Switch::probe`] provokes a challenge ACK with a forged SYN.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use mesita_api::discovery::ProjectService;
@@ -42,7 +42,7 @@ impl Switch {
         Self { owners: BTreeMap::new(), lanes: BTreeMap::new(), arrived: Vec::new(), rng: Rng::new(seed) }
     }
 
-    /// Replaces the faults and the addresses. Packets that wait are treated as the new faults demand.
+    /// Replaces the faults, the oldest first, and the addresses. Packets that wait are treated as the new faults demand.
     pub(crate) fn configure(
         &mut self,
         now: Mono,
@@ -71,6 +71,17 @@ impl Switch {
         for (sender, packets) in waiting {
             packets.into_iter().for_each(|packet| self.route(now, &sender, packet));
         }
+    }
+
+    /// Whether segments wait for a heal.
+    pub(crate) fn holds_segments(&self) -> bool {
+        self.lanes.values().flat_map(BTreeMap::values).any(Lane::holds_segments)
+    }
+
+    /// Drops those of them whose senders have none of these connections.
+    pub(crate) fn keep_only(&mut self, open: &BTreeSet<Connection>) {
+        let lanes = self.lanes.values_mut().flat_map(BTreeMap::values_mut);
+        lanes.filter(|lane| lane.holds_segments()).for_each(|lane| lane.keep_only(open));
     }
 
     /// Takes a packet that a container of `sender` has sent.

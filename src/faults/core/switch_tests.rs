@@ -107,6 +107,19 @@ fn a_cut_holds_segments_until_the_heal_and_drops_datagrams() {
 }
 
 #[test]
+fn what_an_ended_connection_has_sent_into_a_fault_is_lost() {
+    for effect in [Cut, Hang] {
+        let mut script = Script::with(&[between(effect)]);
+        script.tcp(DB, WEB, ACK, 1, 10);
+        script.tcp(DB, WEB, ACK | FIN, 2, 0);
+        script.tcp(WEB, DB, ACK, 3, 10);
+        script.switch.keep_only(&[Connection { local: socket(WEB), remote: socket(DB) }].into());
+        script.configure(&[]);
+        assert_eq!(script.sequences(), [3], "{effect:?}");
+    }
+}
+
+#[test]
 fn a_long_cut_keeps_only_the_newest_segments() {
     let mut script = Script::with(&[between(Cut)]);
     (1..=20).for_each(|sequence| script.tcp(WEB, DB, ACK, sequence, MAX_HELD_BYTES / 4 - 40));
@@ -155,7 +168,7 @@ fn a_delay_is_that_of_a_round_trip() {
     for (faults, peer, expected) in [
         (vec![between(delay)], DB, [50, 100]),
         (vec![one_way(delay)], DB, [100, 100]),
-        (vec![between(delay), one_way(delay)], DB, [150, 200]),
+        (vec![between(delay), one_way(delay)], DB, [100, 150]),
         (vec![among_replicas], WEB, [50, 100]),
     ] {
         let mut script = Script::with(&faults);

@@ -126,6 +126,11 @@ impl Supervisor {
 
     /// Returns whether there was such a fault. This cannot fail: a relay that does not obey is ended, with its routes.
     async fn remove(&mut self, id: u64) -> bool {
+        // The engine may not have reported the end of a container yet, whose packets must not arrive.
+        match containers::list(&self.client, &self.active()).await {
+            Ok(containers) => self.containers = containers,
+            Err(problem) => tracing::debug!(%problem, "a heal goes by the last list of containers"),
+        }
         let was_active = self.faults.remove(&id).is_some();
         if let Err(problem) = self.relays.apply(&self.active(), &self.containers).await {
             tracing::debug!(%problem, "a relay was ended to heal its link");

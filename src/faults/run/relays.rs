@@ -79,6 +79,8 @@ impl Relays {
         containers: &[Container],
     ) -> Result<(), RelayError> {
         self.end_useless(containers);
+        let dropped =
+            if self.traffic.holds_segments() { self.drop_abandoned_segments().await } else { Ok(()) };
         let owners = plan::address_owners(containers);
         let mut wanted: Vec<(NamespaceId, BTreeSet<Route>)> = Vec::new();
         let mut has_surplus_routes = false;
@@ -94,7 +96,7 @@ impl Relays {
             Some((*address, owner.service.clone()?, self.running.get(&owner.namespace()).map(Relay::sink)))
         });
         self.traffic.configure(faults, addresses.collect());
-        let mut result = self.confirm().await;
+        let mut result = dropped.and(self.confirm().await);
         if faults.iter().any(|fault| fault.effect == LinkEffect::Reset) {
             result = result.and(self.reset_idle_connections(containers).await);
         }
@@ -129,6 +131,22 @@ impl Relays {
                 self.launcher.end(relay);
             }
         }
+    }
+
+    /// Loses what a dead container or an aborted connection has sent into a cut or a hang.
+    async fn drop_abandoned_segments(&mut self) -> Result<(), RelayError> {
+        let (mut open, mut result) = (BTreeSet::new(), Ok(()));
+        for namespace in self.running.keys().cloned().collect::<Vec<_>>() {
+            let Some(relay) = self.running.get_mut(&namespace) else { continue };
+            match relay.connections().await {
+                Ok(connections) => open.extend(connections),
+                // Without tcp_diag, the container retransmits what was held.
+                Err(RelayError::Kernel { .. }) => {}
+                Err(problem) => result = self.end_failed(&namespace, problem),
+            }
+        }
+        self.traffic.keep_only(&open);
+        result
     }
 
     async fn reset_idle_connections(&mut self, containers: &[Container]) -> Result<(), RelayError> {

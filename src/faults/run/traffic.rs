@@ -3,7 +3,7 @@
 //! The task that reads a relay calls the switch itself, under a lock, so that packets do not wait while the run loop
 //! waits for the engine.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -50,6 +50,14 @@ impl Traffic {
             state.sinks = sinks;
             state.switch.configure(now, faults, owners);
         });
+    }
+
+    pub(super) fn holds_segments(&self) -> bool {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).switch.holds_segments()
+    }
+
+    pub(super) fn keep_only(&self, open: &BTreeSet<Connection>) {
+        self.step(|state, _| state.switch.keep_only(open));
     }
 
     pub(super) fn receive(&self, sender: &ProjectService, packets: Vec<Vec<u8>>) {
