@@ -108,8 +108,17 @@ impl Deployment {
                 }
                 HealthStep::Revive(services) => {
                     let tasks = services.iter().flat_map(|name| &status.services[name].tasks);
-                    revived.extend(tasks.map(|task| task.task_id.clone()));
-                    client.change(&ProjectChange::Start(selection(services, Goal::Started))).await?;
+                    let has_survivors = tasks.clone().any(health::is_running);
+                    let ended: Vec<_> = tasks
+                        .filter(|task| task.exit_code.is_some() && self.signalled().contains(&task.task_id))
+                        .collect();
+                    revived.extend(ended.iter().map(|task| task.task_id.clone()));
+                    let mut chosen = selection(services, Goal::Started);
+                    // A service that is down as a whole waits for its dependencies again.
+                    if has_survivors {
+                        chosen.containers = ended.iter().map(|task| task.container.clone()).collect();
+                    }
+                    client.change(&ProjectChange::Start(chosen)).await?;
                 }
                 HealthStep::Fail(problem) => return Err(self.remote.failure(problem).await),
             }

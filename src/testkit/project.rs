@@ -92,8 +92,8 @@ impl Project {
 
     /// Waits until each service runs and is healthy, or has completed.
     ///
-    /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy; in that case
-    /// the other replicas of the service restart, too. It leaves out the services that [`Service::stop`] has stopped. A health
+    /// It starts again what [`Service::kill`] or [`Service::signal`] has ended, even without a restart policy, and
+    /// leaves the other replicas alone. It leaves out the services that [`Service::stop`] has stopped. A health
     /// check notices a broken link only after its `retries`.
     ///
     /// # Errors

@@ -107,14 +107,31 @@ impl Service {
             .await
     }
 
-    /// Starts a service that is stopped or has ended. Returns when it has started; `wait_healthy` waits for its health.
+    /// Starts a service that is stopped or has ended, or a replica that has ended. Returns when it has started;
+    /// `wait_healthy` waits for its health.
     ///
     /// # Errors
     /// It cannot start, or a service that it depends on does not become ready.
     pub async fn start(&self) -> Result<(), ProjectError> {
-        self.deployment
-            .release(&format!("{self} to start"), ProjectChange::Start(self.all_replicas("start")?))
-            .await
+        let mut chosen = selection([self.name.clone()].into(), Goal::Started);
+        if self.replica.is_some() {
+            if self
+                .deployment
+                .remote()?
+                .status()
+                .await?
+                .services
+                .get(&self.name)
+                .is_some_and(|one| one.is_stopped)
+            {
+                return Err(ProjectError::Invalid(format!(
+                    "{} was stopped as a whole, so start it as a whole",
+                    self.name
+                )));
+            }
+            chosen.containers = Some([self.container().await?.name].into());
+        }
+        self.deployment.release(&format!("{self} to start"), ProjectChange::Start(chosen)).await
     }
 
     /// Stops the service and starts it again, in the same containers.
@@ -243,7 +260,7 @@ impl Service {
         match self.replica {
             None => Ok(selection([self.name.clone()].into(), Goal::Started)),
             Some(_) => Err(ProjectError::Invalid(format!(
-                "`{method}` applies to a whole service, and not to {self}; `kill`, `signal` and `pause` take a replica"
+                "`{method}` applies to a whole service, and not to {self}; `kill`, `signal`, `pause` and `start` take a replica"
             ))),
         }
     }

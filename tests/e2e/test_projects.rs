@@ -99,6 +99,33 @@ async fn crash_and_scale(shop: &Project) -> Result<(), ProjectError> {
 }
 
 #[test]
+fn the_start_of_a_killed_replica_leaves_the_others_alone() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    let node = folder.service("exec sleep 1000", json!({ "deploy": { "replicas": 3 } }));
+    folder.save(&json!({ "services": { "node": node } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    let node = shop.service("node")?;
+    let pids = || {
+        [1, 2, 3].map(|at| {
+            engine("GET", &format!("/containers/{}-node-{at}/json", shop.name()), b"").1["State"]["Pid"]
+                .take()
+        })
+    };
+    let first = pids();
+    node.replica(2).kill()?;
+    node.replica(3).kill()?;
+    node.replica(2).start()?;
+    let second = pids();
+    assert!(second[0] == first[0] && second[1] != 0 && second[2] == 0, "{first:?} {second:?}");
+    shop.wait_healthy(SOON)?;
+    assert!(pids()[..2] == second[..2] && pids()[2] != 0);
+    node.stop()?;
+    assert!(matches!(node.replica(1).start(), Err(ProjectError::Invalid(_))));
+    Ok(())
+}
+
+#[test]
 fn copies_share_their_images_and_return_to_their_own_checkpoints() -> Result<(), ProjectError> {
     let Some(folder) = ComposeFolder::new() else { return Ok(()) };
     let mut file = server(&folder);

@@ -55,8 +55,26 @@ impl View {
         }
         let has_ended = |id: &String| self.statuses(id).next().is_none() && !self.has_unrecorded(id);
         let is_done = order.stopped.iter().chain(&order.removed).all(has_ended)
-            && order.started.iter().all(|id| self.has_reached(id, order.goal, now));
+            && order
+                .started
+                .iter()
+                .all(|id| self.has_reached(id, order.goal, now) && !self.awaits_relaunch(id, release, now));
         is_done.then_some(Verdict::Succeeded)
+    }
+
+    /// Whether containers that a release starts again have not started yet. Their ends before the release do not count for that.
+    fn awaits_relaunch(&self, id: &str, release: &OpenRelease, now: Now) -> bool {
+        let (relaunched, prefix) =
+            (&release.order.relaunched, format!("{}.", mesita_definitions::ids::safe(id)));
+        let has_started = |one: &InstanceView<'_>| {
+            !relaunched.contains(&one.instance.task_id)
+                && (one.started.is_some() || one.instance.end.is_some())
+        };
+        relaunched.iter().any(|task| task.starts_with(&prefix))
+            && self.last_end(id, now.mono).is_none_or(|(time, _)| time.nanos() < release.time_ns)
+            && self
+                .app(id)
+                .is_some_and(|app| self.current_instances(id).filter(has_started).count() < app.instances())
     }
 
     /// The instances of the present configuration that are not on their way out.
