@@ -28,7 +28,7 @@ fn start_node(folder: &ComposeFolder, arguments: &[&str]) -> Node {
 fn save(folder: &ComposeFolder, backup: Option<Value>) {
     let script = "if [ -e /data/broken ]; then echo bad page; exit 7; fi; echo start >>/data/starts; : >/ready; exec sleep 1000";
     let check = json!({ "test": "test -e /ready", "interval": "1s", "retries": 100 });
-    let db = folder.service(script, json!({ "volumes": ["data:/data", "./motto:/motto:ro"], "secrets": ["password"], "healthcheck": check }));
+    let db = folder.service(script, json!({ "volumes": ["data:/data", "./motto:/motto:ro", "/unnamed"], "secrets": ["password"], "healthcheck": check }));
     for (name, text) in [("motto", "never lose a row"), ("password", "open sesame")] {
         fs::write(folder.path().join(name), text).expect("written");
     }
@@ -86,6 +86,10 @@ impl Shop {
         assert!(said.contains(words), "{line}: {said}");
     }
 
+    fn inside(&self, script: &str) -> String {
+        self.folder.says(&["--addr", &self.node.master(), "exec", "db", "sh", "-c", script])
+    }
+
     fn listed(&self, list: &str) -> Value {
         serde_json::from_str::<Value>(&self.run("volume backups --json")).expect("JSON")[list].take()
     }
@@ -105,7 +109,7 @@ impl Drop for Shop {
         drop(self.try_run("down --volumes"));
         let all = engine("GET", "/volumes", b"").1;
         let names = all["Volumes"].as_array().into_iter().flatten().filter_map(|one| one["Name"].as_str());
-        for name in names.filter(|name| name.starts_with(&self.volume)) {
+        for name in names.filter(|name| name.contains(&self.folder.name)) {
             engine("DELETE", &format!("/volumes/{name}"), b"");
         }
     }
@@ -252,16 +256,18 @@ fn a_dump_that_fails_is_no_backup_and_a_load_that_fails_replaces_nothing() {
 }
 
 impl Shop {
-    /// A shop with a dump in a bucket, and the command that restores its cluster from there. The load needs the mounted files.
-    fn with_bucket() -> Option<(Self, Seaweed, String)> {
-        let (store, mut backup) = (
-            Seaweed::start()?,
-            dumping("cat /data/customers", "cat /motto /run/secrets/password && cat >/data/customers"),
-        );
+    /// A shop with a backup in a bucket, and the command that restores its cluster from there.
+    fn with_bucket(mut backup: Value) -> Option<(Self, Seaweed, String)> {
+        let store = Seaweed::start()?;
         (backup["to"], backup["s3_endpoint"], backup["keep"]) =
             (json!("s3://backups/shop"), json!(store.endpoint), json!(1));
         let shop = Self::start(None)?;
-        shop.run("volume backup-key recovery.key");
+        shop.inside("echo kept >/unnamed/file");
+        for line in
+            ["volume backup-key other.key", "secret rm backup-recipients", "volume backup-key recovery.key"]
+        {
+            shop.run(line);
+        }
         set_secret(&shop.node, "backup/s3", "key:wrong");
         save(&shop.folder, Some(backup));
         shop.run("deploy");
@@ -286,8 +292,21 @@ fn objects_of_cluster(store: &Seaweed) -> Vec<String> {
 }
 
 #[test]
-fn a_lost_cluster_returns_from_a_copy_of_its_bucket_and_starts_nothing_on_an_empty_volume() {
-    let Some((mut shop, store, restore)) = Shop::with_bucket() else { return };
+fn a_lost_cluster_loads_a_dump_with_the_files_and_secrets_of_its_service() {
+    let load = "cat /motto /run/secrets/password && cat >/data/customers";
+    let Some(shop) = lose_and_restore(dumping("cat /data/customers", load)) else { return };
+    assert_eq!(shop.inside("cat /motto /run/secrets/password"), "never lose a rowopen sesame");
+}
+
+#[test]
+fn a_lost_cluster_gets_the_unnamed_volumes_of_its_backups_back() {
+    let Some(shop) = lose_and_restore(json!({ "schedule": "0 0 29 2 *" })) else { return };
+    assert_eq!(shop.inside("cat /unnamed/file"), "kept\n");
+}
+
+/// Restores a cluster from a copy of its bucket. Nothing may start on an empty volume meanwhile.
+fn lose_and_restore(backup: Value) -> Option<Shop> {
+    let (mut shop, store, restore) = Shop::with_bucket(backup)?;
     let file = objects_of_cluster(&store).remove(0);
     let first_upload = store.read(&file);
     fs::write(shop.file("customers"), "Grace Hopper").expect("written");
@@ -320,7 +339,11 @@ fn a_lost_cluster_returns_from_a_copy_of_its_bucket_and_starts_nothing_on_an_emp
         .0,
         204
     );
-    assert_eq!(engine("DELETE", &format!("/volumes/{}", shop.volume), b"").0, 204);
+    for name in
+        container["Mounts"].as_array().expect("a list").iter().filter_map(|mount| mount["Name"].as_str())
+    {
+        assert_eq!(engine("DELETE", &format!("/volumes/{name}"), b"").0, 204);
+    }
 
     assert!(shop.run(&restore.replace("/shop", "/copy")).contains("volume restore --lost"));
     let data = shop.folder.path().join("new");
@@ -331,27 +354,16 @@ fn a_lost_cluster_returns_from_a_copy_of_its_bucket_and_starts_nothing_on_an_emp
     assert_eq!(shop.folder.containers("db").len(), 0);
     shop.run("volume restore --lost");
     assert_eq!(shop.text("customers"), "Grace Hopper");
-    let read = shop.folder.says(&[
-        "--addr",
-        &shop.node.master(),
-        "exec",
-        "db",
-        "cat",
-        "/motto",
-        "/run/secrets/password",
-    ]);
-    assert_eq!(read, "never lose a rowopen sesame");
-    assert!(shop.run("volume restore --lost").contains("no volume with a backup is lost"));
+    assert!(shop.run("volume restore --lost").contains("nothing to restore"));
+    Some(shop)
 }
 
 #[test]
 fn a_cluster_is_restored_only_from_whole_objects_with_its_key() {
-    let Some((shop, store, restore)) = Shop::with_bucket() else { return };
+    let Some((shop, store, restore)) = Shop::with_bucket(json!({ "schedule": "0 0 29 2 *" })) else { return };
     let objects = objects_of_cluster(&store);
     let [file, .., state] = &objects[..] else { panic!("{objects:?}") };
     assert_eq!(objects.iter().filter(|key| key.contains("/state-")).count(), 1, "the first one has expired");
-    shop.run("secret rm backup-recipients");
-    shop.run("volume backup-key other.key");
     shop.refuses(&restore.replace("recovery.key", "other.key"), "the key does not open");
     shop.refuses(&restore.replace(" --key-file recovery.key", ""), "--key-file");
     shop.refuses(&restore.replace("/shop", "/shoq"), "has no state of a cluster");
@@ -373,5 +385,16 @@ fn a_cluster_is_restored_only_from_whole_objects_with_its_key() {
     shop.refuses(&restore, "s3://backups/shop/cluster/staging (of 1970");
     let mut left = fs::read_dir(shop.folder.path()).expect("listed").flatten().map(|entry| entry.file_name());
     assert!(!left.any(|name| name == "new" || name.to_string_lossy().contains("restoring")));
+    // As for a disk of its own.
+    fs::create_dir_all(shop.folder.path().join("disk/lost+found")).expect("made");
+    std::os::unix::fs::symlink("disk", shop.folder.path().join("new")).expect("linked");
     shop.run(&restore.replace("/shop", &format!("/{state} --no-images")));
+    assert!(shop.folder.path().join("disk/registry").is_dir());
+
+    shop.run("secret rm backup-recipients");
+    shop.run("volume backup-key next.key");
+    let own = format!("/{}", state.rsplit_once('/').expect("a folder").0);
+    let restore =
+        restore.replace("/shop", &own).replace("recovery.key --data-dir new", "next.key --data-dir next");
+    wait_for("a state for the new key", || shop.try_run(&restore).ok());
 }

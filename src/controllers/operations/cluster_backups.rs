@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mesita_api::backup_policy::RECIPIENTS_SECRET;
 use mesita_api::cluster_backups::{ClusterBackup, ClusterSchedule};
 use mesita_api::transfers::BackupStore;
 use mesita_base::time::Timestamp;
@@ -40,8 +41,10 @@ impl View {
             // A clock that was set back must not end the schedule.
             let is_old =
                 last.time.is_none_or(|time| now.since(time.0).max(time.0.since(now)) >= MAX_STATE_AGE);
+            let key_time = self.state().secrets().get(RECIPIENTS_SECRET).map_or(0, |key| key.changed_ns);
+            let has_old_key = last.time.is_some_and(|time| (time.0.nanos()..now.nanos()).contains(&key_time));
             all.push(ClusterSchedule {
-                is_due: !declared.is_blocked && (is_old || last.backups != newest_backups),
+                is_due: !declared.is_blocked && (is_old || has_old_key || last.backups != newest_backups),
                 keep: schedule.retention(),
                 time_zone: schedule.schedule.time_zone.clone(),
                 last,

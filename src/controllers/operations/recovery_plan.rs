@@ -16,7 +16,13 @@ impl View {
             return plan;
         }
         let (written_together, mut loads) = (self.volume_groups(false), self.loads());
-        for group in self.volume_groups(true).iter().filter(|group| !group.services.is_empty()) {
+        for group in &self.volume_groups(true) {
+            if group.services.is_empty() {
+                let saved =
+                    lost.iter().filter(|name| has(group, name) && self.find_backup(name, None).is_ok());
+                plan.warnings.extend(saved.map(|name| format!("{name} is left out, because no service has it; `mesita volume restore {name}` restores it")));
+                continue;
+            }
             let mut restores = Vec::new();
             for part in
                 written_together.iter().filter(|part| part.volumes.iter().all(|one| has(group, &one.name)))
@@ -93,7 +99,8 @@ impl View {
             match self.backups().into_iter().rfind(is_usable) {
                 Some(backup) => chosen.push((vec![name.clone()], backup)),
                 None => plan.warnings.push(format!(
-                    "{name} has no backup that a node can reach, so its services wait; `mesita volume rm {name}` lets them start without its data"
+                    "{name} has no backup that is current and within reach, so its services wait: {}",
+                    self.loss_advice(name)
                 )),
             }
             plan.warnings.extend(record.doubts(name));

@@ -21,7 +21,7 @@ use super::image::is_there;
 use crate::engine::{load_image, remove_older_pins, tag_image, tag_same_content};
 
 /// Directory in the sandbox for the files that the container mounts.
-const FILES_DIRECTORY: &str = ".mesita-files";
+pub(super) const FILES_DIRECTORY: &str = ".mesita-files";
 /// Interval between two reports about a copy that takes long.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 

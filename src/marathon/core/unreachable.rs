@@ -103,11 +103,14 @@ impl Services {
     }
 
     /// Forgets where the volumes of a lost instance are to which the user gave no name. Its successor creates them anew on
-    /// another machine, as with Docker Swarm.
+    /// another machine, as with Docker Swarm. Those in the backup of a named volume wait for its restore.
     pub(super) fn forget_unnamed_volumes(&mut self, instance: &Instance, effects: &mut Vec<Effect>) {
         let Some(app) = self.launched_from(instance) else { return };
         let is_unnamed = |volume: &&String| !app.named_volumes().any(|name| name == *volume);
-        let lost = instance.volumes.iter().filter(is_unnamed);
+        let named = app.named_volumes().filter(|name| is_on_machine_of(&self.state, name, instance));
+        let backups = named.filter_map(|name| self.view().find_backup(name, None).ok());
+        let saved: Vec<&String> = backups.flat_map(|backup| &backup.volumes).collect();
+        let lost = instance.volumes.iter().filter(is_unnamed).filter(|volume| !saved.contains(volume));
         let lost: Vec<String> =
             lost.filter(|volume| is_on_machine_of(&self.state, volume, instance)).cloned().collect();
         for name in lost {

@@ -7,17 +7,20 @@ use std::sync::Arc;
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
 use mesita_base::time::{Clock, Timestamp};
+use mesita_crypto::secrets::KEY_FILE;
 use mesita_os::files;
 use mesita_registry::core::{Change, Command, State};
 use mesita_registry::run::{RegistryConfig, StoppedRegistry, read_stopped_registry, write_initial_registry};
 use mesita_storage::{SledStore, Store};
 use mesita_transport::{Authority, Identity, PeerName, Role};
 
-use super::REGISTRY;
 use super::snapshots::{Contents, Snapshot};
+use super::{ARCHIVES, REGISTRY};
 
 /// Directory in which the new registry is written before it replaces the old one.
 const NEW_REGISTRY: &str = "registry.new";
+/// The beginning of the name of the directory in which a restore prepares its files.
+const STAGING_PREFIX: &str = ".mesita-restoring-";
 
 /// Why a data directory cannot be recovered or restored.
 #[derive(Debug, thiserror::Error)]
@@ -133,7 +136,7 @@ pub fn restore(snapshot: &Snapshot, root: &Path) -> Result<(), RecoveryError> {
     restore_with(snapshot, root, &mut |_, _| Ok(()))
 }
 
-/// Adds files to a new data directory, and changes its state, before the directory gets its name.
+/// Adds files to a new data directory, and changes its state, before a node could start on it.
 type Completion<'a> = &'a mut dyn FnMut(&Path, &mut State) -> Result<(), RecoveryError>;
 
 pub(super) fn restore_with(
@@ -142,11 +145,17 @@ pub(super) fn restore_with(
     complete: Completion<'_>,
 ) -> Result<(), RecoveryError> {
     check_empty(root)?;
-    let parent =
-        root.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    std::fs::create_dir_all(parent).map_err(at(parent))?;
-    let making = tempfile::Builder::new().prefix(".mesita-restoring-").tempdir_in(parent);
-    let making = making.map_err(at(parent))?;
+    // The directory may be a mount point, or a link to another disk.
+    let existed = root.exists();
+    files::private_directory(root).map_err(at(root))?;
+    fill(snapshot, root, complete).inspect_err(|_| {
+        // An empty directory that stays does no harm.
+        let _ = (!existed).then(|| std::fs::remove_dir(root));
+    })
+}
+
+fn fill(snapshot: &Snapshot, root: &Path, complete: Completion<'_>) -> Result<(), RecoveryError> {
+    let making = tempfile::Builder::new().prefix(STAGING_PREFIX).tempdir_in(root).map_err(at(root))?;
     // Other users must not read the directory while it is being written.
     files::private_directory(making.path()).map_err(at(root))?;
     let backup = &snapshot.backup;
@@ -173,17 +182,16 @@ pub(super) fn restore_with(
     };
     complete(making.path(), &mut state)?;
     write_registry(&making.path().join(REGISTRY), id, &state, (backup.index.max(1), 1))?;
-    let made = making.keep();
-    std::fs::rename(&made, root).map_err(|error| {
-        // If the clean-up fails too, the error names the directory that is left.
-        let left = std::fs::remove_dir_all(&made).err().map(|_| made.display().to_string());
-        failed(format!(
-            "{}: {error}{}",
-            root.display(),
-            left.map(|at| format!(" ({at} is left)")).unwrap_or_default()
-        ))
-    })?;
-    files::sync_directory(parent).map_err(at(parent))
+    // No node starts without the last of these.
+    for name in [ARCHIVES, KEY_FILE, REGISTRY, "identity"]
+        .into_iter()
+        .filter(|name| making.path().join(name).exists())
+    {
+        std::fs::rename(making.path().join(name), root.join(name))
+            .and_then(|()| files::sync_directory(root))
+            .map_err(at(root))?;
+    }
+    files::sync_directory(&root.join("..")).map_err(at(root))
 }
 
 /// Checks that a snapshot can be restored to `root`.
@@ -191,8 +199,11 @@ pub(super) fn restore_with(
 /// # Errors
 /// The directory is not empty, or cannot be read.
 pub fn check_empty(root: &Path) -> Result<(), RecoveryError> {
+    let is_harmless = |entry: &std::fs::DirEntry| {
+        entry.file_name() == "lost+found" || entry.file_name().to_string_lossy().starts_with(STAGING_PREFIX)
+    };
     match std::fs::read_dir(root) {
-        Ok(mut entries) => match entries.next() {
+        Ok(mut entries) => match entries.find(|entry| !entry.as_ref().is_ok_and(is_harmless)) {
             None => Ok(()),
             Some(_) => Err(failed(format!(
                 "{} is not empty: move it aside, or restore to another directory",

@@ -43,7 +43,7 @@ pub(super) async fn restore_lost(
         Report::table("restores", plan.restores.iter().map(|one| json!(one)).collect(), &table, names);
     report.json["warnings"] = json!(plan.warnings);
     if plan.restores.is_empty() {
-        report.lines = vec!["no volume with a backup is lost".to_owned()];
+        report.lines = vec!["there is nothing to restore".to_owned()];
     } else if !is_dry_run {
         if !is_confirmed {
             let loss = format!(
@@ -53,7 +53,7 @@ pub(super) async fn restore_lost(
             data_loss::ask(&loss, "restore", printer)?;
         }
         restore_all(&plan.restores, &operations, printer).await?;
-        report.lines.push("all are restored".to_owned());
+        report.lines.push("these volumes are restored".to_owned());
     }
     Ok(report)
 }

@@ -19,12 +19,13 @@ use tokio::sync::mpsc;
 use super::commands::{Streams, run, shell, shell_with_pipefail};
 use super::data::{EngineVolumes, no_answer};
 use super::scratch::{ScratchContainer, ServiceContainer, health_check, listens, no_writer, writer};
+use crate::containerizer::archives::FILES_DIRECTORY;
 use crate::containerizer::containers::is_running;
 
 const SERVICE_FILE: &str = "service.json";
 /// The only top member of the archive of a mount.
 const MOUNT_MEMBER: &str = "source";
-/// Secrets and configuration files are smaller. A larger mount is left out.
+/// Secrets and configuration files are smaller. A larger mount is left out, unless it has files of the project.
 const MAX_MOUNT_BYTES: usize = 4 << 20;
 /// Time in which a dump must be loaded. A database builds its indexes without any sign of progress.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(12 * 3_600);
@@ -102,7 +103,8 @@ impl EngineVolumes {
         let health = health_check(settings).unwrap_or_else(|| shell("true"));
         let (scratch, volumes) =
             (ScratchContainer { client, name }, BTreeMap::from([(volume.to_owned(), root.to_owned())]));
-        scratch.start(service.container.clone(), &volumes, health.clone(), None).await?;
+        let explained = |error| service.with_missing_mounts(error, volume);
+        scratch.start(service.container.clone(), &volumes, health.clone(), None).await.map_err(explained)?;
         let input =
             in_directory(directory, |directory| fs::File::open(inside(directory, Self::DUMP_OUTPUT)?))
                 .await?;
@@ -111,7 +113,8 @@ impl EngineVolumes {
         let late = |_| Ok(Some(format!("a timeout after {} hours", LOAD_TIMEOUT.as_secs() / 3_600)));
         scratch
             .judge("the load", tokio::time::timeout(LOAD_TIMEOUT, loading).await.unwrap_or_else(late))
-            .await?;
+            .await
+            .map_err(explained)?;
         self.stop_scratch(name).await?;
         if in_directory(root, |root| Ok(fs::read_dir(root)?.next().is_none())).await? {
             return Err(TransferError::lasting(format!("the load has written nothing to {volume}")));
@@ -132,12 +135,41 @@ impl DumpedService {
         self.container.settings.mounts.iter_mut().flatten().enumerate()
     }
 
+    fn with_missing_mounts(&self, mut error: TransferError, volume: &str) -> TransferError {
+        let others = self
+            .container
+            .settings
+            .mounts
+            .iter()
+            .flatten()
+            .filter(|mount| mount.name.as_deref() != Some(volume));
+        let missing: Vec<&str> = others
+            .filter(|mount| mount.source.is_none())
+            .filter_map(|mount| mount.destination.as_deref())
+            .collect();
+        if !missing.is_empty() {
+            let missing = missing.join(", ");
+            error.reason += &format!(
+                ". The dump lacks {missing}; if the service needs that, let it start with `mesita volume rm {volume}`, and restore again"
+            );
+        }
+        error
+    }
+
     fn save(mut self, directory: &Path) -> io::Result<()> {
         for (number, mount) in
             self.mounts().filter(|(_, mount)| mount.name.is_none() || mount.rw != Some(true))
         {
-            let Some(packed) = pack(mount.source.as_deref().unwrap_or_default().as_ref()) else { continue };
-            fs::write(directory.join(format!("mount-{number}.tar")), packed)?;
+            let Some(source) = mount.source.as_ref().and_then(|source| Path::new(source).canonicalize().ok())
+            else {
+                continue;
+            };
+            let path = directory.join(format!("mount-{number}.tar"));
+            if source.iter().any(|part| part == FILES_DIRECTORY) {
+                pack(&source, fs::File::create(path)?)?;
+            } else if let Some(packed) = pack_if_small(&source) {
+                fs::write(path, packed)?;
+            }
         }
         fs::write(directory.join(SERVICE_FILE), serde_json::to_vec(&self)?)
     }
@@ -158,16 +190,20 @@ impl DumpedService {
     }
 }
 
-/// A file or directory as a tar archive. `None` if it is too large, or has something else, such as a socket.
-fn pack(source: &Path) -> Option<Vec<u8>> {
-    let source = source.canonicalize().ok().filter(|path| path.is_dir() || path.is_file())?;
-    let mut builder = tar::Builder::new(io::Cursor::new(vec![0; MAX_MOUNT_BYTES].into_boxed_slice()));
+fn pack<W: io::Write>(source: &Path, to: W) -> io::Result<W> {
+    let mut builder = tar::Builder::new(to);
     builder.follow_symlinks(false);
     match source.is_dir() {
-        true => builder.append_dir_all(MOUNT_MEMBER, source).ok()?,
-        false => builder.append_path_with_name(source, MOUNT_MEMBER).ok()?,
+        true => builder.append_dir_all(MOUNT_MEMBER, source)?,
+        false => builder.append_path_with_name(source, MOUNT_MEMBER)?,
     }
-    let packed = builder.into_inner().ok()?;
+    builder.into_inner()
+}
+
+/// A file or directory as a tar archive. `None` if it is too large, or has something else, such as a socket.
+fn pack_if_small(source: &Path) -> Option<Vec<u8>> {
+    let room = (source.is_dir() || source.is_file()).then(|| vec![0; MAX_MOUNT_BYTES].into_boxed_slice())?;
+    let packed = pack(source, io::Cursor::new(room)).ok()?;
     Some(packed.get_ref()[..packed.position().try_into().ok()?].to_vec())
 }
 
@@ -204,7 +240,7 @@ mod tests {
             fs::write(path, vec![b'x'; size]).expect("written");
         }
         let mounts = json!([
-            { "Source": password }, { "Source": folder }, { "Source": large }, { "Source": "/dev/null" },
+            { "Source": password }, { "Source": folder }, { "Source": large, "Destination": "/models" }, { "Source": "/dev/null" },
             { "Source": folder, "Name": "data", "RW": true },
         ]);
         let service =
@@ -217,6 +253,12 @@ mod tests {
         let texts = [password.clone(), format!("{folder}/init.sql")]
             .map(|path| fs::read_to_string(path).expect("read"));
         assert_eq!(texts, ["xxx", "xxxxx"]);
+        assert!(
+            opened
+                .with_missing_mounts(TransferError::lasting("no"), "data")
+                .reason
+                .contains("lacks /models;")
+        );
 
         let mut forged =
             tar::Builder::new(fs::File::create(dump.path().join("mount-0.tar")).expect("a file"));
