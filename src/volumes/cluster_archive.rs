@@ -122,7 +122,7 @@ impl ClusterFolder {
         self.object(name)?.remove()
     }
 
-    /// The name of the object for an archive. It changes with the keys, and so lets nobody guess the content of a small file.
+    /// The name of the object for an archive. It changes with the keys, so it does not reveal the digest of a small file.
     #[must_use]
     pub fn file_name(&self, archive: ArchiveId) -> String {
         let hashed = digest(&SHA256, format!("{}{archive}", self.keys).as_bytes());

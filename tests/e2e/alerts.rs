@@ -14,8 +14,8 @@ use crate::support::{DEADLINE, output_of, program, request, wait_for};
 /// The path of all webhooks.
 const SECRET: &str = "T0-swordfish-4711";
 
-struct Webhook {
-    url: String,
+pub(crate) struct Webhook {
+    pub(crate) url: String,
     /// The status with which it answers.
     status: Arc<AtomicU16>,
     /// The head and the body of each request that it has accepted.
@@ -23,7 +23,7 @@ struct Webhook {
 }
 
 impl Webhook {
-    fn start(status: u16) -> Self {
+    pub(crate) fn start(status: u16) -> Self {
         let (listener, url) = listen();
         let (status, (sender, accepted)) = (Arc::new(AtomicU16::new(status)), mpsc::channel());
         let answer = Arc::clone(&status);
@@ -40,7 +40,7 @@ impl Webhook {
     }
 
     /// Checks the next request, and returns its body.
-    fn expect(&self, part: &str) -> String {
+    pub(crate) fn expect(&self, part: &str) -> String {
         let (head, body) = self.accepted.recv_timeout(DEADLINE).expect(part);
         assert!(head.contains(part) || body.contains(part), "no {part:?} in {head}{body}");
         body

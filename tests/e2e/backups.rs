@@ -255,6 +255,46 @@ fn a_dump_that_fails_is_no_backup_and_a_load_that_fails_replaces_nothing() {
     assert!(fs::read(shop.file("loaded")).expect("read") == rows && !shop.file("dump").exists());
 }
 
+#[test]
+fn a_dump_ends_with_its_container_and_a_load_begins_anew_after_a_kill_of_its_node() {
+    // The test ends this load with the file `go`.
+    let load = "cat >>/data/customers; : >/data/waits; until [ -e /data/go ]; do sleep 0.1; done";
+    let Some(mut shop) = Shop::start(Some(dumping("cat /data/customers; sh /data/rest", load))) else {
+        return;
+    };
+    shop.run("volume backup-key recovery.key");
+    fs::write(shop.file("rest"), "").expect("written");
+    shop.run("volume backup DATA");
+    fs::write(shop.file("rest"), ": >/data/dumping; sleep 1000").expect("written");
+    shop.run("volume backup DATA -d");
+    wait_for("the dump", || shop.file("dumping").exists().then_some(()));
+    fs::remove_file(shop.file("rest")).expect("removed, so that another attempt fails, too");
+    shop.run("restart db");
+    shop.refuses("volume transfers 2", "the dump has failed");
+
+    let begun: Value = serde_json::from_str(&shop.folder.says(&[
+        "--addr",
+        &shop.node.master(),
+        "volume",
+        "restore",
+        &shop.volume,
+        "-dy",
+        "--json",
+    ]))
+    .expect("JSON");
+    let scratch = format!("/containers/mesita-verify-{}-{}/json", shop.volume, begun["transfer"]["epoch"]);
+    let [waits, go] = ["waits", "go"].map(|name| shop.file("../mesita/incoming").join(name));
+    wait_for("the load", || fs::remove_file(&waits).ok());
+    shop.node.kill();
+    std::mem::forget(std::mem::replace(&mut shop.node, start_node(&shop.folder, &[])));
+    wait_for("the second load", || waits.exists().then_some(()));
+    assert!(shop.file("dumping").exists(), "the service still has its data");
+    fs::write(go, "").expect("written");
+    shop.run("volume transfers 3");
+    assert_eq!((shop.text("customers").as_str(), engine("GET", &scratch, b"").0), ("Ada Lovelace", 404));
+    wait_for("the removal of the dump", || (!shop.file("../mesita/dump").exists()).then_some(()));
+}
+
 impl Shop {
     /// A shop with a backup in a bucket, and the command that restores its cluster from there.
     fn with_bucket(mut backup: Value) -> Option<(Self, Seaweed, String)> {

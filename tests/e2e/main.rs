@@ -15,6 +15,7 @@ mod backups;
 mod bad_inputs;
 mod broken_links;
 mod browser;
+mod bucket_backups;
 mod changed_definitions;
 mod chaos;
 mod checks;

@@ -89,7 +89,9 @@ impl Seaweed {
     }
 
     fn entries(&self, directory: &str) -> Vec<Value> {
-        let request = minreq::get(format!("{}/buckets/backups/{directory}/", self.filer));
+        let request = minreq::get(
+            format!("{}/buckets/backups/{directory}", self.filer).trim_end_matches('/').to_owned() + "/",
+        );
         let answer = request.with_header("Accept", "application/json").send().expect("an answer");
         // The directory vanishes with its last object.
         let listing: Value = serde_json::from_slice(answer.as_bytes()).unwrap_or_default();

@@ -67,7 +67,7 @@ pub async fn create_key(target: &Target, path: &Path) -> Result<String, ClientEr
         ))
         .hint("name a new file"));
     }
-    // In this order, no backup is ever encrypted for a key that nobody has.
+    // In this order, no backup is ever encrypted for a key that is not saved.
     files::create(path, |to| files::copy(&mut recovery.as_bytes(), to, path)).map_err(failed)?;
     secrets::store(&services, IDENTITIES_SECRET, own.as_bytes()).await?;
     let recipients =

@@ -1,5 +1,7 @@
 //! `mesita volume move` and `transfers`, and the progress of any transfer.
 
+use std::time::Duration;
+
 use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
@@ -11,6 +13,8 @@ use crate::output::{Printer, Report, Table, ago, now};
 
 /// Characters of the progress bar.
 const BAR_WIDTH: u64 = 24;
+/// After this time, a command says what it waits for.
+const SILENT_WAIT: Duration = Duration::from_secs(3);
 
 /// Arguments of `volume move`.
 #[derive(Debug, Args)]
@@ -81,7 +85,17 @@ pub(super) async fn run(
     let ended = follow(transfer.number, operations, printer).await?;
     warn(&ended, &transfer.warnings);
     if matches!(ended.purpose, Purpose::Backup { .. }) {
-        operations.await_cluster_backups(ended.number).await?.iter().for_each(|text| printer.warning(text));
+        let mut storing = Box::pin(operations.await_cluster_backups(ended.number));
+        let warnings = match tokio::time::timeout(SILENT_WAIT, &mut storing).await {
+            Ok(stored) => stored?,
+            Err(_) => {
+                printer.note(
+                    "the backup is complete; waiting until the bucket has the cluster and its images, too",
+                );
+                storing.await?
+            }
+        };
+        warnings.iter().for_each(|text| printer.warning(text));
     }
     Ok(report(&ended))
 }

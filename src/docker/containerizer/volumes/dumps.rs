@@ -232,6 +232,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_dump_has_the_files_of_its_project_at_any_size() {
+        let [sandbox, dump] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let program = sandbox.path().join(FILES_DIRECTORY).join("program");
+        fs::create_dir(sandbox.path().join(FILES_DIRECTORY))
+            .and_then(|()| fs::write(&program, vec![1; MAX_MOUNT_BYTES]))
+            .expect("written");
+        let container = json!({ "settings": { "Mounts": [{ "Source": program }] }, "awaits_port": false });
+        DumpedService::deserialize(json!({ "container": container, "load": "" }))
+            .expect("valid")
+            .save(dump.path())
+            .expect("saved");
+        drop(sandbox);
+        let copy = DumpedService::open(dump.path())
+            .expect("opened")
+            .mounts()
+            .find_map(|(_, mount)| mount.source.take());
+        assert_eq!(fs::read(copy.expect("a copy")).expect("read").len(), MAX_MOUNT_BYTES);
+    }
+
+    #[test]
     fn a_dump_brings_its_small_mounts_and_names_no_path_of_the_machine() {
         let [host, dump] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
         let [password, folder, large] = ["password", "folder", "large"].map(|name| host.path().join(name));

@@ -1,0 +1,125 @@
+//! The cluster in a bucket, with several nodes and an app with a persistent volume.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use crate::alerts::Webhook;
+use crate::ingress::set_secret;
+use crate::nodes::{Node, cli, found, three, token, wait_leader, wait_voters};
+use crate::seaweed::{LOGIN, Seaweed};
+use crate::support::{output_of, program, wait_for};
+
+fn run(node: &Node, line: &str) -> String {
+    let (has_succeeded, said) = cli(node, &line.split(' ').collect::<Vec<_>>());
+    assert!(has_succeeded, "{line}: {said}");
+    said
+}
+
+/// Deploys a database on the nodes with the attribute `disk:ssd`, which logs its data and its secret at each start.
+fn deploy(node: &Node, folder: &Path, store: &Seaweed) {
+    run(node, &format!("volume backup-key {}/recovery.key", folder.display()));
+    set_secret(node, "password", "sesame");
+    let policy = json!({ "volume": "data", "to": "s3://backups", "s3Endpoint": store.endpoint, "schedule": "0 0 29 2 *", "before": "true" });
+    let volume = json!({ "containerPath": "data", "persistent": { "size": 64 }, "mode": "RW" });
+    let app = json!({
+        "id": "/db", "cmd": "echo $(cat data/rows) $PASSWORD >>$OUT/starts; exec sleep 1000", "cpus": 0.1, "mem": 32,
+        "env": { "OUT": folder, "PASSWORD": { "secret": "own" } }, "secrets": { "own": { "source": "password" } },
+        "container": { "type": "MESOS", "volumes": [volume] }, "constraints": [["disk", "IS", "ssd"]],
+        "labels": { "mesita/backups": json!([policy]).to_string() },
+    });
+    fs::write(folder.join("app.json"), app.to_string()).expect("written");
+    run(node, &format!("deploy {}/app.json", folder.display()));
+}
+
+fn join_with_ssd(first: &Node, data: &Path) -> Node {
+    let join = ["--join", &first.peer(), "--token-file", &token(&first.data, "agent")];
+    Node::start(data, &[&join[..], &["--roles", "agent", "--agent-attributes", "disk:ssd"]].concat())
+}
+
+/// Restores the cluster into the directory `new`. Returns that, and the file with the join token.
+fn restore(folder: &Path, store: &Seaweed) -> (PathBuf, String) {
+    let line = format!(
+        "cluster restore s3://backups --s3-endpoint {} --key-file recovery.key --data-dir new --yes --json",
+        store.endpoint
+    );
+    let attempt = |login: &str| {
+        let login = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"]
+            .into_iter()
+            .zip(login.split(':').chain([""]));
+        output_of(program().args(line.split(' ')).current_dir(folder).envs(login))
+    };
+    for (login, words) in [(":", "AWS_ACCESS_KEY_ID"), ("key:wrong", "403")] {
+        let refused = attempt(login);
+        assert!(!refused.status.success() && format!("{refused:?}").contains(words), "{refused:?}");
+    }
+    let (output, file) = (attempt(LOGIN), folder.join("token"));
+    let answer: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    fs::write(&file, answer["join_token"].as_str().unwrap_or_else(|| panic!("{output:?}"))).expect("written");
+    (folder.join("new"), file.display().to_string())
+}
+
+#[test]
+fn the_volume_of_a_lost_agent_node_returns_once_a_machine_fits_and_its_archive_is_whole() {
+    let Some(store) = Seaweed::start() else { return };
+    let (folder, data, first) = found();
+    let (folder, agent) = (folder.path(), join_with_ssd(&first, &data[1]));
+    set_secret(&first, "backup/s3", LOGIN);
+    deploy(&first, folder, &store);
+    let has_started =
+        |wanted: &str| (fs::read_to_string(folder.join("starts")).ok()? == wanted).then_some(());
+    wait_for("the first start", || has_started("sesame\n"));
+    let volume = run(&first, "volume ls --quiet");
+    fs::write(agent.data.join("agent-0/work/volumes/roles/marathon").join(&volume).join("rows"), "Ada")
+        .expect("written");
+    wait_for("the schedule", || run(&first, "volume backups").contains("is backed up").then_some(()));
+    run(&first, &format!("volume backup {volume}"));
+    drop((first, agent));
+
+    let (new, token) = restore(folder, &store);
+    let first = Node::start(&new, &[]);
+    let lost = |flag| cli(&first, &["volume", "restore", "--lost", flag]);
+    wait_for("the refusal", || {
+        Some(lost("--yes")).filter(|(is_done, said)| !is_done && said.contains("ssd"))
+    });
+    let _second = Node::start(
+        &data[2],
+        &["--join", &first.peer(), "--token-file", &token, "--agent-attributes", "disk:ssd"],
+    );
+    wait_voters(&first, 2);
+    wait_for("the plan", || lost("--dry-run").0.then_some(()));
+
+    let key = store.keys_in("").into_iter().find(|key| key.ends_with(".age")).expect("an archive");
+    let good = store.read(&key);
+    store.write(&key, &good[..good.len() - 1]);
+    let (is_done, said) = lost("--yes");
+    assert!(!is_done && said.contains("is damaged") && said.contains("--from NUMBER"), "{said}");
+    store.write(&key, &good);
+    run(&first, "volume restore --lost");
+    wait_for("one more start, with the data", || has_started("sesame\nAda sesame\n"));
+}
+
+#[test]
+fn a_failed_backup_of_the_cluster_is_an_incident_that_the_next_leader_ends() {
+    let Some(store) = Seaweed::start() else { return };
+    let ((folder, mut nodes), webhook) = (three(), Webhook::start(200));
+    let _agent = join_with_ssd(&nodes[0], &folder.path().join("agent"));
+    run(&nodes[0], &format!("alert add {}", webhook.url));
+    set_secret(&nodes[0], "backup/s3", "key:revoked");
+    deploy(&nodes[0], folder.path(), &store);
+    let next_message = || {
+        std::iter::repeat_with(|| webhook.expect(""))
+            .find(|text| text.contains("backup of the cluster"))
+            .expect("endless")
+    };
+    assert!(next_message().contains("403"));
+
+    nodes.remove(wait_leader(&nodes, &[0, 1, 2])).kill();
+    let leader = &nodes[wait_leader(&nodes, &[0, 1])];
+    assert!(run(leader, "volume backups").contains("not stored yet"));
+    set_secret(leader, "backup/s3", LOGIN);
+    // The first leader may have died before it recorded that its message had arrived.
+    while next_message().contains("403") {}
+    assert!(restore(folder.path(), &store).0.join("secret-keys").exists());
+}
