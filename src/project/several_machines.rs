@@ -37,18 +37,18 @@ use crate::local::project_state::ProjectState;
 /// Maximum size of a file or folder that each machine copies. Every master keeps it, and every instance gets a copy.
 const MAX_MOUNT_BYTES: u64 = 100 << 20;
 
-/// Whether the containers of a cluster cannot mount the files of this machine in place.
-pub(crate) fn needs_shipment(archives: &ClusterArchives) -> bool {
-    archives.status.has_several_machines || archives.status.refuses_host_paths
+/// Whether the containers of a cluster cannot mount the files of this machine in place, or must do without this machine one day.
+#[must_use]
+pub fn needs_shipment(archives: &ClusterArchives, project: Option<&Project>) -> bool {
+    archives.status.has_several_machines
+        || archives.status.refuses_host_paths
+        || project.is_some_and(returns_from_bucket)
 }
 
-/// The archives of a cluster, if it needs a [`Shipment`].
-///
-/// # Errors
-/// The cluster does not answer.
-pub async fn archives_of(target: &Target) -> Result<Option<ClusterArchives>, ClientError> {
-    let archives = ClusterArchives::of(target).await?;
-    Ok(archives.filter(needs_shipment))
+/// Whether a backup of a project keeps the cluster in a bucket, which gets only what the masters have.
+fn returns_from_bucket(project: &Project) -> bool {
+    let mut policies = project.volumes.values().flat_map(|volume| &volume.backups);
+    policies.any(|policy| policy.to.starts_with("s3://") && policy.cluster != Some(false))
 }
 
 /// Puts the secrets that the services mount into the store of the cluster.
@@ -178,7 +178,7 @@ impl<'a> Shipment<'a> {
 
     /// The name under which every machine has an image. `None` if the image comes from a registry.
     async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>, ClientError> {
-        if !self.archives.status.has_several_machines {
+        if !self.archives.status.has_several_machines && !self.project.is_some_and(returns_from_bucket) {
             return Ok(None);
         }
         let name = with_tag(image);
@@ -251,10 +251,15 @@ impl<'a> Shipment<'a> {
             Err(ClientError::with(Exit::Usage, format!("{service} mounts {shown}, {problem}")).hint(hint))
         };
         match shared_mount(&path, is_read_only, &folders, kind_of(&path)) {
-            SharedMount::Copy => {}
+            // On a single node that allows host paths, the service may keep data there.
+            SharedMount::Copy if is_read_only || needs_shipment(self.archives, None) => {}
+            _ if !needs_shipment(self.archives, None) => {
+                self.warnings.push(format!("{service} mounts {shown} in place, so no backup has it"));
+                return Ok(());
+            }
             // The refusal of the node names the setting that allows these.
             _ if !self.archives.status.has_several_machines => return Ok(()),
-            SharedMount::OwnPath => {
+            SharedMount::Copy | SharedMount::OwnPath => {
                 let machines = self.archives.status.machines.join(", ");
                 self.warnings.push(format!(
                     "{service} mounts {shown}, which is no file of the project: it must exist on every machine that may run {service} ({machines})"

@@ -285,7 +285,8 @@ impl Definitions {
             None => None,
         };
         let remote = archives.as_ref().filter(|_| target.is_some_and(cluster_search::is_remote));
-        let shared = archives.as_ref().filter(|archives| several_machines::needs_shipment(archives));
+        let project = self.compose.as_ref().map(|loaded| &loaded.project);
+        let shared = archives.as_ref().filter(|archives| several_machines::needs_shipment(archives, project));
         let (Some(archives), Some(target)) = (shared, target) else {
             let mut apps = Box::pin(self.apps(remote, reporter)).await?;
             if let Some(volumes) = target.and_then(TemporaryVolumes::of_parent) {

@@ -14,7 +14,6 @@ use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection};
 use mesita_client::cluster::target::Target;
 use mesita_os::files::{private_directory, remove, write_private};
 use mesita_project::containers::{ContainerChange, ProjectContainers, ServiceContainer};
-use mesita_project::several_machines;
 use serde::{Deserialize, Serialize};
 
 use super::error::ProjectError;
@@ -115,7 +114,7 @@ pub async fn restore(
 
 /// Refuses a project with data that a checkpoint would miss, or that a reset would lose.
 async fn connect(target: &Target, project: &str) -> Result<RemoteProject, ProjectError> {
-    if several_machines::archives_of(target)
+    if mesita_images::archives::ClusterArchives::of(target)
         .await?
         .is_some_and(|archives| archives.status.has_several_machines)
     {

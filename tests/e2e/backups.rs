@@ -384,6 +384,8 @@ fn lose_and_restore(backup: Value) -> Option<Shop> {
     {
         assert_eq!(engine("DELETE", &format!("/volumes/{name}"), b"").0, 204);
     }
+    let image = format!("/images/{}", container["Image"].as_str().expect("an id"));
+    assert_eq!(engine("DELETE", &format!("{image}?force=true"), b"").0, 200);
 
     assert!(shop.run(&restore.replace("/shop", "/copy")).contains("volume restore --lost"));
     let data = shop.folder.path().join("new");
@@ -393,6 +395,11 @@ fn lose_and_restore(backup: Value) -> Option<Shop> {
     });
     assert_eq!(shop.folder.containers("db").len(), 0);
     shop.run("volume restore --lost");
+    assert_eq!(
+        engine("POST", &format!("{image}/tag?repo={}", shop.folder.name), b"").0,
+        201,
+        "the clean-up needs this name"
+    );
     assert_eq!(shop.text("customers"), "Grace Hopper");
     assert!(shop.run("volume restore --lost").contains("nothing to restore"));
     Some(shop)

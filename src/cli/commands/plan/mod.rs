@@ -26,7 +26,7 @@ use mesita_images::archives::ClusterArchives;
 use mesita_project::cluster_search::{self, Search};
 use mesita_project::local::project_state::ProjectState;
 use mesita_project::rollout::Rollout;
-use mesita_project::several_machines::{Shipment, archives_of};
+use mesita_project::several_machines::{Shipment, needs_shipment};
 use mesita_project::sources::{Definitions, no_definitions};
 use mesita_project::{app_files, orphans};
 use serde_json::{Value, json};
@@ -238,7 +238,13 @@ impl OtherMachines {
         definitions: &mut Definitions,
     ) -> Result<Self, ClientError> {
         let Some(cluster) = cluster else { return Ok(Self::default()) };
-        let Some(archives) = archives_of(cluster.client.target()).await? else { return Ok(Self::default()) };
+        let (archives, read) = (
+            ClusterArchives::of(cluster.client.target()).await?,
+            definitions.compose.as_ref().map(|loaded| &loaded.project),
+        );
+        let Some(archives) = archives.filter(|archives| needs_shipment(archives, read)) else {
+            return Ok(Self::default());
+        };
         let (mut project, mut own_secrets) = (None, Vec::new());
         let mut changed_secrets = BTreeSet::new();
         if let Some(loaded) = &mut definitions.compose {
