@@ -117,16 +117,9 @@ fn a_database_never_starts_on_an_old_copy_or_without_its_data() {
 
     // A user removes the volume behind the back of the cluster.
     shop.run(&["scale", "db", "0"]);
-    for container in
-        shop.engine(1, "GET", "/containers/json?all=true", &Value::Null).as_array().into_iter().flatten()
-    {
-        shop.engine(
-            1,
-            "DELETE",
-            &format!("/containers/{}?force=true", container["Id"].as_str().expect("an id")),
-            &Value::Null,
-        );
-    }
+    wait_for("the agent to remove the container", || {
+        (shop.engine(1, "GET", "/containers/json?all=true", &Value::Null) == json!([])).then_some(())
+    });
     shop.engine(1, "DELETE", "/volumes/shop_data", &Value::Null);
     let said = shop.cluster.run(2, &shop.project, &["deploy"]).expect_err("it has no data");
     assert!(said.contains("does not have the current copy"), "{said}");
