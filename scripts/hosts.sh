@@ -40,6 +40,10 @@ connect() {
     fi
     address[$1]=10.99.0.${#namespaces[@]}
     add_namespace "$1"
+    plug_in "$1"
+}
+
+plug_in() {
     ip -n "$prefix-switch" link add "$1" up master switch type veth peer name eth0 netns "$prefix-$1"
     ip -n "$prefix-$1" address add "${address[$1]}/24" dev eth0
     ip -n "$prefix-$1" link set eth0 up
@@ -52,6 +56,11 @@ add_host() {
     mkdir -p "$folder/.config/mesita"
     printf '[dns]\nforward = []\n' >"$folder/.config/mesita/config.toml"
     echo '{}' >"$folder/daemon.json"
+    start_engine "$1"
+}
+
+start_engine() {
+    local folder=$work/$1
     on "$1" setsid --fork dockerd --config-file "$folder/daemon.json" --storage-driver "$(docker info --format '{{.Driver}}')" \
         --data-root "$folder/docker" --exec-root "$folder/exec" --pidfile "$folder/docker.pid" \
         --host "unix://$folder/docker.sock" >"$folder/docker.log" 2>&1 </dev/null
@@ -98,6 +107,23 @@ power_off() {
     kill -9 "${pids[@]}" 2>/dev/null || true
 }
 
+unmount_below() { awk -v below="$1/" 'index($2, below) == 1 { print $2 }' /proc/mounts | sort -r | xargs -r umount --lazy; }
+
+# power_on NAME: starts its engine with the same disk and the same hardware address, in a new network namespace.
+power_on() {
+    local hardware
+    hardware=$(ip -n "$prefix-$1" -brief link show eth0 | awk '{ print $3 }')
+    ip -n "$prefix-$1" link delete eth0
+    ip netns delete "$prefix-$1"
+    unmount_below "$work/$1"
+    rm -rf "$work/$1/exec" "$work/$1/docker.pid"
+    ip netns add "$prefix-$1"
+    ip -n "$prefix-$1" link set lo up
+    plug_in "$1"
+    ip -n "$prefix-$1" link set eth0 address "$hardware"
+    start_engine "$1"
+}
+
 # Removes the hosts and `work`. KEEP_LOGS=FOLDER saves the logs.
 cleanup() {
     local name
@@ -105,7 +131,7 @@ cleanup() {
         power_off "$name"
         ip netns delete "$prefix-$name"
     done
-    awk -v below="$work/" 'index($2, below) == 1 { print $2 }' /proc/mounts | sort -r | xargs -r umount --lazy
+    unmount_below "$work"
     if [ -n "${KEEP_LOGS:-}" ]; then (cd "$work" && find . -maxdepth 4 -name "*log" -type f -exec cp --parents {} "$KEEP_LOGS" \;); fi
     rm -rf --one-file-system "$work"
 }

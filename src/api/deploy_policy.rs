@@ -42,6 +42,9 @@ pub struct DeployPolicy {
     /// Lets the number of instances follow the load, unless the app is scaled to zero.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscale: Option<AutoscalePolicy>,
+    /// For a [`Replica`](crate::replicas::Replica): how many its service has. A release removes those with higher numbers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub numbered_replicas: Option<u32>,
 }
 
 /// The pace at which instances are replaced.

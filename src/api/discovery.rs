@@ -11,6 +11,7 @@ pub use mesita_base::port::{Port, Protocol};
 use serde::Serialize;
 
 use super::ingress::{IngressState, TaskIngress};
+use super::replicas::{Replica, Role};
 use super::service_names::NetworkNames;
 
 /// Identifies a task. Tasks of two frameworks can have the same id.
@@ -47,9 +48,17 @@ pub struct Endpoint {
     pub is_stopping: bool,
     /// The routes of the ingress that the task serves, and its ports that expect the PROXY protocol.
     pub ingress: TaskIngress,
+    /// Set if it is a replica with an identity.
+    pub replica: Option<Box<Replica>>,
 }
 
 impl Endpoint {
+    /// Its role among the replicas of its service, if that is known.
+    #[must_use]
+    pub fn role(&self) -> Option<Role> {
+        self.replica.as_ref()?.role
+    }
+
     /// The key of the task.
     #[must_use]
     pub fn key(&self) -> TaskKey {

@@ -46,6 +46,7 @@ pub mod projects;
 pub mod quota;
 pub mod recordio;
 pub mod releases;
+pub mod replicas;
 pub mod resources;
 pub mod retention;
 pub mod secrets;

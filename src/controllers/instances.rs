@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use mesita_api::replicas::Role;
 use mesita_api::task_exit::{exceeded_memory, was_stopped_in_engine};
 use mesita_api::task_labels::ONE_OFF;
 use mesita_api::v1::TaskState;
@@ -43,6 +44,8 @@ pub struct InstanceView<'a> {
     pub is_healthy_or_completed: bool,
     /// It can take over the work of another instance.
     pub is_ready: bool,
+    /// What it says of itself, if it is a replica that runs.
+    pub role: Option<Role>,
     /// The result of its health checks.
     pub health: Health,
     /// Why the health check of the agent fails, while it does.

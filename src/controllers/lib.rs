@@ -14,6 +14,7 @@ mod jobs;
 mod operations;
 mod plan;
 mod releases;
+mod replicas;
 mod view;
 
 pub use agents::{AgentAvailability, KnownAgent, Nodes};

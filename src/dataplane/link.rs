@@ -339,9 +339,7 @@ impl ServiceNetwork for Services {
         network: EngineNetwork,
         services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
     ) -> Option<ServiceAddresses> {
-        if !self.0.own.needs_addresses(&services).await {
-            return None;
-        }
+        let services = self.0.own.needed_addresses(services).await?;
         let (guard, answer) = self.0.hold(Lease::of_services(network, services.into_iter()));
         let services = held(answer).await?.services().into_iter();
         let addresses = services.filter_map(|(service, address)| Some((service, address?))).collect();

@@ -82,7 +82,8 @@ fn check_readiness(app: &App, path: &str, check: &ReadinessCheck, wrong: Wrong<'
 
 /// Checks the member `check`.
 fn check_status(app: &App, check: &Check, wrong: Wrong<'_>) {
-    if app.is_docker() {
+    // Marathon's rule. The check of a replica finds the primary.
+    if app.is_docker() && !app.labels.contains_key(mesita_api::replicas::REPLICA) {
         wrong("/check", "containers of type DOCKER have no check; use healthChecks".to_owned());
     }
     check_times(

@@ -5,6 +5,7 @@ use mesita_api::backup_policy::{BACKUPS, BackupPolicy};
 use mesita_api::deploy_policy::{DEPLOY_POLICY, DeployPolicy};
 use mesita_api::kept_container::{HOOKS, Hooks, KEPT_CONTAINER, KeptContainer};
 use mesita_api::marathon::App;
+use mesita_api::replicas::{REPLICA, Replica};
 use mesita_api::task_labels::{
     DEPENDS_ON, FORWARD_LOGS, HEALTH, HOST_IP, HealthSettings, NETWORKS, RESTART, SELINUX_LABELS,
     WITH_RESTART, forward_logs, health, host_address, networks, selinux_labels,
@@ -113,6 +114,18 @@ fn autoscaling_problem(app: &App) -> Option<String> {
     Some(format!("autoscale needs {expected}"))
 }
 
+fn replica_problem(app: &App) -> Option<String> {
+    let text = app.labels.get(REPLICA)?;
+    let Some(Replica { service, slot, .. }) = Replica::parse(text) else {
+        return json_problem::<Replica>(text);
+    };
+    if !app.id.ends_with(&format!("-{slot}")) {
+        return Some(format!("the id of this replica must end with -{slot}"));
+    }
+    (app.instances > 1)
+        .then(|| format!("a replica has one instance; change deploy.replicas of {service} in its file"))
+}
+
 fn backups_problem(app: &App) -> Option<String> {
     let policies = match BackupPolicy::of(&app.labels) {
         Ok(policies) => policies,
@@ -152,6 +165,7 @@ pub(super) fn check_labels(app: &App, wrong: &mut dyn FnMut(&str, String)) {
                 .or_else(|| autoscaling_problem(app)),
         ),
         (BACKUPS, backups_problem(app)),
+        (REPLICA, replica_problem(app)),
         (HOOKS, value(HOOKS).and_then(|text| json_problem::<Hooks>(text))),
         (FORWARD_LOGS, value(FORWARD_LOGS).and_then(|text| forward_logs(text).err())),
     ] {

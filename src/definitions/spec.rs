@@ -6,6 +6,7 @@ use mesita_api::deploy_policy::{DeployPolicy, UpdateOrder, UpdatePolicy};
 use mesita_api::docker::Parameter;
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::marathon::{App, UpgradeStrategy};
+use mesita_api::replicas::{REPLICA, Replica};
 use mesita_api::resources::{AcceptedReservations, Ranges, Resources, Scalar, Value};
 use mesita_base::id::Role;
 
@@ -65,6 +66,8 @@ pub struct AppSpec {
     pub depends_on: Vec<Dependency>,
     /// Set for a service of a project whose containers outlive their tasks.
     pub kept: Option<Box<KeptContainer>>,
+    /// Set if the app is one replica of a service.
+    pub replica: Option<Box<Replica>>,
     /// The data on its machine that a task uses.
     pub data: Vec<DataMount>,
     /// The addresses that each instance has in networks of its machine.
@@ -171,6 +174,7 @@ impl AppSpec {
             restart,
             depends_on,
             kept,
+            replica: app.labels.get(REPLICA).and_then(|text| Replica::parse(text)).map(Box::new),
             data: coexist::data_of(&app, valid()),
             fixed_addresses: coexist::fixed_addresses_of(valid()),
             parameters,
@@ -220,6 +224,12 @@ impl AppSpec {
     #[must_use]
     pub fn id(&self) -> &str {
         &self.definition.id
+    }
+
+    /// The id that a replica shares with the others of its service: `/shop/db` for `/shop/db-2`.
+    #[must_use]
+    pub fn replica_set_id(&self) -> Option<&str> {
+        self.replica.as_ref().and_then(|_| Some(self.id().rsplit_once('-')?.0))
     }
 
     /// The options of the app's Docker container.

@@ -19,3 +19,5 @@ pub use injected::{FaultTarget, InjectedFaults};
 pub use link_checks::LinkFaults;
 #[cfg(feature = "docker")]
 pub use links::LinkFaultsConfig;
+#[cfg(feature = "docker")]
+pub use relay::AddressRelays;

@@ -5,6 +5,7 @@ use mesita_api::faults::LinkFault;
 use mesita_api::interfaces::MarathonApi;
 use mesita_api::marathon::{Embed, Request};
 use mesita_api::projects::{ProjectRequest, ProjectStatus};
+use mesita_api::replicas::{REPLICA, Replica};
 use mesita_base::nearest::similar;
 use serde_json::Value;
 
@@ -46,6 +47,7 @@ pub(super) async fn check(services: &dyn MarathonApi, link: &LinkFault) -> Resul
         return Err(absent("the cluster has no project", &link.project, known.collect()));
     };
     let lasting = || project.services.iter().filter(|(_, service)| !service.is_one_off);
+    let mut replicas = Vec::new();
     for name in [&link.from, &link.to] {
         let Some((_, service)) = lasting().find(|(own, _)| *own == name) else {
             let known = lasting().map(|(name, _)| name.as_str());
@@ -62,6 +64,12 @@ pub(super) async fn check(services: &dyn MarathonApi, link: &LinkFault) -> Resul
                 "faults of links need containers, but {name} runs as a process"
             )));
         }
+        replicas.extend(app["app"]["labels"][REPLICA].as_str().and_then(Replica::parse));
+    }
+    if let [Replica { service, has_primary: true, .. }] = &replicas[..] {
+        return Err(ApiError::Invalid(format!(
+            "clients reach {service} through mesita's proxy, so this fault would miss them; pause or kill the replica, or break its links to other replicas"
+        )));
     }
     Ok(project.releases.last().map_or(0, |release| release.number))
 }

@@ -87,8 +87,10 @@ fn of_app(draft: &mut Draft<'_>) -> Value {
     }
     set_hooks(draft, &mut container);
     let has_isolation = app.container.as_ref().is_some_and(|container| container.linux_info.is_some());
-    let others =
-        [(spec.health_checks.len() > 1, "health checks after the first one"), (app.check.is_some(), "check")];
+    let others = [
+        (spec.health_checks.len() > 1, "health checks after the first one"),
+        (app.check.is_some() && spec.replica.is_none(), "check"),
+    ];
     omit_all(draft, others, has_isolation, !app.fetch.is_empty());
     container
 }

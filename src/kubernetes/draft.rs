@@ -143,6 +143,8 @@ impl<'a> Draft<'a> {
         let mut labels = self.selector();
         labels["app.kubernetes.io/part-of"] =
             json!(self.spec.definition.labels.get(PROJECT).map(|name| label(name)));
+        labels[crate::replicas::SET_LABEL] =
+            json!(self.spec.replica.as_ref().map(|replica| label(&replica.service)));
         labels
     }
 

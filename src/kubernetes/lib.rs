@@ -10,6 +10,7 @@ mod container;
 mod draft;
 mod index;
 mod network;
+mod replicas;
 mod scheduling;
 mod syntax;
 #[cfg(test)]

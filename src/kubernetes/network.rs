@@ -166,7 +166,9 @@ fn is_probed_host(pod: &Value, host: &str) -> bool {
 /// ready pods, so a health check that asks for this name needs another way to its pod.
 fn add_name(draft: &mut Draft<'_>, name: &str, ports: &Value) {
     let mut spec = json!({ "clusterIP": "None", "selector": draft.selector(), "ports": ports });
-    if is_probed_host(&draft.pod, name) {
+    if draft.spec.replica.is_some() {
+        spec["publishNotReadyAddresses"] = json!(true);
+    } else if is_probed_host(&draft.pod, name) {
         // A StatefulSet names its pods itself.
         let can_name = draft.claim_templates.is_null() && draft.pod["hostNetwork"] != true;
         if can_name && draft.pod.get("hostname").is_none_or(|own| own == name) {
@@ -179,7 +181,7 @@ fn add_name(draft: &mut Draft<'_>, name: &str, ports: &Value) {
     draft.add("v1", "Service", name, json!({ "spec": spec }));
 }
 
-fn add_port(ports: &mut Value, number: u32, target: u32, protocol: &str) {
+pub(crate) fn add_port(ports: &mut Value, number: u32, target: u32, protocol: &str) {
     let name = format!("{}-{number}", protocol.to_lowercase());
     if ports.as_array().into_iter().flatten().all(|port| port["name"] != name) {
         push(ports, json!({ "name": name, "port": number, "targetPort": target, "protocol": protocol }));
@@ -202,7 +204,9 @@ pub(crate) fn add(draft: &mut Draft<'_>) {
     }
     add_name(draft, &name, &ports);
     let own = spec.definition.labels.get(mesita_api::task_labels::SERVICE);
-    let aliases: BTreeSet<String> = network_names(spec.parameters()).into_values().flatten().collect();
+    let mut aliases: BTreeSet<String> = network_names(spec.parameters()).into_values().flatten().collect();
+    aliases.retain(|alias| spec.replica.as_ref().is_none_or(|replica| !replica.names.contains(alias)));
+    crate::replicas::add(draft, &ports);
     for alias in aliases.iter().filter(|alias| Some(*alias) != own && alias.to_lowercase() != name) {
         let wanted = alias.to_lowercase();
         if label(alias) == wanted
@@ -268,7 +272,8 @@ fn add_published(draft: &mut Draft<'_>) {
 
 /// Adds the Ingress, and returns the ports to which it leads.
 fn add_ingress(draft: &mut Draft<'_>) -> Vec<u32> {
-    let (spec, name) = (draft.spec, draft.name.clone());
+    let spec = draft.spec;
+    let name = spec.replica.as_ref().map_or_else(|| draft.name.clone(), |replica| label(&replica.service));
     let (mut rules, mut ports) = (Value::Null, Vec::new());
     for backend in
         labels::read(spec.definition.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))

@@ -364,3 +364,27 @@ fn a_temporary_directory_and_a_host_path_of_the_same_name_are_two_volumes() {
         assert_eq!(pod(&convert(&input(&web)), "Deployment")["volumes"][1]["name"], "run");
     }
 }
+
+#[test]
+fn replicas_keep_their_names_and_never_restart_or_take_writes_together() {
+    let replica = |slot: u32| {
+        let mut app = service(&format!("db-{slot}"), &[]);
+        let label = json!({ "service": "db", "slot": slot, "hasPrimary": true, "names": ["db"], "ports": [[null, 1, 2]] });
+        app["labels"]["mesita/replica"] = label.to_string().into();
+        (app["labels"]["mesita/templates"], app["env"]["AT"]) = (json!("true"), json!("{{.Node.ID}}"));
+        app
+    };
+    let export = convert(&input(&json!([replica(1), replica(2)])));
+    assert_eq!(find(&export, "StatefulSet", "db-2")["spec"]["updateStrategy"]["type"], "OnDelete");
+    assert_eq!(find(&export, "Service", "db-2")["spec"]["publishNotReadyAddresses"], true);
+    assert_eq!(find(&export, "PodDisruptionBudget", "db")["spec"]["maxUnavailable"], 1);
+    for (name, role) in [("db", "primary"), ("db-public", "primary"), ("db-ro", "secondary")] {
+        assert_eq!(
+            find(&export, "Service", name)["spec"]["selector"],
+            json!({ "app.kubernetes.io/component": "db", "role": role })
+        );
+    }
+    for words in ["role=primary", "the order of updates", "{{.Node.ID}}"] {
+        assert!(export.notes.iter().any(|note| note.contains(words)), "{:?}", export.notes);
+    }
+}

@@ -6,6 +6,7 @@ use mesita_api::deploy_policy::{DEPLOY_POLICY, UpdateOrder};
 use mesita_api::jobs::{Missed, Overlap, SCHEDULE, Schedule};
 use mesita_api::kept_container::{HOOKS, KEPT_CONTAINER};
 use mesita_api::marathon::UpgradeStrategy;
+use mesita_api::replicas::{REPLICA, TEMPLATES};
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, HEALTH, NETWORKS, PROJECT, RESTART, SERVICE};
 use mesita_definitions::{AppSpec, KillSelection, RestartPolicy};
 use serde_json::{Value, json};
@@ -16,7 +17,9 @@ use crate::syntax::is_label_key;
 use crate::{container, network, scheduling, volumes};
 
 /// The labels of mesita that the conversion reads.
-const CONVERTED_LABELS: [&str; 11] = [
+const CONVERTED_LABELS: [&str; 13] = [
+    REPLICA,
+    TEMPLATES,
     PROJECT,
     SERVICE,
     RESTART,
@@ -93,7 +96,7 @@ pub(crate) fn add(mut draft: Draft<'_>) {
             ("batch/v1", "Job", job)
         }
         Kind::DaemonSet => ("apps/v1", "DaemonSet", json!({ "selector": selector, "template": template })),
-        Kind::Replicas if draft.claim_templates.is_null() => {
+        Kind::Replicas if draft.claim_templates.is_null() && spec.replica.is_none() => {
             let delay =
                 spec.deploy.update.map(|update| update.delay_ms.div_ceil(1_000)).filter(|delay| *delay > 0);
             let body = json!({
@@ -107,6 +110,8 @@ pub(crate) fn add(mut draft: Draft<'_>) {
             let body = json!({
                 "replicas": count, "serviceName": name, "podManagementPolicy": "Parallel", "selector": selector,
                 "template": template, "volumeClaimTemplates": draft.claim_templates,
+                // Otherwise, all replicas would stop at once.
+                "updateStrategy": spec.replica.as_ref().map(|_| json!({ "type": "OnDelete" })),
             });
             ("apps/v1", "StatefulSet", body)
         }

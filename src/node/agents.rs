@@ -53,6 +53,9 @@ pub(super) struct Environment {
     pub(super) peer_address: Option<String>,
     /// Leads containers to services on other nodes. `None` if there are no other nodes.
     pub(super) services: Option<Arc<dyn ServiceNetwork>>,
+    /// The proxy in this process, which also a cluster without other nodes has.
+    #[cfg(feature = "docker")]
+    pub(super) proxy: Option<Arc<dyn ServiceNetwork>>,
     /// Who may use the APIs of the agents.
     pub(super) access: mesita_server::Access,
     pub(super) failures: mpsc::UnboundedSender<Fatal>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mesita_api::config::Executor;
 #[cfg(feature = "tls")]
 use mesita_api::config::PeerConfig;
-use mesita_api::interfaces::{DirectorySource, ServiceNetwork};
+use mesita_api::interfaces::{AddressLender, DirectorySource, ServiceNetwork};
 #[cfg(feature = "tls")]
 use mesita_base::address::host_port;
 use mesita_base::spawn::BackgroundJobs;
@@ -56,8 +56,28 @@ pub(super) async fn connect(
         None => masters_elsewhere(jobs, environment).await?,
     };
     let traffic = Traffic::start(jobs, environment, &mut link).await;
+    // Hundreds of clusters with faults may share a process, so they have neither virtual addresses nor an ingress.
+    let master = masters.iter().flatten().next().filter(|_| environment.config.executor != Executor::Fake);
+    if let Some(master) = master.filter(|_| link.proxy.is_none()) {
+        link.proxy
+            .insert(Proxy::for_replicas(master.registry.id(), address_lender(environment)))
+            .start(jobs, Arc::new(environment.directory.clone()));
+    }
     environment.directory.follow(jobs, source);
     Ok((link, traffic))
+}
+
+#[cfg(feature = "docker")]
+fn address_lender(Environment { config, data, .. }: &Environment) -> Option<Arc<dyn AddressLender>> {
+    use mesita_docker::containerizer::{DataOwner, owner_labels};
+
+    let owner = DataOwner { directory: data.root().to_owned(), is_temporary: data.is_ephemeral() };
+    Some(Arc::new(mesita_faults::AddressRelays(owner_labels(&owner, config.run_id.as_deref()))))
+}
+
+#[cfg(not(feature = "docker"))]
+fn address_lender(_: &Environment) -> Option<Arc<dyn AddressLender>> {
+    None
 }
 
 fn of_master(environment: &Environment, master: &RunningMaster, network: &FaultyNetwork) -> ClusterLink {
@@ -73,10 +93,10 @@ fn of_master(environment: &Environment, master: &RunningMaster, network: &Faulty
             services: None,
         };
     }
-    // Without other nodes, the proxy only serves virtual addresses.
+    // Without other nodes, the proxy only serves virtual addresses and replicas.
     let proxy = master.proxy.clone().or_else(|| {
         let runs_tasks = environment.config.executor != Executor::Fake;
-        runs_tasks.then(|| Proxy::of_single_node(master.registry.id()))
+        runs_tasks.then(|| Proxy::of_single_node(master.registry.id(), address_lender(environment)))
     });
     ClusterLink {
         master: MasterConnection::Direct(Arc::clone(&master.leader_connector)),

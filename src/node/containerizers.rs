@@ -97,6 +97,7 @@ pub(super) async fn start_containerizers(
             sharing: config.engine_sharing,
             rotation,
             services: environment.services.clone(),
+            roles: environment.proxy.clone(),
             dns: environment.container_dns.clone(),
         };
         let docker = mesita_docker::containerizer::DockerContainerizer::new(

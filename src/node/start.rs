@@ -114,6 +114,8 @@ impl Node {
             peer_address: link.peer_address,
             access: link.access.unwrap_or_else(|| environment.own_user()),
             services: link.services,
+            #[cfg(feature = "docker")]
+            proxy: link.proxy.map(|proxy| Arc::new(proxy) as _),
             failures: jobs.fatal(),
             bound_listeners,
             names: dns.api(),

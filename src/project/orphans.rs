@@ -20,6 +20,8 @@ pub struct OrphanPolicy {
     project: Option<String>,
     /// Names of all services in its files, also of those that no profile enables.
     defined: BTreeSet<String>,
+    /// The names that the enabled services have in the files, where replicas have no number.
+    declared: BTreeSet<String>,
     /// Whether orphans are removed.
     pub removes: bool,
 }
@@ -28,12 +30,30 @@ impl OrphanPolicy {
     /// The policy for a complete project. `removes` says whether its orphans are removed.
     pub fn new(project: &reader::Project, removes: bool) -> Self {
         let defined = project.services.keys().chain(project.disabled_services.keys());
-        Self { project: Some(project.name.clone()), defined: defined.cloned().collect(), removes }
+        let declared = project
+            .services
+            .iter()
+            .map(|(name, one)| one.replica.as_ref().map_or(name, |replica| &replica.service));
+        Self {
+            project: Some(project.name.clone()),
+            defined: defined.cloned().collect(),
+            declared: declared.cloned().collect(),
+            removes,
+        }
     }
 
     /// Whether a running service belongs to the project, and its files no longer have it.
     pub fn is_orphan(&self, service: &Service) -> bool {
         service.is_in(self.project.as_deref()) && !self.defined.contains(&service.name)
+    }
+
+    /// The orphans that a release removes, and those that stay. A replica that its service no longer has always goes.
+    pub fn divide<'a>(&self, list: impl Iterator<Item = &'a Service>) -> (Vec<Service>, Vec<Service>) {
+        let goes = |one: &Service| {
+            self.removes
+                || self.declared.contains(one.replica.as_ref().map_or(&one.name, |replica| &replica.service))
+        };
+        list.filter(|service| self.is_orphan(service)).cloned().partition(goes)
     }
 
     /// Removes the orphans in a cluster, or warns of them. Those that are removed have ended when this returns, so that
@@ -66,13 +86,12 @@ impl OrphanPolicy {
 
     /// Says what happens to the orphans among these services.
     pub(super) fn report(&self, list: &[Service], reporter: &dyn Reporter) {
-        let orphans: Vec<Service> = list.iter().filter(|service| self.is_orphan(service)).cloned().collect();
-        match (orphans.is_empty(), self.removes) {
-            (true, _) => {}
-            (false, true) => {
-                reporter.note(&format!("removed {}, which the compose file no longer has", names(&orphans)))
-            }
-            (false, false) => reporter.warning(&warning(&orphans)),
+        let (removed, staying) = self.divide(list.iter());
+        if !removed.is_empty() {
+            reporter.note(&format!("removed {}, which the compose file no longer has", names(&removed)));
+        }
+        if !staying.is_empty() {
+            reporter.warning(&warning(&staying));
         }
     }
 }

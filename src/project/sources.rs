@@ -144,6 +144,7 @@ impl Definitions {
             request.project_name = folder::meant()?.name;
         }
         let defined = folder::load(&Request { creates_no_containers: true, ..request.clone() })?.project;
+        folder::refuse_replica_set(&defined, name)?;
         if !defined.services.contains_key(name) && !defined.disabled_services.contains_key(name) {
             return Ok(None);
         }

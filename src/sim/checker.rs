@@ -42,6 +42,7 @@ pub(super) struct Checker {
     history: History,
     pub(super) project: ProjectHistory,
     pub(super) volumes: Volumes,
+    pub(super) replicas: super::replicas::Replicas,
     pub(super) problems: Vec<String>,
 }
 
@@ -78,6 +79,9 @@ impl Checker {
                 .extend(self.project.committed(command).into_iter().chain(self.volumes.committed(command))),
             Change::MarkGone { agent_id } => drop(self.gone.entry(agent_id.clone()).or_insert(index)),
             _ => {}
+        }
+        if let Change::Service(command) = &change {
+            self.replicas.committed(command);
         }
         self.problems.extend(self.history.committed(&change, now));
         History::line(&change)
@@ -177,6 +181,7 @@ impl Checker {
 
     pub(super) fn started(&mut self, task: &TaskId) {
         self.history.started(task);
+        self.replicas.started(task);
         self.problems.extend(self.project.started(task));
     }
 
@@ -209,7 +214,7 @@ impl Checker {
 
     /// An agent asks a task of a service to end.
     pub(super) fn service_task_killed(&mut self, task: &TaskId, now: Mono) {
-        if let Some(problem) = self.history.killed(task, now) {
+        if let Some(problem) = self.history.killed(task, now).or_else(|| self.replicas.signalled(task)) {
             self.problems.push(problem);
         }
     }

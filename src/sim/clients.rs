@@ -74,9 +74,12 @@ impl World {
         self.number += 1;
         let client = self.number;
         self.clients.unanswered_releases.insert(client, self.checker.floor());
-        self.with(node, |process, _| {
-            process.change(client, RequestedChange::Project(projects::drawn_change(draw)))
-        });
+        let change = if self.options.has_replicas {
+            super::replicas::drawn_change(draw)
+        } else {
+            projects::drawn_change(draw)
+        };
+        self.with(node, |process, _| process.change(client, RequestedChange::Project(change)));
     }
 
     pub(super) fn recorded(&mut self, client: u64, index: u64) {

@@ -28,6 +28,7 @@ mod nodes;
 mod offers;
 mod project_history;
 mod projects;
+mod replicas;
 mod rest;
 mod rogue;
 mod schedule;

@@ -17,7 +17,8 @@ use serde_json::json;
 pub(super) const PROJECT: &str = "shop";
 
 /// The services, each with what it depends on.
-const SERVICES: [(&str, &str); 3] = [("db", ""), ("web", "db=started:restart"), ("worker", "db=healthy")];
+pub(super) const SERVICES: [(&str, &str); 3] =
+    [("db", ""), ("web", "db=started:restart"), ("worker", "db=healthy")];
 
 /// The command of a service that cannot start until the faults are over, so that every cluster can come to rest.
 pub(super) const BROKEN_UNTIL_CALM: &str = "broken until calm";
@@ -63,7 +64,7 @@ fn job(draw: u64) -> ServiceDefinition {
     job
 }
 
-fn definition((name, needs): (&str, &str), draw: u64) -> ServiceDefinition {
+pub(super) fn definition((name, needs): (&str, &str), draw: u64) -> ServiceDefinition {
     let app = json!({
         "id": format!("/{PROJECT}/{name}"), "cmd": "long", "cpus": 0.01, "mem": 4, "instances": 1 + draw % 3,
         "maxLaunchDelaySeconds": 5,

@@ -50,6 +50,8 @@ pub struct Options {
     pub apps: u64,
     /// Whether a client also changes a compose project.
     pub has_project: bool,
+    /// Whether that project has replicas with an identity.
+    pub has_replicas: bool,
     /// Whether an operator also drains machines.
     pub has_drains: bool,
     /// Whether users also move volumes. The fourth and the fifth service have some.
@@ -88,6 +90,7 @@ impl Default for Options {
             rogues: 1,
             apps: 3,
             has_project: false,
+            has_replicas: false,
             has_drains: false,
             has_moves: false,
             has_sharing: false,
@@ -122,6 +125,8 @@ pub struct Report {
     pub rollbacks: u64,
     /// Tasks that the job of the project started.
     pub job_tasks: u64,
+    /// Planned stops of replicas with an identity.
+    pub replica_stops: u64,
     /// Drains that have finished.
     pub drains: u64,
     /// Moves of volumes that have succeeded.
@@ -404,6 +409,7 @@ pub fn play(seed: u64, options: &Options, schedule: &[PlannedEvent]) -> Result<R
                 releases: world.clients.releases,
                 rollbacks: world.checker.project.rollbacks,
                 job_tasks: world.checker.project.job_tasks(),
+                replica_stops: world.checker.replicas.stops,
                 drains: world.drains.finished,
                 moves: world.checker.volumes.moves().0,
                 disturbed_moves: world.checker.volumes.moves().1,

@@ -158,6 +158,11 @@ fn endpoint_to_proto(endpoint: &Endpoint) -> proto::Endpoint {
         } else {
             json(serde_json::to_vec(&endpoint.ingress))
         },
+        replica: endpoint
+            .replica
+            .as_ref()
+            .map(|replica| json(serde_json::to_vec(replica)))
+            .unwrap_or_default(),
         network_names: endpoint.network_names.iter().map(names).collect(),
     }
 }
@@ -187,6 +192,9 @@ fn endpoint_from_proto(endpoint: proto::Endpoint) -> Endpoint {
             (Some(project), Some(service)) => Some(ProjectService { project, service }),
             _ => None,
         },
+        replica: Some(&endpoint.replica)
+            .filter(|text| !text.is_empty())
+            .and_then(|text| readable(serde_json::from_slice(text))),
         network_names: names.collect(),
         is_ready: endpoint.is_ready,
         is_in_bridge: endpoint.is_in_bridge,
@@ -226,6 +234,7 @@ mod tests {
             network_names: [("shop_default".to_owned(), ["web".to_owned()].into())].into(),
             is_in_bridge: true,
             is_stopping: false,
+            replica: None,
             ingress: Default::default(),
             is_ready: true,
         };

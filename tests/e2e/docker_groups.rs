@@ -145,6 +145,7 @@ fn containerizer(folder: &tempfile::TempDir) -> (DockerContainerizer, UnboundedR
         sharing: Default::default(),
         rotation: Rotation::default(),
         services: None,
+        roles: None,
         dns: None,
     };
     let (sender, events) = tokio::sync::mpsc::unbounded_channel();

@@ -104,6 +104,7 @@ mod registry;
 mod releases;
 mod remote;
 mod removal;
+mod replicas;
 #[path = "../../examples/resilience/tests/shop.rs"]
 mod resilience_example;
 mod seaweed;

@@ -27,8 +27,8 @@ pub use faults::FaultApi;
 pub use history::HistoryApi;
 pub use mesita_base::future::BoxFuture;
 pub use services::{
-    ByteStream, ContainerDns, ContainerNameServers, ServiceAddresses, ServiceGuard, ServiceNetwork,
-    TaskConnection, TaskNetwork,
+    AddressLender, ByteStream, ContainerDns, ContainerNameServers, ServiceAddresses, ServiceGuard,
+    ServiceNetwork, TaskConnection, TaskNetwork,
 };
 pub use traits::{
     AgentApi, AgentDocument, AgentLink, ContainerApi, ContainerInput, ContainerOutput, EventStream,

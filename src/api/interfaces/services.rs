@@ -59,6 +59,16 @@ pub trait ServiceNetwork: fmt::Debug + Send + Sync {
     fn watch_ports(&self, task: TaskKey, pid: u32) -> ServiceGuard;
 }
 
+/// Gives a proxy without root sockets at an address in a network of the engine.
+#[async_trait]
+pub trait AddressLender: Send + Sync {
+    /// Takes the address until the connection closes. That answers each byte with an unbound TCP socket (`SCM_RIGHTS`).
+    ///
+    /// # Errors
+    /// The engine refuses, or does not run on this machine.
+    async fn lend(&self, bridge: &str, address: Ipv4Addr) -> io::Result<std::os::unix::net::UnixStream>;
+}
+
 /// The DNS servers of a container.
 pub struct ContainerNameServers {
     /// Their addresses. The first is that of the node; the others answer while the node does not run.

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use mesita_api::replicas::Role;
 use mesita_api::task_exit::TaskExit;
 use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
@@ -117,6 +118,8 @@ struct Snapshot {
     deployments: BTreeMap<String, Vec<String>>,
     /// Service and health of the running tasks.
     running: BTreeMap<String, (String, Health)>,
+    /// The roles of the replicas, by their tasks.
+    roles: BTreeMap<String, Role>,
     /// The agent of each task that has not ended.
     agents: BTreeMap<String, String>,
     /// The tasks that ran in an earlier state, and whose end is not listed yet.
@@ -147,6 +150,7 @@ enum Kind {
     Started,
     Healthy,
     Unhealthy,
+    Role(Role),
     /// The task ended, with its exit code if the agent knows it.
     Ended(Option<u8>),
 }
@@ -164,6 +168,9 @@ impl Snapshot {
                 snapshot
                     .agents
                     .extend(instances.iter().map(|task| (task.task_id.clone(), task.agent_id.clone())));
+                snapshot
+                    .roles
+                    .extend(instances.iter().filter_map(|task| Some((task.task_id.clone(), task.role?))));
                 let running = instances.into_iter().filter(|instance| instance.is_running());
                 let running = running.map(|task| (task.task_id, (service.id.clone(), task.health)));
                 snapshot.running.extend(running);
@@ -197,6 +204,9 @@ impl Snapshot {
             self.names.entry(id.clone()).or_insert_with(|| name.clone());
         }
         for (id, (_, health)) in &mut self.running {
+            if let Some(known) = before.roles.get(id) {
+                self.roles.entry(id.clone()).or_insert(*known);
+            }
             if let Some((_, known)) = before.running.get(id)
                 && *health == Health::Unknown
             {
@@ -233,6 +243,9 @@ impl Snapshot {
             if before.is_none() {
                 add(service, id, Kind::Started);
             }
+            if let Some(role) = after.roles.get(id).filter(|role| self.roles.get(id) != Some(role)) {
+                add(service, id, Kind::Role(*role));
+            }
             match health {
                 Health::Healthy if before != Some(Health::Healthy) => add(service, id, Kind::Healthy),
                 Health::Unhealthy if before != Some(Health::Unhealthy) => add(service, id, Kind::Unhealthy),
@@ -254,6 +267,7 @@ impl Event {
             Kind::Started => (short_id(&self.id), "started".to_owned()),
             Kind::Healthy => (short_id(&self.id), "healthy".to_owned()),
             Kind::Unhealthy => (short_id(&self.id), "unhealthy".to_owned()),
+            Kind::Role(role) => (short_id(&self.id), role.name().to_owned()),
             Kind::Ended(Some(code)) => (short_id(&self.id), format!("ended with exit code {code}")),
             Kind::Ended(None) => (short_id(&self.id), "ended".to_owned()),
         };
@@ -270,6 +284,7 @@ impl Event {
             Kind::Started => ("started", "task"),
             Kind::Healthy => ("healthy", "task"),
             Kind::Unhealthy => ("unhealthy", "task"),
+            Kind::Role(role) => (role.name(), "task"),
             Kind::Ended(_) => ("ended", "task"),
         };
         let mut json =

@@ -2,10 +2,12 @@
 
 use clap::Args;
 use mesita_api::interfaces::cluster::BrokenLink;
+use mesita_api::replicas::Role;
 use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::services::state::Instance;
 use mesita_project::deployments::explanation::explanation;
 
 use super::outages::Outages;
@@ -23,9 +25,40 @@ pub(crate) async fn explain(arguments: &Explain, target: &Target) -> Result<Repo
     let services = MarathonClient::new(target)?;
     let service = lookup::find(&services, &arguments.service, Purpose::Show).await?.service;
     let (mut json, mut lines) = explanation(&services, target, &service).await?;
+    if let Some(id) = service.replica_set_id() {
+        let list = services.with_instances().await?;
+        for (other, _) in lookup::replicas(&list, services.project(), &arguments.service)
+            .filter(|(one, _)| one.id != service.id)
+        {
+            let (own, more) = explanation(&services, target, other).await?;
+            json["otherReplicas"][&other.id] = own;
+            lines.extend(more);
+        }
+        let instances: Vec<&Instance> =
+            lookup::replicas(&list, None, id).flat_map(|(_, instances)| instances).collect();
+        let warnings =
+            replica_warnings(&instances, service.replica.as_ref().is_some_and(|replica| replica.has_primary));
+        lines.extend(warnings.iter().map(|warning| format!("warning: {warning}")));
+        json["warnings"] = serde_json::json!(warnings);
+    }
     // Any link may be on the way to a service that this one needs.
     let links = Outages::read(target).await?.broken_links;
     lines.extend(BrokenLink::warnings(&links).iter().map(|warning| format!("- {}", plain(warning))));
     json["brokenLinks"] = serde_json::json!(links);
     Ok(Report { json, items: Some("reasons"), lines, ids: vec![service.id] })
+}
+
+fn replica_warnings(instances: &[&Instance], has_primary: bool) -> Vec<String> {
+    let together = instances.iter().enumerate().filter_map(|(at, one)| {
+        let other = instances[..at].iter().find(|other| other.agent_id == one.agent_id)?;
+        Some(format!(
+            "{} and {} share a machine, and are lost together; `mesita volume move` separates them",
+            other.service, one.service
+        ))
+    });
+    let claims = instances.iter().filter(|one| one.role == Some(Role::Primary)).count();
+    let of_roles = (has_primary && claims != 1).then(|| {
+        format!("the check in x-mesita.primary succeeds in {claims} replicas; clients need exactly one")
+    });
+    together.chain(of_roles).collect()
 }

@@ -164,9 +164,11 @@ async fn select(
     }
     let mut selection = Selection::default();
     for name in &arguments.services {
-        match resolve(services, reader, name, arguments.all).await? {
-            (service, Some(task_id)) => drop(selection.instances.insert(task_id, service)),
-            (service, None) => drop(selection.services.insert(service)),
+        for found in resolve(services, reader, name, arguments.all).await? {
+            match found {
+                (service, Some(task_id)) => drop(selection.instances.insert(task_id, service)),
+                (service, None) => drop(selection.services.insert(service)),
+            }
         }
     }
     Ok(selection)
@@ -200,9 +202,14 @@ async fn resolve(
     reader: &mut LogReader,
     name: &str,
     all: bool,
-) -> Result<(String, Option<String>), ClientError> {
-    let not_found = match lookup::find(services, name, Purpose::Show).await {
-        Ok(named) => return Ok((named.service.id, named.instance.map(|instance| instance.task_id))),
+) -> Result<Vec<(String, Option<String>)>, ClientError> {
+    let not_found = match lookup::find_all(services, &[name.to_owned()], Purpose::Show).await {
+        Ok(all) => {
+            return Ok(all
+                .into_iter()
+                .map(|named| (named.service.id, named.instance.map(|one| one.task_id)))
+                .collect());
+        }
         Err(error) if error.exit == Exit::NotFound => error,
         Err(error) => return Err(error),
     };
@@ -212,9 +219,9 @@ async fn resolve(
     if ended.iter().any(|task| task.source.service == service) {
         let removed = || ClientError::with(Exit::NotFound, format!("{service} was removed"));
         let hint = format!("`mesita logs --all {name}` prints what its instances wrote");
-        return if all { Ok((service, None)) } else { Err(removed().hint(hint)) };
+        return if all { Ok(vec![(service, None)]) } else { Err(removed().hint(hint)) };
     }
-    only_one(ended, name)?.ok_or(not_found)
+    Ok(vec![only_one(ended, name)?.ok_or(not_found)?])
 }
 
 /// The only task whose ID begins with this name, and its service.

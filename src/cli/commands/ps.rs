@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
+use mesita_api::replicas::Role;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock, Timestamp};
 use mesita_client::cluster::target::Target;
@@ -144,8 +145,7 @@ async fn find_named(
     names: &[String],
 ) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
     let mut list = Vec::new();
-    for (_, name) in names.iter().enumerate().filter(|(position, name)| !names[..*position].contains(name)) {
-        let named = lookup::find(services, name, Purpose::Show).await?;
+    for named in lookup::find_all(services, names, Purpose::Show).await? {
         let mut service = named.service;
         let instances = match named.instance {
             Some(instance) => {
@@ -311,15 +311,19 @@ fn overview(
             _ => Tint::Yellow,
         };
         let healthy = if service.has_checks { service.healthy.to_string() } else { "-".to_owned() };
+        let role = instances.iter().find_map(|instance| instance.role);
         table.row(vec![
             service.short_name(project).to_owned(),
             format!("{}/{}", service.running, service.instances),
             healthy,
             service.restarts(instances).to_string(),
-            paint.text(tint, service.status()),
+            paint.text(
+                tint,
+                role.filter(|_| service.status() == "running").map_or_else(|| service.status(), Role::name),
+            ),
             places(instances, agents),
         ]);
-        rows.push(json!({
+        let row = json!({
             "id": service.id,
             "project": service.project,
             "name": service.name,
@@ -331,7 +335,8 @@ fn overview(
             "restarts": service.restarts(instances),
             "status": service.status(),
             "service_ports": service.ports,
-        }));
+        });
+        rows.push(with_role(row, role));
     }
     let ids = list.iter().map(|(service, _)| service.id.clone()).collect();
     Report::table("services", rows, &if fits { table.fitted() } else { table }, ids)
@@ -402,7 +407,7 @@ fn running(
     let cells = vec![
         shown_id(&instance.task_id),
         name.to_owned(),
-        paint.text(tint, instance.state_name()),
+        paint.text(tint, instance.role.map_or_else(|| instance.state_name(), |role| role.name())),
         paint.text(health_tint, instance.health.name()),
         restarts.to_string(),
         places(std::slice::from_ref(instance), None),
@@ -420,7 +425,12 @@ fn running(
         "staged_at": instance.staged_at,
         "started_at": instance.started_at,
     });
-    (cells, row)
+    (cells, with_role(row, instance.role))
+}
+
+fn with_role(mut row: Value, role: Option<Role>) -> Value {
+    role.into_iter().for_each(|role| row["role"] = json!(role));
+    row
 }
 
 fn ended(

@@ -53,6 +53,7 @@ impl Context {
         let request = self.request(services)?;
         let mut loaded =
             reader::load(&request, &DiskFiles).map_err(|problems| phrases::error(&problems, &request))?;
+        services.iter().try_for_each(|name| folder::refuse_replica_set(&loaded.project, name))?;
         self.print_general_warnings(&mut loaded.warnings);
         Ok(loaded)
     }

@@ -129,6 +129,26 @@ pub fn load_from(request: &Request, files: &dyn Files) -> Result<Loaded, ClientE
     reader::load(request, files).map_err(|found| problems(&found))
 }
 
+/// For commands that take each replica with an identity as a service of its own.
+///
+/// # Errors
+/// The name stands for all replicas of a service.
+pub fn refuse_replica_set(project: &reader::Project, name: &str) -> Result<(), ClientError> {
+    let replicas: Vec<&str> = project
+        .services
+        .iter()
+        .filter(|(_, one)| one.is_replica_of(name))
+        .map(|(own, _)| own.as_str())
+        .collect();
+    match replicas.is_empty() {
+        true => Ok(()),
+        false => Err(ClientError::with(
+            Exit::Usage,
+            format!("this command takes the replicas of {name} by their own names: {}", replicas.join(" ")),
+        )),
+    }
+}
+
 /// One error for all problems, each on its own line.
 pub fn problems(found: &[Problem]) -> ClientError {
     let lines: Vec<String> = found.iter().map(ToString::to_string).collect();

@@ -2,6 +2,8 @@
 //! short one before each line of `mesita logs`. In the folder of a compose project, `web` means its service `web` first,
 //! and only then the app `/web`.
 
+use mesita_api::replicas::Role;
+
 use super::client::{MarathonClient, absolute, unknown};
 use super::names::{SHORT_ID_LENGTH, container_of, parts};
 use super::state::{Instance, Service};
@@ -28,7 +30,7 @@ pub enum Purpose {
     Change,
 }
 
-/// Finds the service or instance with this name.
+/// Finds the service or instance with this name. Of replicas with identities, that is the primary, or else one that runs.
 ///
 /// # Errors
 /// Nothing has this name, or several services or instances match. Then the message lists them.
@@ -54,10 +56,14 @@ pub async fn find_all(
     if !typed.is_empty() {
         let mut found = Vec::new();
         for name in typed {
-            let resolved = resolve(&list, services.project(), name, purpose)?;
-            if !found.contains(&resolved) {
-                found.push(resolved);
+            let mut named: Vec<_> = replicas(&list, services.project(), name)
+                .map(|(service, _)| ResolvedName { service: service.clone(), instance: None })
+                .collect();
+            if named.is_empty() {
+                named.push(resolve(&list, services.project(), name, purpose)?);
             }
+            named.retain(|resolved| !found.contains(resolved));
+            found.extend(named);
         }
         return Ok(found);
     }
@@ -77,6 +83,20 @@ pub async fn find_all(
     Ok(found)
 }
 
+/// The replicas of the service with this name, if they have identities.
+pub fn replicas<'a>(
+    list: &'a [(Service, Vec<Instance>)],
+    project: Option<&'a str>,
+    typed: &'a str,
+) -> impl Iterator<Item = &'a (Service, Vec<Instance>)> + Clone {
+    list.iter().filter(move |(service, _)| {
+        service.replica.as_ref().is_some_and(|replica| {
+            service.is_in(project) && replica.service == typed
+                || service.replica_set_id() == Some(&absolute(typed))
+        })
+    })
+}
+
 fn resolve(
     list: &[(Service, Vec<Instance>)],
     project: Option<&str>,
@@ -91,6 +111,15 @@ fn resolve(
     let is_own = |service: &Service| service.is_in(project) && service.name == typed;
     let exact = list.iter().find(|(service, _)| is_own(service));
     if let Some((service, _)) = exact.or_else(|| list.iter().find(|(service, _)| service.id == id)) {
+        return Ok(ResolvedName { service: service.clone(), instance: None });
+    }
+    let rank = |(_, instances): &&(_, Vec<Instance>)| {
+        (
+            instances.iter().all(|one| one.role != Some(Role::Primary)),
+            !instances.iter().any(Instance::is_running),
+        )
+    };
+    if let Some((service, _)) = replicas(list, project, typed).min_by_key(rank) {
         return Ok(ResolvedName { service: service.clone(), instance: None });
     }
     let begins = |service: &Service| {

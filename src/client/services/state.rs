@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use mesita_api::kept_container::KEPT_CONTAINER;
 pub use mesita_api::marathon::EndedInstance;
 use mesita_api::marathon::ServiceFacts;
+use mesita_api::replicas::{REPLICA, Replica, Role};
 use mesita_api::task_exit::was_stopped_in_engine;
 use mesita_api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
 use mesita_api::tasks::{instance_of, launch_of};
@@ -23,6 +24,8 @@ pub struct Service {
     pub project: Option<String>,
     /// Its name in the compose file, or else its ID.
     pub name: String,
+    /// Set if it is one replica of a service.
+    pub replica: Option<Box<Replica>>,
     /// Number of instances that it should have.
     pub instances: u64,
     /// Number of instances that run.
@@ -123,6 +126,11 @@ impl Service {
         project.is_some() && self.project.as_deref() == project
     }
 
+    /// The ID that a replica shares with the others of its service: `/shop/db` for `/shop/db-2`.
+    pub fn replica_set_id(&self) -> Option<&str> {
+        self.replica.as_ref().and_then(|_| Some(self.id.rsplit_once('-')?.0))
+    }
+
     /// The status of the service in one word.
     pub fn status(&self) -> &'static str {
         self.facts().status()
@@ -178,6 +186,7 @@ impl Service {
             id: id.to_owned(),
             project: label(PROJECT).map(str::to_owned),
             name: label(SERVICE).unwrap_or(id).to_owned(),
+            replica: label(REPLICA).and_then(Replica::parse).map(Box::new),
             is_job: app["labels"][mesita_api::jobs::SCHEDULE].is_string(),
             // A user may stop a kept container whatever its restart policy is.
             may_end: label(KEPT_CONTAINER).is_some()
@@ -269,6 +278,8 @@ pub struct Instance {
     pub state: String,
     /// The result of its health checks.
     pub health: Health,
+    /// What it says of itself, if it is a replica that runs.
+    pub role: Option<Role>,
     /// The name of its machine.
     pub host: String,
     /// The agent of that machine.
@@ -338,6 +349,11 @@ impl Instance {
         let instances = tasks.iter().map(|task| Self {
             is_udp: is_udp.clone(),
             bound_to: bound_to.clone(),
+            role: Role::of(
+                task["checkResult"]["command"]["exitCode"].as_i64(),
+                task["checkResult"]["http"]["statusCode"].as_i64(),
+            )
+            .filter(|_| service.replica.is_some() && task["state"] == "TASK_RUNNING"),
             ..Self::from_json(task, service.has_checks)
         });
         let instances = instances.collect();
@@ -364,6 +380,7 @@ impl Instance {
             service: text("appId").unwrap_or_default(),
             state: text("state").unwrap_or_default(),
             health,
+            role: None,
             host: text("host").unwrap_or_default(),
             agent_id: text("slaveId").unwrap_or_default(),
             ports: task["ports"]

@@ -34,7 +34,8 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         let hosts = match (&rule.hosts[..], rule.proxy_protocol) {
             (_, Some(_)) => None,
             ([], None) => {
-                Some(format!("{}.localhost", ids::reversed(&app_id(&draft.context.project.name, draft.name))))
+                let name = service.replica.as_ref().map_or(draft.name, |replica| &replica.service);
+                Some(format!("{}.localhost", ids::reversed(&app_id(&draft.context.project.name, name))))
             }
             (hosts, None) => Some(hosts.join(",")),
         };

@@ -28,6 +28,8 @@ mod names;
 mod networks;
 mod ports;
 mod program;
+#[cfg(test)]
+mod replicas_tests;
 mod resources;
 mod rollout;
 mod security;

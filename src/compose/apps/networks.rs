@@ -123,7 +123,9 @@ fn joined(service: &Service) -> &[ServiceNetwork] {
 
 /// The names that a service gives itself in a network, each once.
 fn own_names<'a>(name: &'a str, service: &'a Service, aliases: &'a [String]) -> Vec<&'a str> {
-    let own = [Some(name), service.container_name.as_deref(), service.networking.hostname.as_deref()];
+    let hostname =
+        service.networking.hostname.as_deref().filter(|name| !(service.has_templates && name.contains("{{")));
+    let own = [Some(name), service.container_name.as_deref(), hostname];
     unique(own.into_iter().flatten().chain(aliases.iter().map(String::as_str)))
 }
 

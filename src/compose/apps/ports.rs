@@ -1,6 +1,7 @@
 //! The ports of a service that are open on the host. Those in `expose` are among the extras of the service.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use mesita_api::docker::{Parameter, PublishedPort};
 use mesita_api::marathon::PortMapping;
@@ -21,6 +22,7 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
     for port in &service.networking.ports {
         let place = draft.entry("ports", &port.position);
         match connection {
+            Connection::Own if service.replica.is_some() && port.host_port != HostPort::Any => continue,
             Connection::Own => {}
             Connection::Host => {
                 draft.has_no_effect(place, "in the network of the host, all ports of the container are open");
@@ -60,6 +62,25 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
         });
     }
     mappings
+}
+
+/// The fixed ports of a replica, which belong to its whole service.
+pub(super) fn of_all_replicas(draft: &mut Draft<'_>) -> Vec<(Option<IpAddr>, u16, u16)> {
+    let mut ports = Vec::new();
+    for port in &draft.service.networking.ports {
+        match (port.host_port, port.protocol) {
+            (HostPort::Any, _) => {}
+            (HostPort::Fixed(number), Protocol::Tcp) => {
+                ports.push((port.host_ip, number, port.container_port))
+            }
+            _ => draft.unsupported(
+                draft.entry("ports", &port.position),
+                "this port",
+                "replicas with templates share only single TCP ports",
+            ),
+        }
+    }
+    ports
 }
 
 /// Publishes what Marathon's port mappings do not have: a port of SCTP, or one of a range for each container.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesita_api::docker::Parameter;
 use mesita_api::jobs::SCHEDULE;
 use mesita_api::marathon::App;
+use mesita_api::replicas::{REPLICA, Replica, TEMPLATES};
 use mesita_api::task_labels::{CONTAINER_NAME, DEPENDS_ON, PROJECT, RESTART, SERVICE, WITH_RESTART};
 use serde_json::{Value, json};
 
@@ -46,6 +47,7 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
     ingress::add(&mut draft);
     draft.labels.extend(service.schedule.as_ref().map(|schedule| (SCHEDULE.to_owned(), schedule.to_label())));
     let check = health::check(&mut draft);
+    add_replica(&mut draft, connection, check.is_some());
     let environment = service.process.environment.iter();
     let environment: BTreeMap<&String, &String> =
         environment.filter_map(|(name, value)| Some((name, value.as_ref()?))).collect();
@@ -76,9 +78,23 @@ pub(super) fn app(mut draft: Draft<'_>) -> Option<App> {
         "networks": [{ "mode": if is_on_host { "host" } else { "container/bridge" } }],
         "portDefinitions": definitions,
         "healthChecks": check.into_iter().collect::<Vec<Value>>(),
+        "check": service.primary_check,
         "taskKillGracePeriodSeconds": Duration::from_millis(grace_period).as_secs_f64(),
     });
     draft.finish(&definition)
+}
+
+/// Adds the labels of a service with templates.
+fn add_replica(draft: &mut Draft<'_>, connection: Connection, has_health_check: bool) {
+    draft.labels.extend(draft.service.has_templates.then(|| (TEMPLATES.to_owned(), "true".to_owned())));
+    let Some(replica) = draft.service.replica.clone() else { return };
+    if !has_health_check && replica.slot == 2 && draft.context.images.contains_key(draft.name) {
+        let limit =
+            "without a healthcheck, an update stops the next replica as soon as the last one has started";
+        draft.warn(draft.key("x-mesita"), WarningKind::PartlyHonoured { limit });
+    }
+    let ports = if connection == Connection::Own { ports::of_all_replicas(draft) } else { Vec::new() };
+    draft.labels.insert(REPLICA.to_owned(), json!(Replica { ports, ..replica }).to_string());
 }
 
 fn restart(policy: Restart) -> String {

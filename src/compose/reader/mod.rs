@@ -8,6 +8,7 @@
 //!    `include`, `extends` and earlier files have.
 //! 3. `typed::project` reads the document as types, through cursors that know their path. It reports unknown keys,
 //!    invalid values and missing references, all of them at once.
+//! 4. `replicas::expand` makes a service of each replica that has an identity.
 //!
 //! Each value keeps its place, its folder and its variables when documents are merged. So a relative path in an
 //! included file means the same there as here, and a problem names the line that the user wrote.
@@ -31,6 +32,7 @@ pub mod model;
 mod node;
 pub(crate) mod not_honoured;
 mod problem;
+mod replicas;
 mod short_syntax;
 mod spacing;
 mod substitute;
@@ -146,14 +148,19 @@ pub fn load(request: &Request, files: &dyn Files) -> Result<Loaded, Vec<Problem>
     let diagnostics = Diagnostics::default();
     let texts = Texts::new(files, &request.current_directory);
     let merged = merge_files(request, &Assembler::new(&texts, &diagnostics));
-    let project = merged.as_ref().and_then(|merged| typed_project(request, merged, &texts, &diagnostics));
-    let warnings = diagnostics.finish()?;
-    // Without a project there is a problem.
-    let (merged, project) = merged.zip(project).ok_or_else(Vec::new)?;
+    let project = merged.as_ref().and_then(|merged| {
+        let services =
+            request.services.iter().map(|name| replicas::declared_name(&merged.document, name)).collect();
+        typed_project(&Request { services, ..request.clone() }, merged, &texts, &diagnostics)
+    });
+    let Some((merged, mut project)) = merged.zip(project).filter(|_| !diagnostics.has_problems()) else {
+        return Err(diagnostics.finish().err().unwrap_or_default());
+    };
     let mut canonical =
         Canonical::new(&merged.document, &merged.name, &merged.part.folder, SkippedSteps::default());
     canonical.select(&project, &[], SkippedSteps::default());
-    let (files, merged_files) = (texts.into_paths(), merged.part.files);
+    replicas::expand(&mut project, &request.services, &diagnostics);
+    let (warnings, files, merged_files) = (diagnostics.finish()?, texts.into_paths(), merged.part.files);
     Ok(Loaded { project, warnings, files, merged_files, hashed_texts: canonical.hashed_texts() })
 }
 
@@ -234,8 +241,10 @@ pub fn first_variables(request: &Request, files: &dyn Files) -> BTreeMap<String,
 /// The `chosen` services and those that they depend on, or all services if none is chosen.
 #[must_use]
 pub fn needed_services(services: &BTreeMap<String, Service>, chosen: &[String]) -> BTreeSet<String> {
-    let mut next: Vec<&String> =
-        if chosen.is_empty() { services.keys().collect() } else { chosen.iter().collect() };
+    let is_chosen = |(name, service): &(&String, &Service)| {
+        chosen.is_empty() || chosen.iter().any(|one| one == *name || service.is_replica_of(one))
+    };
+    let mut next: Vec<&String> = services.iter().filter(is_chosen).map(|(name, _)| name).collect();
     let mut needed = BTreeSet::new();
     while let Some(name) = next.pop() {
         if let Some(service) = services.get(name)

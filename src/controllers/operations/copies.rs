@@ -316,6 +316,9 @@ impl View {
         let choice = newest.map(|copy| {
             format!("`mesita volume use {name} {}` returns to the old copy {copy}; ", copy.label())
         });
+        let replica = self.apps_with_volume(name).find(|id| self.replicas(id).len() > 1);
+        let choice =
+            replica.map(|id| format!("`mesita volume replace {id}` starts this replica empty; ")).or(choice);
         format!("{}{}", choice.unwrap_or_default(), self.other_ways(name))
     }
 

@@ -7,6 +7,7 @@ use mesita_api::transfers::{Phase, Transfer};
 use mesita_definitions::{Instance, Reservation};
 
 use super::volume_groups::{has_volume, uses_any};
+use crate::replicas::is_planned_stop;
 use crate::{InstanceView, View};
 
 impl View {
@@ -47,7 +48,9 @@ impl View {
     pub fn held_instances(&self, id: &str) -> Vec<Arc<Instance>> {
         let can_end =
             |status: &InstanceView<'_>| !status.is_over && !status.is_unreachable && !status.is_one_off();
-        let users = self.holding_transfers().flat_map(|transfer| {
+        // Another replica may have gone down since the transfer has asked.
+        let may_stop = |transfer: &&Transfer| !is_planned_stop(transfer) || self.replica_wait(id).is_none();
+        let users = self.holding_transfers().filter(may_stop).flat_map(|transfer| {
             self.statuses(id).filter(|status| uses_any(status.instance, &transfer.volumes))
         });
         users.filter(can_end).map(|status| Arc::clone(status.instance)).collect()
@@ -62,6 +65,9 @@ impl View {
                 Some(format!("it is stopped for {transfer} (transfer {})", transfer.number))
             }
             Phase::Starting => Some(format!("it starts again after {transfer}")),
+            Phase::Copying => {
+                self.transfer_wait(transfer).map(|reason| format!("{transfer} waits: {reason}"))
+            }
             _ => None,
         };
         open.filter_map(reason).collect()

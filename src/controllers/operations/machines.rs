@@ -16,7 +16,7 @@ const COUNTED: [&str; 2] = ["cpus", "mem"];
 
 /// How full a machine is with the instances of the framework.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Load {
+pub(crate) struct Load {
     /// In thousandths, for each of [`COUNTED`].
     used: [i64; 2],
     total: [i64; 2],
@@ -24,11 +24,11 @@ pub(super) struct Load {
 }
 
 /// The loads by agent id.
-pub(super) type Loads = BTreeMap<String, Load>;
+pub(crate) type Loads = BTreeMap<String, Load>;
 
 impl Load {
     /// The load with so many more instances of an app.
-    pub(super) fn with(mut self, app: &AppSpec, count: i64) -> Self {
+    pub(crate) fn with(mut self, app: &AppSpec, count: i64) -> Self {
         for (used, name) in self.used.iter_mut().zip(COUNTED) {
             *used = used.saturating_add(app.resources.milli(name).saturating_mul(count));
         }
@@ -103,7 +103,7 @@ impl View {
         self.nodes().get(agent_id).is_some_and(|agent| agent.is_reachable)
     }
 
-    pub(super) fn loads(&self) -> Loads {
+    pub(crate) fn loads(&self) -> Loads {
         let empty = |agent: &KnownAgent| {
             let resources = Resources::from_wire(&agent.info.resources).unwrap_or_default();
             Load { total: COUNTED.map(|name| resources.milli(name)), ..Load::default() }
@@ -120,7 +120,7 @@ impl View {
 
     /// Why an agent could not run one more instance of an app. `others` are the app's instances that stay, and `load` is that
     /// of the agent with the new one.
-    pub(super) fn room_refusal(
+    pub(crate) fn room_refusal(
         &self,
         app: &AppSpec,
         agent: &KnownAgent,

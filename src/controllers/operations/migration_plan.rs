@@ -21,7 +21,8 @@ const ZONE: &str = "zone";
 const SWITCH_MS: u64 = 2_000;
 
 impl KnownAgent {
-    fn text_attribute(&self, name: &str) -> Option<String> {
+    /// The value of one of its attributes.
+    pub fn text_attribute(&self, name: &str) -> Option<String> {
         let attribute = self.info.attributes.iter().find(|attribute| attribute.name == name)?;
         attribute
             .text
@@ -30,7 +31,7 @@ impl KnownAgent {
             .or_else(|| attribute.scalar.map(|number| number.value.to_string()))
     }
 
-    fn zone(&self) -> Option<String> {
+    pub(crate) fn zone(&self) -> Option<String> {
         self.text_attribute(ZONE)
             .or_else(|| Some(self.info.domain.as_ref()?.fault_domain.as_ref()?.zone.name.clone()))
     }
@@ -117,7 +118,9 @@ impl View {
             drained
                 .extend(others.iter().any(|one| !self.has_data_on_machine(one)).then(|| app.id().to_owned()));
         }
-        for group in self.volume_groups(true) {
+        let mut groups = self.volume_groups(true);
+        groups.sort_by_cached_key(|group| group.services.iter().any(|id| self.is_primary(id)));
+        for group in groups {
             if group.machine.as_ref().is_some_and(|machine| old.contains(machine.agent_id.as_str()))
                 && !group.volumes.iter().any(|volume| self.is_outdated(volume))
             {

@@ -68,6 +68,24 @@ impl View {
         has_no_copy && self.transfer_of(name).is_none_or(|open| !open.replaces_data())
     }
 
+    /// Set if another replica has later data for a lost volume. With its own backup, this one could become the primary.
+    fn replica_advice(&self, name: &str) -> Option<String> {
+        let all = self.replica_volumes(name);
+        let rank = |volume: &str| {
+            (
+                self.state().volumes().contains_key(volume) && !self.is_lost(volume),
+                self.find_backup(volume, None).ok().map(|backup| backup.number),
+            )
+        };
+        let (own, _) = all.iter().find(|(_, volume)| *volume == name)?;
+        let (_, best) =
+            all.iter().max_by_key(|(_, volume)| rank(volume)).filter(|(_, best)| rank(best) > rank(name))?;
+        Some(format!(
+            "{name} is left out, because {best} has later data; `mesita volume replace {}` lets it copy that",
+            own.id()
+        ))
+    }
+
     /// The backups for the lost ones among `count` volumes to which the same services write.
     fn choose_backups(
         &self,
@@ -77,6 +95,10 @@ impl View {
     ) -> Vec<(Vec<String>, &Backup)> {
         let mut chosen = Vec::new();
         for name in lost {
+            if let Some(advice) = self.replica_advice(name) {
+                plan.warnings.push(advice);
+                continue;
+            }
             let record = self.records().volume(name);
             let silent =
                 record.awaited.iter().find(|one| self.is_reachable(&self.keeper(one, None).agent_id));

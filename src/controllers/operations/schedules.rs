@@ -170,6 +170,16 @@ impl View {
         self.schedules().map(shown).collect()
     }
 
+    /// The volumes of replicas that declare a schedule, with its position. One backup serves all; the first volume is best for it.
+    fn replicas_with_schedule(&self, volume: &str, schedule: &Schedule) -> Vec<(&str, usize)> {
+        let mut all = self.replica_volumes(volume);
+        all.retain(|_| schedule.declared.is_some());
+        all.sort_by_cached_key(|(app, _)| (!self.is_up(app), self.is_primary(app.id())));
+        let is_same = |other: &Schedule| other.schedule.is_same(&schedule.schedule);
+        let position = |name: &str| self.records().volumes.get(name)?.schedules.iter().position(is_same);
+        all.into_iter().filter_map(|(_, name)| Some((name, position(name)?))).collect()
+    }
+
     /// Begins the backup that is due the longest. All its times that have passed meanwhile lead to this one.
     pub(super) fn advance_schedules(&self, agenda: &mut Agenda, now: Now) -> Option<RecordsDraft> {
         let times = self
@@ -182,6 +192,11 @@ impl View {
             if due > now.wall {
                 agenda.wake_at(now.mono.after(due.since(now.wall).min(MAX_SLEEP)));
                 break;
+            }
+            let replicas = self.replicas_with_schedule(&name, &schedule);
+            // The schedule of that volume is due, too, or has made this backup already.
+            if replicas.first().is_some_and(|(best, _)| *best != name) {
+                continue;
             }
             let planned = self.free_group(&name, false).and_then(|group| {
                 let (store, method) = (Some(&schedule.schedule.store), BackupMethod::of(&schedule));
@@ -196,6 +211,10 @@ impl View {
                     RecordsDraft::new(self.state())
                 }
             };
+            for (other, at) in replicas.into_iter().skip(1) {
+                let skipped = &mut draft.volume(self.records(), other).schedules[at];
+                (skipped.done_until, skipped.failure) = (Time(now.wall), None);
+            }
             schedule.done_until = Time(now.wall);
             let schedules = &mut draft.volume(self.records(), &name).schedules;
             schedules

@@ -160,13 +160,8 @@ impl TransferWork {
             self.awaits_surveys.take_if(|_| surveyed == Ok(true))?;
         }
         let mut orders = view.orders(transfer);
-        if let Some(task) = view.awaited_user(transfer, self.done >= orders.len()) {
+        if let Some((limit, problem)) = view.wait_for_services(transfer, self.done >= orders.len()) {
             self.advanced_at = now.mono;
-            let (limit, problem) = match transfer.phase {
-                Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
-                _ => (view.stop_timeout(transfer), "does not stop"),
-            };
-            let problem = format!("{task} uses the data, and {problem} after {}", rough_duration(limit));
             let is_late = now.mono.since(*self.awaits_user_since.get_or_insert(now.mono)) >= limit;
             return is_late
                 .then(|| view.end_transfer(transfer.clone(), Phase::Failed, Some(problem), now.wall));
@@ -222,6 +217,8 @@ impl Operations {
         let late =
             view.unstarted_service(transfer).filter(|_| is_late).and_then(|id| view.reasons(id, now).pop());
         let problem = view.loss(transfer).or_else(|| work.failure_reason()).or(late);
+        let problem =
+            problem.or_else(|| view.transfer_wait(transfer).filter(|_| transfer.phase == Phase::Copying));
         Transfer { progress, problem, ..transfer.clone() }
     }
 }
@@ -232,6 +229,22 @@ impl View {
         let periods =
             transfer.services.iter().filter_map(|id| self.app(id)?.definition.task_kill_grace_period_seconds);
         seconds_capped(periods.sum(), ONE_OFF_TIMEOUT) + STOPPED_STALL_TIMEOUT
+    }
+
+    /// If a transfer must wait for its services: how long at most, and why it fails then.
+    fn wait_for_services(&self, transfer: &Transfer, is_copied: bool) -> Option<(Duration, String)> {
+        let (limit, problem) = match transfer.phase {
+            Phase::Copying => (ONE_OFF_TIMEOUT, "has not ended"),
+            _ => (self.stop_timeout(transfer), "does not stop"),
+        };
+        let of_user = self.awaited_user(transfer, is_copied);
+        let of_replica = self
+            .transfer_wait(transfer)
+            .filter(|_| of_user.is_some() || is_copied && transfer.phase == Phase::Copying);
+        let problem = of_replica.or_else(|| {
+            Some(format!("{} uses the data, and {problem} after {}", of_user?, rough_duration(limit)))
+        })?;
+        Some((limit, problem))
     }
 
     /// A task that must end before the transfer goes on. `is_copied` says that the steps of the phase are done.

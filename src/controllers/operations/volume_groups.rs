@@ -250,7 +250,9 @@ impl View {
         loads: &mut Loads,
     ) -> Result<Machine, String> {
         let mut agents = agents.to_vec();
-        agents.sort_by_key(|agent| loads.get(agent.id()).map(|load| load.rank()));
+        let near =
+            |agent: &KnownAgent| group.services.iter().map(|id| self.replicas_near(id, agent, &[])).max();
+        agents.sort_by_cached_key(|agent| (near(agent), loads.get(agent.id()).map(|load| load.rank())));
         let mut first_problem = None;
         for agent in agents {
             match self.place_group(group, agent, loads) {

@@ -177,9 +177,22 @@ impl ReleaseDraft<'_> {
         }
         // Docker Compose leaves the services alone that the user has not selected.
         self.restart_followers(replaced, apply.stops_first);
+        // A service may have fewer replicas than before, or may get or lose their identities.
+        let applied = self.order.started.iter().filter_map(|id| self.apps.get(id));
+        let counts: BTreeMap<String, u32> = applied
+            .map(|app| {
+                (
+                    app.replica_set_id().unwrap_or_else(|| app.id()).to_owned(),
+                    app.deploy.numbered_replicas.unwrap_or(0),
+                )
+            })
+            .collect();
         for app in self.selected(None) {
+            let count = counts.get(app.replica_set_id().unwrap_or_else(|| app.id()));
+            let is_surplus =
+                count.is_some_and(|count| app.replica.as_ref().is_none_or(|replica| replica.slot > *count));
             let is_orphan = apply.remove_all_but.as_ref().is_some_and(|names| !names.contains(name_of(&app)));
-            if is_orphan && !self.order.started.contains(app.id()) {
+            if (is_orphan || is_surplus) && !self.order.started.contains(app.id()) {
                 self.remove(&app);
             }
         }

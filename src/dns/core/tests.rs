@@ -38,6 +38,7 @@ fn web(number: u8) -> Endpoint {
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: false,
         is_stopping: false,
+        replica: None,
         ingress: Default::default(),
         is_ready: true,
     }

@@ -58,6 +58,7 @@ impl DirectoryApi for VirtualAddress {
             network_names: std::collections::BTreeMap::new(),
             is_in_bridge: false,
             is_stopping: false,
+            replica: None,
             ingress: Default::default(),
             is_ready: true,
         };

@@ -68,6 +68,8 @@ pub struct DockerConfig {
     pub rotation: Rotation,
     /// Gives containers the addresses of services that run on other nodes. `None`: the cluster has no other nodes.
     pub services: Option<Arc<dyn ServiceNetwork>>,
+    /// Without `services`, this still leads containers to the primaries of replicas.
+    pub roles: Option<Arc<dyn ServiceNetwork>>,
     /// Lets containers ask the DNS server of the node. `None`: the node has none.
     pub dns: Option<Arc<dyn ContainerDns>>,
 }

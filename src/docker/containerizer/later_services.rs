@@ -59,7 +59,9 @@ impl Shared {
         found: &ContainerInspectResponse,
     ) -> Option<ServiceGuard> {
         // Only root may change the engine's files, and give services addresses.
-        let node = Arc::clone(self.config.services.as_ref().filter(|_| users::own().uid == 0)?);
+        let node = Arc::clone(
+            self.config.services.as_ref().or(self.config.roles.as_ref()).filter(|_| users::own().uid == 0)?,
+        );
         // The containers of a group share the hosts of the first one.
         let service = spec.service.clone().filter(|_| spec.parent.is_none())?;
         let hosts = hosts_file(found)?;

@@ -555,8 +555,23 @@ pub(super) async fn list(
     client.list_networks(Some(options)).await.map_err(|error| explain(&error))
 }
 
+/// Begins the name of a container that holds an address for the proxy. It ends shortly after the last container that knows it.
+pub const ADDRESS_RELAY_PREFIX: &str = "mesita-address-";
+
 /// Removes a network. A network that is already gone is no error, but one that containers use is.
 pub(super) async fn remove(client: &bollard::Docker, name: &str) -> Result<(), String> {
+    if if_present(client.remove_network(name).await).is_ok() {
+        return Ok(());
+    }
+    let users = if_present(client.inspect_network(name, None).await)?
+        .and_then(|found| found.containers)
+        .unwrap_or_default();
+    if users
+        .values()
+        .all(|user| user.name.as_ref().is_some_and(|name| name.starts_with(ADDRESS_RELAY_PREFIX)))
+    {
+        futures_util::future::try_join_all(users.keys().map(|id| super::reap::remove(client, id))).await?;
+    }
     if_present(client.remove_network(name).await)?;
     Ok(())
 }

@@ -338,6 +338,7 @@ mod tests {
             sharing: Default::default(),
             rotation: Rotation { max_bytes: 1, older_files: 1 },
             services: None,
+            roles: None,
             dns: None,
         }
     }

@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, HostConfig, NetworkInspect, PortBinding};
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::discovery::{EngineNetwork, ProjectService};
-use mesita_api::interfaces::ServiceGuard;
+use mesita_api::interfaces::{ServiceGuard, ServiceNetwork};
+use mesita_api::replicas::Role;
 use mesita_base::address::Subnet;
 use mesita_os::users;
 use nix::net::if_::if_nametoindex;
@@ -24,6 +26,11 @@ use super::probe::ProbeTarget;
 use crate::engine::explain;
 
 impl Shared {
+    /// The proxy, if a container needs it.
+    fn service_network(&self, spec: &LaunchSpec) -> Option<&Arc<dyn ServiceNetwork>> {
+        self.config.services.as_ref().or_else(|| role_names(spec).next().and(self.config.roles.as_ref()))
+    }
+
     /// Adds the other services of its project to the hosts that a new container knows. `defined` has the names of its
     /// networks in the definition of the app; in the plan, they have those of the engine.
     pub(super) async fn find_services(
@@ -33,7 +40,9 @@ impl Shared {
         defined: &[String],
         plan: &mut ContainerPlan,
     ) -> Vec<ServiceGuard> {
-        let (Some(node), Some(service)) = (&self.config.services, &spec.service) else { return Vec::new() };
+        let (Some(node), Some(service)) = (self.service_network(spec), &spec.service) else {
+            return Vec::new();
+        };
         let ContainerPlan { host, endpoints, .. } = plan;
         let mut guards = Vec::new();
         // The containers of a group share the hosts of the first one.
@@ -59,7 +68,9 @@ impl Shared {
         spec: &LaunchSpec,
         found: &ContainerInspectResponse,
     ) -> Vec<ServiceGuard> {
-        let (Some(node), Some(service)) = (&self.config.services, &spec.service) else { return Vec::new() };
+        let (Some(node), Some(service)) = (self.service_network(spec), &spec.service) else {
+            return Vec::new();
+        };
         let find = |name: &str| service.names.values().find_map(|names| names.get(name));
         let host = found.host_config.as_ref();
         let hosts = host.and_then(|host| host.extra_hosts.as_deref()).unwrap_or_default();
@@ -119,12 +130,30 @@ impl Shared {
 
     /// Lets other nodes know on which ports the container of a service listens.
     pub(super) fn watch_ports(&self, spec: &LaunchSpec, target: &ProbeTarget) -> Option<ServiceGuard> {
-        let node = self.config.services.as_ref()?;
-        // Only root may enter the container's network.
-        let can_watch = spec.service.is_some() && !target.host_network && users::own().uid == 0;
+        let node = self.service_network(spec)?;
+        // Without root, only the names of roles lead through the proxy.
+        let can_watch = spec.service.is_some()
+            && !target.host_network
+            && (users::own().uid == 0 || role_names(spec).next().is_some());
         let pid = target.own(target.pid.filter(|_| can_watch)?)?;
         Some(node.watch_ports((spec.framework_id.clone(), spec.task_id.clone()), pid))
     }
+}
+
+/// The names by which a container finds replicas in a role.
+fn role_names(spec: &LaunchSpec) -> impl Iterator<Item = &String> {
+    let names = spec.service.iter().flat_map(|service| service.names.values().flatten());
+    names.filter(|(_, service)| Role::of_destination(service).is_some()).map(|(name, _)| name)
+}
+
+/// Checks that a container has got addresses for these names, which the engine does not know.
+pub(super) fn check_role_names(spec: &LaunchSpec, host: &HostConfig) -> Result<(), String> {
+    let is_known = |name: &&String| {
+        host.extra_hosts.iter().flatten().any(|entry| entry.starts_with(&format!("{name}:")))
+    };
+    role_names(spec).find(|name| !is_known(name)).map_or(Ok(()), |name| {
+        Err(format!("mesita has no address for {name}: x-mesita.primary needs a bridge network of a Docker engine that runs as root on this Linux machine, and a node must run as root, too"))
+    })
 }
 
 /// Whether a task is an instance of a service, and not a container of a group or of a single run.
@@ -204,14 +233,22 @@ pub(super) async fn engine_network(client: &Docker, name: &str) -> Option<(Netwo
     }
 }
 
+/// The device of the bridge network with this id and these options.
+#[must_use]
+pub fn bridge_name(id: Option<&str>, options: Option<&HashMap<String, String>>) -> Option<String> {
+    // Without the option, the engine chooses the name.
+    options
+        .and_then(|options| options.get(BRIDGE_NAME))
+        .cloned()
+        .or_else(|| Some(format!("br-{}", id?.get(..12)?)))
+}
+
 /// `None` if the network has no bridge, or no IPv4 addresses.
 pub(super) fn describe(found: &NetworkInspect) -> Option<EngineNetwork> {
     if found.driver.as_deref() != Some("bridge") {
         return None;
     }
-    let named = found.options.as_ref().and_then(|options| options.get(BRIDGE_NAME)).cloned();
-    // The name that the engine chooses.
-    let bridge = named.or_else(|| Some(format!("br-{}", found.id.as_deref()?.get(..12)?)))?;
+    let bridge = bridge_name(found.id.as_deref(), found.options.as_ref())?;
     let mut ranges = found.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
     let (subnet, gateway) = ranges
         .find_map(|range| Some((Subnet::parse(range.subnet.as_deref()?)?, range.gateway.as_deref())))?;

@@ -72,6 +72,7 @@ impl Shared {
         let (uses, chosen) =
             self.join_networks(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?;
         let mut services = Box::pin(self.find_services(client, &spec, &defined, &mut plan)).await;
+        super::services::check_role_names(&spec, &plan.host).map_err(LaunchFailure::Prepare)?;
         Box::pin(self.leave_ports_to_node(client, &spec, &mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
         services.extend(Box::pin(self.add_name_servers(client, &spec, &mut plan)).await);

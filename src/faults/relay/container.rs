@@ -16,7 +16,7 @@ use crate::core::plan::Container;
 pub(crate) const RELAY_LABEL: &str = "mesita.relay";
 /// The compiled `program.rs`. Empty if it does not support the target.
 const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/relay"));
-const PROGRAM_PATH: &str = "/relay";
+pub(super) const PROGRAM_PATH: &str = "/relay";
 /// The processor of the program, as Docker names it.
 const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 const TUN_PATH: &str = "/dev/net/tun";
@@ -26,7 +26,7 @@ pub(crate) struct RelayLauncher {
     client: Docker,
     /// The labels of the node's containers.
     labels: HashMap<String, String>,
-    image: String,
+    pub(super) image: String,
     removals: JoinSet<()>,
 }
 
@@ -126,7 +126,7 @@ impl RelayLauncher {
     }
 }
 
-async fn remove(client: Docker, id: String) {
+pub(super) async fn remove(client: Docker, id: String) {
     if let Err(problem) = remove_own_container(&client, &id).await {
         tracing::warn!(%problem, container = id, "cannot remove a relay");
     }

@@ -10,10 +10,12 @@
 //!   library, so it is static with every toolchain and has 4 kB. It decides nothing, so all logic has unit tests.
 //! - **No labels of Compose**, so that no command takes a relay for a container of the project.
 
+mod address;
 mod container;
 mod protocol;
 mod stream;
 
+pub use address::AddressRelays;
 pub(crate) use container::{RELAY_LABEL, RelayLauncher};
 pub(crate) use stream::{PacketSink, Relay};
 

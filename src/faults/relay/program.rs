@@ -2,6 +2,8 @@
 //!
 //! It creates a TUN device, and passes frames (`protocol`) between its standard input and output on one side, and that
 //! device and two netlink sockets on the other. It exits when its input ends.
+//!
+//! If its container has the socket `/proxy`, it only sends sockets of its network namespace there (`address`).
 
 #![no_std]
 #![no_main]
@@ -35,6 +37,9 @@ mod number {
     pub const WRITE: usize = 1;
     pub const IOCTL: usize = 16;
     pub const SOCKET: usize = 41;
+    pub const CONNECT: usize = 42;
+    pub const SENDMSG: usize = 46;
+    pub const CLOSE: usize = 3;
     pub const EXIT: usize = 60;
     pub const OPENAT: usize = 257;
     pub const PPOLL: usize = 271;
@@ -46,6 +51,9 @@ mod number {
     pub const WRITE: usize = 64;
     pub const IOCTL: usize = 29;
     pub const SOCKET: usize = 198;
+    pub const CONNECT: usize = 203;
+    pub const SENDMSG: usize = 211;
+    pub const CLOSE: usize = 57;
     pub const EXIT: usize = 93;
     pub const OPENAT: usize = 56;
     pub const PPOLL: usize = 73;
@@ -83,6 +91,7 @@ extern "C" fn run() -> ! {
     const POLLIN: i16 = 1;
     const NETLINK_ROUTE: usize = 0;
     const NETLINK_SOCK_DIAG: usize = 4;
+    lend_sockets();
     let (route, sock_diag) = (netlink_socket(NETLINK_ROUTE), netlink_socket(NETLINK_SOCK_DIAG));
     let (tun, index) = create_tun(route);
     send(ANSWER, &index.to_le_bytes());
@@ -100,6 +109,30 @@ extern "C" fn run() -> ! {
             relay.forward(tun, PACKET);
         }
     }
+}
+
+/// Returns if no proxy asks for sockets.
+fn lend_sockets() {
+    const AF_UNIX: usize = 1;
+    const AF_INET: usize = 2;
+    const SOCK_STREAM: usize = 1;
+    let (address, mut byte) = (b"\x01\0/proxy\0", [0]);
+    // SAFETY: The arrays have the layouts of `sockaddr_un`, `iovec`, `cmsghdr` and `msghdr` with 64 bits and the low byte first.
+    unsafe {
+        let proxy = require("open a socket", system_call(number::SOCKET, [AF_UNIX, SOCK_STREAM, 0, 0]));
+        if system_call(number::CONNECT, [proxy, address.as_ptr() as usize, address.len(), 0]).is_err() {
+            return;
+        }
+        while read(proxy, &mut byte) == Ok(1) {
+            let socket = require("open a socket", system_call(number::SOCKET, [AF_INET, SOCK_STREAM, 0, 0]));
+            // 20 bytes of `SOL_SOCKET` and `SCM_RIGHTS`.
+            let (data, control) = ([byte.as_ptr() as usize, 1], [20, 1 | 1 << 32, socket]);
+            let message = [0, 0, data.as_ptr() as usize, 1, control.as_ptr() as usize, 24, 0];
+            require("send a socket", system_call(number::SENDMSG, [proxy, message.as_ptr() as usize, 0, 0]));
+            require("close a socket", system_call(number::CLOSE, [socket, 0, 0, 0]));
+        }
+    }
+    exit(0)
 }
 
 impl Relay {

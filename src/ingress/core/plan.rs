@@ -34,6 +34,8 @@ pub(crate) struct AppRoutes {
 struct VersionRoutes {
     backends: Vec<Backend>,
     problems: Vec<String>,
+    /// The routes of a replica belong to its whole service.
+    replica_set_id: Option<String>,
 }
 
 /// A certificate among the secrets.
@@ -134,7 +136,12 @@ impl AppRoutes {
         let other_proxy = self.other_proxies.iter().flatten().next().filter(|_| inputs.has_default_ports);
         let mut claims = Vec::new();
         for (app, versions) in &self.apps {
-            let local_name = format!("{}.localhost", ids::reversed(app));
+            let owner = versions
+                .values()
+                .next_back()
+                .and_then(|version| version.replica_set_id.as_ref())
+                .unwrap_or(app);
+            let local_name = format!("{}.localhost", ids::reversed(owner));
             for (time, version) in self.versions_in_use(app, versions) {
                 problems
                     .extend(version.problems.iter().map(|problem| format!("the app {app} has {problem}")));
@@ -148,7 +155,7 @@ impl AppRoutes {
                     let since = earlier.last().map_or(time, |(since, _)| *since);
                     if has_local_names || host != local_name {
                         let local_name = has_local_names.then(|| local_name.clone());
-                        let (host, path, app) = (host.to_owned(), path.to_owned(), app.clone());
+                        let (host, path, app) = (host.to_owned(), path.to_owned(), owner.clone());
                         claims.push((
                             since,
                             Route { host, path, app, local_name, ..Route::default() },
@@ -276,6 +283,7 @@ fn read_version(version: &AppVersion) -> VersionRoutes {
     let mut routes = VersionRoutes::default();
     let spec = mentions_labels(version).then(|| AppSpec::of_version(version).ok()).flatten();
     let Some(spec) = spec.filter(|spec| !spec.definition.labels.contains_key(ONE_OFF)) else { return routes };
+    routes.replica_set_id = spec.replica_set_id().map(str::to_owned);
     for read in labels::read(spec.definition.labels.iter().map(|(key, value)| (key.as_str(), value.as_str())))
     {
         match read {

@@ -12,6 +12,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::http::uri::{Authority, Scheme};
 use hyper::{Request, Response, StatusCode, Uri, Version};
+use mesita_api::replicas::{ROLE_RETRY_INTERVAL, ROLE_TIMEOUT};
 use mesita_base::text::root_cause;
 use tokio::time::timeout;
 
@@ -66,6 +67,10 @@ impl<'a> Forwarding<'a> {
     pub(super) async fn run(mut self, body: Incoming) -> Result<Response<ResponseBody>, Refusal> {
         let shared = Arc::clone(&self.exchange.client.shared);
         let mut body = self.prepare(&shared, body).await?;
+        while self.destination.awaits_primary && self.exchange.started.elapsed() < ROLE_TIMEOUT {
+            Box::pin(tokio::time::sleep(ROLE_RETRY_INTERVAL)).await;
+            self.find_route_again(&shared);
+        }
         let (mut tried, mut may_reuse) = (Vec::new(), true);
         for attempt in 0..MAX_ATTEMPTS {
             let Some((instance, has_others)) = self.destination.choose(&tried) else {

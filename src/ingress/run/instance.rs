@@ -44,7 +44,7 @@ const END_GRACE: Duration = Duration::from_secs(1);
 pub(super) struct Instance {
     pub(super) port: TaskPort,
     pub(super) is_http2: bool,
-    /// Fails when the task has ended.
+    /// Fails when the task has ended, and changes when it is no longer the primary.
     end: watch::Receiver<()>,
     is_remote: AtomicBool,
     state: Mutex<State>,
@@ -139,8 +139,7 @@ impl Instance {
         patience: Duration,
     ) -> io::Result<Connection> {
         let (mut end, stream) = (self.end.clone(), self.open(network, patience).await?);
-        // The sender never sends, so this means that the task has ended.
-        let end = Some(Box::pin(async move { drop(end.changed().await) }) as _);
+        let end = Some(Box::pin(async move { end.changed().await.is_ok() }) as _);
         let stream = TokioIo::new(InstanceStream { stream, end, silence: None });
         // The requests of a connection report its errors.
         if self.is_http2 {
@@ -194,8 +193,8 @@ impl Instance {
 /// machine is lost.
 struct InstanceStream {
     stream: Box<dyn ByteStream>,
-    /// `None` after the end of the task.
-    end: Option<BoxFuture<'static, ()>>,
+    /// `None` after the end of the task. It yields true if the task has only lost its role.
+    end: Option<BoxFuture<'static, bool>>,
     silence: Option<Pin<Box<Sleep>>>,
 }
 
@@ -206,8 +205,14 @@ impl InstanceStream {
             return outcome;
         }
         if let Some(end) = &mut self.end {
-            ready!(end.as_mut().poll(cx));
+            let has_lost_role = ready!(end.as_mut().poll(cx));
             self.end = None;
+            if has_lost_role {
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::ConnectionReset,
+                    "the task is no longer the primary",
+                )));
+            }
         }
         ready!(self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(END_GRACE))).as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the task has ended")))

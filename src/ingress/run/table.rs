@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mesita_api::discovery::{DirectoryChange, Endpoint, TaskKey, TaskPort};
 use mesita_api::ingress::{IngressState, Route};
+use mesita_api::replicas::Role;
 use mesita_base::time::Timestamp;
+use mesita_definitions::ids;
 use rustls::sign::CertifiedKey;
 use tokio::sync::watch;
 
@@ -32,6 +34,8 @@ pub(super) struct Destination {
     pub(super) redirects: bool,
     /// The instances that are ready.
     pub(super) instances: Vec<Arc<Instance>>,
+    /// Whether requests wait, because none of the replicas is the primary.
+    pub(super) awaits_primary: bool,
     /// Counts the choices, so that the instances take turns.
     turn: AtomicUsize,
 }
@@ -48,7 +52,7 @@ pub(super) struct Certificates {
 #[derive(Default)]
 pub(super) struct TableBuilder {
     state: Arc<IngressState>,
-    /// The tasks with routes. Dropping the sender ends the connections to the task.
+    /// The tasks with routes. Dropping the sender ends the connections to the task when they are silent, and a message at once.
     tasks: BTreeMap<TaskKey, (Arc<Endpoint>, watch::Sender<()>)>,
     /// The tasks that a complete list has not mentioned yet.
     unconfirmed: BTreeSet<TaskKey>,
@@ -103,6 +107,10 @@ impl TableBuilder {
                     .tasks
                     .entry(task.key())
                     .or_insert_with(|| (Arc::clone(&task), watch::Sender::new(())));
+                if known.0.role() == Some(Role::Primary) && task.role() != Some(Role::Primary) {
+                    std::mem::take(&mut known.1).send_replace(());
+                    self.instances.retain(|(port, _), _| port.task != task.key());
+                }
                 known.0 = task;
                 self.has_changed = true;
             }
@@ -134,12 +142,20 @@ impl TableBuilder {
         let mut local = Vec::new();
         for route in &self.state.routes {
             let instances = self.instances_of(route, &mut table.instances);
+            let awaits_primary =
+                instances.is_empty() && self.tasks_of(route).any(|(_, (task, _))| has_primary(task));
             let new_counters =
                 || self.apps.get(&route.app).cloned().unwrap_or_else(|| AppCounters::new(&route.app));
             let counters = table.apps.entry(route.app.clone()).or_insert_with(new_counters);
             let destination = |redirects| {
                 let (counters, instances) = (Arc::clone(counters), instances.clone());
-                Arc::new(Destination { counters, redirects, instances, turn: AtomicUsize::new(0) })
+                Arc::new(Destination {
+                    counters,
+                    redirects,
+                    instances,
+                    awaits_primary,
+                    turn: AtomicUsize::new(0),
+                })
             };
             table.router.add(&route.host, &route.path, destination(route.redirects));
             local.extend(
@@ -158,20 +174,36 @@ impl TableBuilder {
         Some(table)
     }
 
+    /// The tasks of the app of a route, or of its replicas.
+    fn tasks_of<'a>(
+        &'a self,
+        route: &'a Route,
+    ) -> impl Iterator<Item = (&'a TaskKey, &'a (Arc<Endpoint>, watch::Sender<()>))> {
+        let with_prefix = |prefix: String| {
+            let first: TaskKey = (self.state.framework_id.as_str().into(), prefix.as_str().into());
+            self.tasks
+                .range(first.clone()..)
+                .take_while(move |(key, _)| key.0 == first.0 && key.1.as_str().starts_with(&prefix))
+        };
+        let replicas = with_prefix(format!("{}-", ids::safe(&route.app))).filter(|(key, (task, _))| {
+            task.replica.as_ref().is_some_and(|one| {
+                key.1.as_str().starts_with(&task_prefix(&format!("{}-{}", route.app, one.slot)))
+            })
+        });
+        with_prefix(task_prefix(&route.app)).chain(replicas)
+    }
+
     /// The ready instances of a route. Adds them to `used`.
     fn instances_of(
         &self,
         route: &Route,
         used: &mut BTreeMap<(TaskPort, bool), Arc<Instance>>,
     ) -> Vec<Arc<Instance>> {
-        let prefix = task_prefix(&route.app);
-        let first: TaskKey = (self.state.framework_id.as_str().into(), prefix.as_str().into());
-        let of_app = self
-            .tasks
-            .range(&first..)
-            .take_while(|(key, _)| key.0 == first.0 && key.1.as_str().starts_with(&prefix));
         let mut instances = Vec::new();
-        for (key, (task, end)) in of_app.filter(|(_, (task, _))| task.is_ready) {
+        let serves = |task: &Endpoint| {
+            if has_primary(task) { task.role() == Some(Role::Primary) } else { task.is_ready }
+        };
+        for (key, (task, end)) in self.tasks_of(route).filter(|(_, (task, _))| serves(task)) {
             let mut served = task.ingress.routes.iter();
             let Some(served) = served.find(|served| served.host == route.host && served.path == route.path)
             else {
@@ -190,6 +222,10 @@ impl TableBuilder {
         }
         instances
     }
+}
+
+fn has_primary(task: &Endpoint) -> bool {
+    task.replica.as_ref().is_some_and(|replica| replica.has_primary)
 }
 
 impl Certificates {

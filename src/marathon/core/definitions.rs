@@ -157,6 +157,9 @@ impl Services {
             return;
         }
         let mut marked = vec![app_id.to_owned()];
+        // The other replicas may wait for this one, also after its removal.
+        let set = app_id.rsplit_once('-').map_or(app_id, |(set, _)| set);
+        marked.extend(self.references.replicas(set).cloned());
         while let Some(id) = marked.pop() {
             // These may wait for this app.
             let is_waiting = |other: &&String| {

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::replicas::Role;
 use mesita_api::task_labels::ONE_OFF;
 use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_controllers::{AgentAvailability, Health, KnownAgent};
@@ -90,9 +91,9 @@ impl InstanceStatus {
 }
 
 /// Whether a new instance of an app cannot take over on another machine. Machines may share a host path over the network, so
-/// two instances must not write to it at the same time.
+/// two instances must not write to it at the same time. Nor may two have the identity of one replica.
 pub(super) fn keeps_data_in_one_place(app: &AppSpec) -> bool {
-    app.has_exclusive_volume() || writes_to_host(app) && !app.overlaps_on_data()
+    app.replica.is_some() || app.has_exclusive_volume() || writes_to_host(app) && !app.overlaps_on_data()
 }
 
 impl Services {
@@ -201,8 +202,14 @@ impl Services {
             // The framework keeps instances on a lost machine as their apps say.
             let running =
                 remaining.into_iter().filter(|status| !status.killing && status.unreachable.is_none());
-            let victims: Vec<Arc<Instance>> = running.map(|status| Arc::clone(&status.instance)).collect();
-            victims.iter().for_each(|instance| self.kill(instance, now, effects));
+            let mut victims: Vec<_> =
+                running.map(|status| (status.role(), Arc::clone(&status.instance))).collect();
+            victims.sort_by_key(|(role, _)| *role == Some(Role::Primary));
+            for (_, instance) in victims {
+                if self.view().replica_wait(&instance.app_id).is_none() {
+                    self.kill(&instance, now, effects);
+                }
+            }
         }
         self.drains.next_deadline = deadlines.into_iter().min();
     }

@@ -69,7 +69,7 @@ impl Nodes {
         self.tell_agents();
     }
 
-    fn drain(&mut self, host: &str) {
+    pub(super) fn drain(&mut self, host: &str) {
         let until = self.script.now.wall.after(seconds(300));
         self.change(host, |agent| agent.availability = AgentAvailability::MovesServices(until));
     }
@@ -117,7 +117,7 @@ impl Nodes {
     }
 
     /// The number of requests to drain an agent since the last call.
-    fn take_drains(&mut self) -> usize {
+    pub(super) fn take_drains(&mut self) -> usize {
         self.script.effects.extract_if(.., |effect| matches!(effect, Effect::DrainAgent { .. })).count()
     }
 

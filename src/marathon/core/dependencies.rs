@@ -62,6 +62,9 @@ impl Services {
         let Some(definitions) = self.definitions(id) else {
             return ConditionState::Impossible(format!("{id} does not exist"));
         };
+        if dependency.condition != DependencyCondition::Completed && self.has_healthy_majority(id) {
+            return ConditionState::Met;
+        }
         let current = self.instances_of(id).filter(|(instance, status)| {
             instance.version_ns >= definitions.config_ns && !status.removal_proposed
         });

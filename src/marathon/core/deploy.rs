@@ -251,6 +251,7 @@ impl Services {
             victims.extend(self.replaced_instances(id));
         }
         victims.extend(self.view().held_instances(id));
+        let stays = stays || self.view().replica_wait(id).is_some() && self.view().has_outdated_task(id);
         if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
             let groups = self.group_instances(id, target.replace_before_ns);
             if !groups.has_unconfirmed && self.may_launch(&target.app) {
@@ -273,7 +274,9 @@ impl Services {
         if target.app.kept.as_ref().is_some_and(|kept| kept.stops_first) {
             return UpgradeLimits { min_healthy: 0, max_running: target.app.instances() };
         }
-        let ends_first = self.replaces_in_place(id, target) || self.restarts_containers(target);
+        let ends_first = target.app.replica.is_some()
+            || self.replaces_in_place(id, target)
+            || self.restarts_containers(target);
         if let Some(policy) = target.app.update_policy() {
             return self.paced_limits(target, policy, ends_first || target.app.has_persistent_volumes());
         }

@@ -262,7 +262,7 @@ impl Services {
             let (app, state) = (status.app.as_deref(), after.task_state);
             events.push(status_update(&after.instance, app, task_id, state, message, &status.addresses));
         }
-        if after.state != before.state {
+        if after.state != before.state || after.role != before.role {
             events.push(instance_changed(&after.instance, condition(after.state)));
         }
         add_health_events(before, &after, status, &mut events);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesita_api::replicas::Role;
 use mesita_api::v1::{self, TaskState};
 use mesita_base::time::{Mono, Timestamp};
 use mesita_controllers::Health;
@@ -164,6 +165,12 @@ impl InstanceStatus {
             Some(false) => Health::Unhealthy,
             None => health.min(Health::Unknown),
         })
+    }
+
+    /// What the task says of itself, if it is a replica that runs.
+    pub(super) fn role(&self) -> Option<Role> {
+        self.app.as_ref()?.replica.as_ref().filter(|_| self.is_probed())?;
+        Role::of_status(self.check_result?)
     }
 
     pub(super) fn is_healthy(&self) -> bool {

@@ -18,7 +18,7 @@ use super::host_ports::PortUsers;
 use super::in_place::OldInstances;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
-use super::matcher::{self, PortUse, explain};
+use super::matcher::{self, PortUse, RejectReason, explain};
 use super::pending_launches::Launch;
 use super::reservations::{InstanceIdentity, with_disks};
 use super::spread::GroupCounts;
@@ -240,6 +240,13 @@ impl Services {
             .or(without_volumes)
             .or_else(|| super::maintenance::refusal(&app, offer, now.wall))
             .or_else(|| self.eviction_refusal(&app, &offer.agent_id.value))
+            .or_else(|| {
+                Some(RejectReason::UnfulfilledConstraint.because(self.view().spread_refusal(
+                    &app,
+                    &offer.agent_id.value,
+                    volume_users,
+                )?))
+            })
             .or_else(|| self.data_elsewhere(&app, host, missing, now.mono))
             .or_else(|| self.lacks_image(app.id(), &offer.agent_id.value, now.mono));
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };
@@ -369,7 +376,8 @@ impl Services {
         }
         let launches = launch.tasks.into_iter();
         let launches: Vec<InstanceLaunch> = launches
-            .map(|(instance, launch)| {
+            .map(|(instance, mut launch)| {
+                launch.task_mut().into_iter().for_each(|task| self.fill_templates(&instance, task));
                 self.with_service_names(
                     &instance.app_id,
                     launch.with_claims(&self.view().launch_claims(&instance)),

@@ -81,6 +81,7 @@ mod recent_ends;
 mod recent_ends_tests;
 mod references;
 mod releases;
+mod replicas;
 mod reservations;
 #[cfg(test)]
 mod reservations_tests;

@@ -43,6 +43,7 @@ pub(super) struct References {
     apps: Users,
     secrets: Users,
     volumes: Users,
+    replica_sets: Users,
 }
 
 impl References {
@@ -50,6 +51,7 @@ impl References {
     pub(super) fn add(&mut self, app: &AppSpec) {
         app.depends_on.iter().for_each(|dependency| self.apps.add(app.id(), &dependency.app_id));
         needed_secrets(&app.definition).for_each(|name| self.secrets.add(app.id(), name));
+        app.replica_set_id().into_iter().for_each(|id| self.replica_sets.add(app.id(), id));
         app.volumes().for_each(|name| self.volumes.add(app.id(), name));
     }
 
@@ -68,7 +70,7 @@ impl References {
 
     /// Forgets an app that has neither a definition nor instances any more.
     pub(super) fn remove(&mut self, app_id: &str) {
-        [&mut self.apps, &mut self.secrets, &mut self.volumes]
+        [&mut self.apps, &mut self.secrets, &mut self.volumes, &mut self.replica_sets]
             .into_iter()
             .for_each(|users| users.remove(app_id));
     }
@@ -76,6 +78,11 @@ impl References {
     /// The apps that depend on an app.
     pub(super) fn dependents(&self, app_id: &str) -> impl Iterator<Item = &String> + use<'_> {
         self.apps.of(app_id)
+    }
+
+    /// The apps that are replicas of a service.
+    pub(super) fn replicas(&self, set_id: &str) -> impl Iterator<Item = &String> + use<'_> {
+        self.replica_sets.of(set_id)
     }
 
     /// The apps that need a secret.

@@ -3,7 +3,8 @@
 //! The names are no part of an app's definition: otherwise, a new service would replace the instances of all others. So
 //! a launch tells an instance about the services that the project has then. Its agent adds those that appear later.
 
-use mesita_api::service_names::{NetworkNames, names_of_others, network_names};
+use mesita_api::replicas::names_by_service;
+use mesita_api::service_names::{names_of_others, network_names};
 use mesita_api::task_labels::{NETWORKS, ONE_OFF, PROJECT, SERVICE, SERVICE_NAMES, ServiceNames, networks};
 use mesita_api::v1;
 use mesita_base::id::NodeId;
@@ -65,12 +66,15 @@ impl Services {
 fn names_of<'a>(own: &AppSpec, others: impl Iterator<Item = &'a AppSpec>) -> ServiceNames {
     let others =
         others.filter(|other| other.definition.labels.get(PROJECT) == own.definition.labels.get(PROJECT));
-    let others: Vec<(&str, NetworkNames)> = others
-        .filter_map(|other| {
-            Some((other.definition.labels.get(SERVICE)?.as_str(), network_names(other.parameters())))
-        })
-        .collect();
-    names_of_others(&network_names(own.parameters()), others.iter().map(|(service, names)| (*service, names)))
+    let by_service = |app: &AppSpec, service: &str| {
+        names_by_service(service, network_names(app.parameters()), app.replica.as_deref())
+    };
+    let mut all = by_service(own, "");
+    let (_, own) = all.remove(0);
+    all.extend(
+        others.filter_map(|other| Some(by_service(other, other.definition.labels.get(SERVICE)?))).flatten(),
+    );
+    names_of_others(&own, all.iter().map(|(service, names)| (service.as_str(), names)))
 }
 
 /// Whether containers outside of its project, such as a common proxy, can find an app by name.

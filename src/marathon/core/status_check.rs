@@ -34,7 +34,8 @@ pub(super) fn check_info(app: &AppSpec, check: &StatusCheckSpec, instance: &Inst
             let command = v1::CommandInfo {
                 shell: Some(false),
                 value: argv.first().cloned(),
-                arguments: argv.clone(),
+                // Docker's arguments do not begin with the name of the program.
+                arguments: argv.iter().skip(app.definition.is_docker().into()).cloned().collect(),
                 ..Default::default()
             };
             info.command = Some(Command { command });

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mesita_api::marathon::{Event, TaskAddress};
+use mesita_api::replicas::Role;
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
 use mesita_controllers::Health;
@@ -18,6 +19,7 @@ pub(super) struct ObservedTask {
     pub(super) task_state: TaskState,
     /// The state of the whole instance.
     pub(super) state: TaskState,
+    pub(super) role: Option<Role>,
     /// The framework wants the task to end.
     is_killed: bool,
     /// Whether all health checks succeed. `None` if there are none, or while one has no result.
@@ -48,6 +50,7 @@ impl ObservedTask {
             task_state: of_pod.map_or(state, |task| task.state),
             checks: checks.collect(),
             health,
+            role: status.role(),
             is_killed: status.killing,
             instance,
             state,

@@ -111,6 +111,12 @@ impl<'a> TaskView<'a> {
         self.status.check_result
     }
 
+    /// What it says of itself, if it is a replica that runs.
+    #[must_use]
+    pub fn role(&self) -> Option<mesita_api::replicas::Role> {
+        self.status.role()
+    }
+
     /// The results of its health checks. Checks without a result are left out.
     pub fn health_results(&self) -> impl Iterator<Item = HealthResult<'a>> {
         let agent = self.status.agent_health.map(|alive| HealthResult { alive, ..HealthResult::default() });
@@ -243,6 +249,7 @@ impl Services {
         reasons.extend(self.replacement_reason(id));
         reasons.extend(self.pause_reason(id));
         reasons.extend(self.departure_reasons(id));
+        reasons.extend(self.replica_reason(id));
         reasons.extend(self.app(id).and_then(overlap_warning));
         let unknown = self.of_app(id).filter(|(_, status)| !status.confirmed).count();
         if unknown > 0 {

@@ -13,6 +13,7 @@ use mesita_api::discovery::{
 };
 use mesita_api::docker::{MESOS_BRIDGE, Parameter};
 use mesita_api::ingress::TaskIngress;
+use mesita_api::replicas::{REPLICA, Replica, Role};
 use mesita_api::resources::Resources;
 use mesita_api::service_names::{NetworkNames, network_names};
 use mesita_api::task_labels::{HOST_IP, NETWORKS, ONE_OFF, PROJECT, SERVICE, host_address, networks};
@@ -196,6 +197,8 @@ impl Master {
         };
         let (agent_id, resources, task) = (&task.agent_id, &task.resources, &task.definition());
         let addresses = own_addresses(status.as_ref(), self.agents.get(agent_id));
+        let role = status.as_ref().and_then(|status| Role::of_status(status.check_status?));
+        let replica = task.labels.as_ref().and_then(|labels| Replica::parse(label(labels, REPLICA)?));
         let healthy = status.and_then(|status| status.healthy);
         let discovery = task.discovery.as_ref();
         let discovery_name = discovery.and_then(|discovery| discovery.name.clone());
@@ -220,6 +223,7 @@ impl Master {
             service,
             is_ready: is_healthy && !is_stopping,
             is_stopping,
+            replica: replica.map(|replica| Box::new(Replica { role, ..replica })),
         })
     }
 }

@@ -111,6 +111,7 @@ fn running_tasks_are_reported_with_their_names_and_ports() {
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: false,
         is_stopping: false,
+        replica: None,
         ingress: Default::default(),
         is_ready: true,
     };

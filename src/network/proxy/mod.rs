@@ -20,6 +20,9 @@
 //! on all nodes, and `run::connect` connects to the first that answers: directly, or over the mutual TLS
 //! link of its node (`api::interfaces::tunnels::OtherNodes`). There, `core::Proxy::find` checks that the task has such a port.
 //!
+//! **Replicas with an identity** are behind their own names and behind those of their service, which may lead only to the primary
+//! (`core::primaries`). These names and their published ports need the proxy on a single machine, too.
+//!
 //! **Heartbeats** of the other nodes show which machines forward connections. A silent one gets none while others are
 //! ready (`core::choice`), and one that answers keeps its routes although its node is stopped (`core::absences`).
 //!

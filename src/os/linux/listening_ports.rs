@@ -1,7 +1,7 @@
 //! Finds out on which TCP and UDP ports the programs in a network namespace listen.
 //!
 //! The kernel answers over netlink (`sock_diag`), and looks only at the sockets that listen. The tables in `/proc/net`
-//! have all sockets of the machine, so reading them takes much longer.
+//! have all sockets of the machine, so reading them takes much longer; they serve only users who may not enter the namespace.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,6 +16,7 @@ use nix::sys::socket::{
 
 use super::netlink::outcome;
 use super::netns::Namespace;
+use super::socket_table::{self, Socket};
 
 /// `IPPROTO_TCP` and `IPPROTO_UDP`.
 const TCP: u8 = 6;
@@ -33,20 +34,26 @@ const ANSWER_BYTES: usize = 32 * 1024;
 
 /// Asks the kernel about the programs in one network namespace.
 #[derive(Debug)]
-pub struct ListeningPorts(OwnedFd);
+pub struct ListeningPorts {
+    pid: u32,
+    netlink: Option<OwnedFd>,
+}
 
 impl ListeningPorts {
-    /// Asks about the namespace of a process, also after that process has ended.
+    /// Asks about the namespace of a process. For root, that also works after that process has ended.
     ///
     /// # Errors
-    /// There is no such process, or this program may not enter the namespace: only root may.
+    /// There is no such process.
     pub fn of_process(pid: u32) -> io::Result<Self> {
         let open = || {
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
             let protocol = SockProtocol::NetlinkSockDiag;
             Ok(socket(AddressFamily::Netlink, SockType::Datagram, flags, protocol)?)
         };
-        Namespace::of_process(pid)?.run(open).map(Self)
+        match Namespace::of_process(pid).and_then(|namespace| namespace.run(open)) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Self { pid, netlink: None }),
+            opened => Ok(Self { pid, netlink: Some(opened?) }),
+        }
     }
 
     /// The ports that others can reach at an IPv4 address of the namespace, without UDP ports that may belong to clients.
@@ -55,10 +62,17 @@ impl ListeningPorts {
     /// # Errors
     /// The kernel does not report its sockets.
     pub fn read(&self) -> io::Result<BTreeSet<Port>> {
+        let Some(netlink) = &self.netlink else {
+            let table = |name| socket_table::of_process(&self.pid.to_string(), name);
+            // A kernel without IPv6 lacks the second table.
+            let all = table("tcp")?.into_iter().chain(table("tcp6").unwrap_or_default());
+            let open = all.filter(|one| one.state == Socket::LISTENS && is_reachable(one.local.ip()));
+            return Ok(open.map(|one| Port::tcp(one.local.port())).collect());
+        };
         let mut ports = BTreeSet::new();
         for family in FAMILIES {
             for protocol in Protocol::ALL {
-                match self.read_sockets(family, protocol, &mut ports) {
+                match Self::read_sockets(netlink, family, protocol, &mut ports) {
                     // The kernel has no `udp_diag`. Then only the UDP ports in definitions are known.
                     Err(error) if protocol == Protocol::Udp && error.kind() == io::ErrorKind::NotFound => {}
                     read => read?,
@@ -68,7 +82,12 @@ impl ListeningPorts {
         Ok(ports)
     }
 
-    fn read_sockets(&self, family: u8, protocol: Protocol, ports: &mut BTreeSet<Port>) -> io::Result<()> {
+    fn read_sockets(
+        netlink: &OwnedFd,
+        family: u8,
+        protocol: Protocol,
+        ports: &mut BTreeSet<Port>,
+    ) -> io::Result<()> {
         let (number, state) = match protocol {
             Protocol::Tcp => (TCP, LISTENS),
             Protocol::Udp => (UDP, UNCONNECTED),
@@ -78,10 +97,10 @@ impl ListeningPorts {
         content.extend(state.to_ne_bytes());
         content.extend([0; 48]);
         let request = message(SOCKETS, DUMP, &content);
-        sendto(self.0.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
+        sendto(netlink.as_raw_fd(), &request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
         let mut buffer = vec![0; ANSWER_BYTES];
         loop {
-            let length = recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
+            let length = recv(netlink.as_raw_fd(), &mut buffer, MsgFlags::empty())?;
             let answer = buffer.get(..length).unwrap_or_default();
             let numbers =
                 messages(answer).filter(|(kind, _)| *kind == SOCKETS).filter_map(|(_, socket)| port(socket));
@@ -107,9 +126,12 @@ fn port(socket: &[u8]) -> Option<u16> {
         2 => IpAddr::V4(Ipv4Addr::new(octets[0], octets[1], octets[2], octets[3])),
         _ => IpAddr::from(octets).to_canonical(),
     };
-    // A program that listens on all IPv6 addresses also accepts IPv4.
-    let is_reachable = if address.is_ipv4() { !address.is_loopback() } else { address.is_unspecified() };
-    is_reachable.then_some(port)
+    is_reachable(address).then_some(port)
+}
+
+/// A program that listens on all IPv6 addresses also accepts IPv4.
+fn is_reachable(address: IpAddr) -> bool {
+    if address.is_ipv4() { !address.is_loopback() } else { address.is_unspecified() }
 }
 
 #[cfg(test)]
@@ -170,5 +192,16 @@ mod tests {
             }
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}"),
         }
+    }
+
+    #[test]
+    fn a_user_without_root_finds_the_tcp_ports_that_others_can_reach() {
+        let listeners =
+            ["0.0.0.0:0", "127.0.0.1:0"].map(|address| std::net::TcpListener::bind(address).expect("bound"));
+        let found = ListeningPorts { pid: std::process::id(), netlink: None }.read().expect("read");
+        assert_eq!(
+            listeners.map(|one| found.contains(&Port::tcp(one.local_addr().expect("bound").port()))),
+            [true, false]
+        );
     }
 }

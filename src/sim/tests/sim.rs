@@ -42,6 +42,7 @@ fn world(kind: &str, seed: u64, duration: Duration) -> (u64, Options) {
         "majority" => Options::drawn(seed, duration, true),
         "releases" => Options { has_project: true, ..plain },
         "drains" => Options { frameworks: 1, has_drains: true, has_project: seed % 8 > 3, ..plain },
+        "replicas" => Options { apps: 1, has_project: true, has_replicas: true, has_drains: true, ..plain },
         "moves" => Options { apps: 5, has_moves: true, ..plain },
         "sharing" => Options { frameworks: 1, has_sharing: true, ..plain },
         _ => panic!("no kind of world is called {kind:?}"),
@@ -121,6 +122,13 @@ fn drains_finish_and_keep_services_whole() {
     let reports = run_all(&worlds("drains", 4));
     eprintln!("{} worlds: {} drains", reports.len(), sum(&reports, |it| it.drains));
     assert!(reports.len() < 5 || sum(&reports, |it| it.drains) > 0);
+}
+
+#[test]
+fn no_planned_step_takes_a_second_replica_down() {
+    let reports = run_all(&worlds("replicas", 4));
+    eprintln!("{} worlds: {} planned stops of replicas", reports.len(), sum(&reports, |it| it.replica_stops));
+    assert!(reports.len() < 5 || sum(&reports, |it| it.replica_stops) > 10);
 }
 
 #[test]

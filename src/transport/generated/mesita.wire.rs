@@ -374,6 +374,9 @@ pub struct Endpoint {
     /// Its routes of the ingress, in JSON. Empty if it has none.
     #[prost(bytes = "bytes", tag = "15")]
     pub ingress: ::prost::bytes::Bytes,
+    /// Its identity and role as a replica, in JSON. Empty if it has none.
+    #[prost(bytes = "bytes", tag = "16")]
+    pub replica: ::prost::bytes::Bytes,
 }
 /// The names of a service in a network of the Docker engine.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

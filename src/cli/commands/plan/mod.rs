@@ -97,10 +97,9 @@ pub(crate) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentP
     }
     services.extend(pods);
     let running = cluster.iter().flat_map(|cluster| &cluster.services);
-    let orphans: Vec<Service> = running.filter(|service| policy.is_orphan(service)).cloned().collect();
-    if policy.removes {
-        services.extend(orphans.iter().map(removed));
-    } else if !orphans.is_empty() {
+    let (surplus, orphans) = policy.divide(running);
+    services.extend(surplus.iter().map(removed));
+    if !orphans.is_empty() {
         warnings.push(orphans::warning(&orphans));
     }
     let address = cluster.map(|cluster| cluster.address);

@@ -4,6 +4,7 @@
 mod backups;
 mod copies;
 mod recovery;
+mod replace;
 pub(crate) mod transfers;
 
 use clap::Subcommand;
@@ -69,6 +70,14 @@ pub(crate) enum VolumeCommand {
     /// The copy that was current stays as an old one. If you name the current copy, nothing stops: the cluster only ends its
     /// warnings and its wait for a decision.
     Use(UseArgs),
+    /// Give up the volumes of a replica whose machine is lost, so that it starts empty on another one.
+    ///
+    /// The replica then gets the data from the others, by its own protocol. The command refuses unless another replica is healthy, and
+    /// is the primary if the service has one. If the machine returns, its data stays there as an old copy.
+    Replace {
+        /// Name of the replica, such as db-2.
+        replica: String,
+    },
     /// List the last moves, backups and restores, or wait for one of them.
     Transfers {
         /// Number of the transfer to wait for.
@@ -121,6 +130,7 @@ pub(crate) async fn volume(
             operations.cancel(number).await?;
             transfers::report(&operations.follow(number, |_| {}).await?)
         }
+        VolumeCommand::Replace { replica } => Box::pin(replace::replace(&replica, &services)).await?,
         VolumeCommand::Copies { name } => copies::list(name, &operations).await?,
         VolumeCommand::Use(arguments) => copies::choose(arguments, &operations, printer).await?,
         VolumeCommand::Rm { names, node: Some(copy), yes, .. }

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 
 use mesita_api::jobs::Schedule;
 use mesita_api::kept_container::Hooks;
+use mesita_api::marathon::Check;
+use mesita_api::replicas::Replica;
 
 use super::{Build, FileMount, IngressRule, Mount, Networking, Resources, Rollout, Security, VolumesFrom};
 use crate::reader::problem::Position;
@@ -33,6 +35,12 @@ pub struct Service {
     pub container_name: Option<String>,
     /// Number of containers.
     pub replicas: u32,
+    /// Whether its values have the templates of Docker Swarm.
+    pub has_templates: bool,
+    /// Which replica of a service with templates this is.
+    pub replica: Option<Replica>,
+    /// The check that succeeds in the primary.
+    pub primary_check: Option<Check>,
     /// What happens when the container exits.
     pub restart: Restart,
     /// Where the containers run, and how they are replaced.
@@ -77,6 +85,12 @@ pub struct Service {
 }
 
 impl Service {
+    /// Whether it is a replica of the service with this name.
+    #[must_use]
+    pub fn is_replica_of(&self, name: &str) -> bool {
+        self.replica.as_ref().is_some_and(|replica| replica.service == name)
+    }
+
     /// Where a key such as `network_mode` is. None if the service does not have it.
     #[must_use]
     pub fn position_of(&self, key: &str) -> Option<&Position> {

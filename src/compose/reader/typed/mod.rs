@@ -13,6 +13,7 @@ mod order;
 mod ports;
 mod process;
 mod references;
+mod replicas;
 mod resources;
 mod schedule;
 mod service;

@@ -96,7 +96,8 @@ pub(in crate::reader) fn change(
     service.labels.extend(changes.labels.clone());
     service.healthcheck = Some(Healthcheck { test: Some(HealthTest::Disabled), ..Healthcheck::default() });
     (service.replicas, service.restart, service.container_name) = (1, Restart::No, None);
-    (service.ingress, service.schedule) = (Vec::new(), None);
+    (service.ingress, service.schedule, service.replica, service.primary_check) =
+        (Vec::new(), None, None, None);
     // The task runs once, on a node on which its service could run.
     let constraints = std::mem::take(&mut service.rollout.policy.constraints);
     service.rollout =

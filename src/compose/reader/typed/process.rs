@@ -148,7 +148,7 @@ pub(super) fn healthcheck(fields: &mut Fields<'_>) -> Healthcheck {
     }
 }
 
-fn health_test(cursor: &Cursor<'_>) -> Option<HealthTest> {
+pub(super) fn health_test(cursor: &Cursor<'_>) -> Option<HealthTest> {
     if cursor.node.scalar().is_some() {
         return cursor.text().map(HealthTest::Shell);
     }

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use mesita_api::docker::ENGINE_LOG_DRIVERS;
-use mesita_api::jobs::Schedule;
 
 use super::references::{References, Target};
 use super::{build, ingress, mounts, network, process, resources, schedule};
 use crate::reader::cursor::{Cursor, Fields};
 use crate::reader::model::{
-    Condition, Dependency, IngressRule, KeyPositions, Mount, NetworkMode, PullPolicy, Restart, Service,
-    SharedNamespace, WatchAction, WatchRule,
+    Condition, Dependency, KeyPositions, Mount, NetworkMode, PullPolicy, Restart, Service, SharedNamespace,
+    WatchAction, WatchRule,
 };
 use crate::reader::node::Node;
 use crate::reader::not_honoured;
@@ -34,7 +33,6 @@ pub(super) fn service(
     let secrets = files("secrets", Definition::Secret, "/run/secrets/");
     let configs = files("configs", Definition::Config, "/");
     let (log_driver, log_options) = logging(fields);
-    let (ingress, schedule, autoscale) = extensions(fields);
     let mut service = Service {
         position: fields.cursor.place.position(),
         keys: key_positions(fields.cursor.node),
@@ -68,8 +66,11 @@ pub(super) fn service(
         log_driver,
         log_options,
         shows_output: fields.read("attach", Cursor::boolean).unwrap_or(true),
-        ingress,
-        schedule,
+        ingress: Vec::new(),
+        schedule: None,
+        has_templates: false,
+        replica: None,
+        primary_check: None,
         watch: watch(fields),
     };
     fields.get("extends");
@@ -77,7 +78,7 @@ pub(super) fn service(
         fields.get(key);
     }
     add_implied_dependencies(&mut service);
-    service.rollout.policy.autoscale = autoscale;
+    fields.read("x-mesita", |cursor| cursor.fields(|fields| read_extensions(fields, &mut service)));
     if references.are_checked {
         check(&service, fields);
     }
@@ -99,18 +100,11 @@ fn all_mounts(fields: &mut Fields<'_>, references: &References<'_>) -> Vec<Mount
 }
 
 /// Reads `x-mesita`, which has the keys that the Compose Specification lacks.
-fn extensions(
-    fields: &mut Fields<'_>,
-) -> (Vec<IngressRule>, Option<Schedule>, Option<mesita_api::autoscaling::AutoscalePolicy>) {
-    let read = |fields: &mut Fields<'_>| {
-        let rules = fields.get("ingress").map(|cursor| ingress::rules(&cursor)).unwrap_or_default();
-        (
-            rules,
-            fields.read("schedule", schedule::schedule),
-            fields.read("autoscale", super::autoscale::autoscale),
-        )
-    };
-    fields.read("x-mesita", |cursor| cursor.fields(read)).unwrap_or_default()
+fn read_extensions(fields: &mut Fields<'_>, service: &mut Service) {
+    service.ingress = fields.get("ingress").map(|cursor| ingress::rules(&cursor)).unwrap_or_default();
+    service.schedule = fields.read("schedule", schedule::schedule);
+    service.rollout.policy.autoscale = fields.read("autoscale", super::autoscale::autoscale);
+    super::replicas::read(fields, service);
 }
 
 fn key_positions(service: &Node) -> KeyPositions {

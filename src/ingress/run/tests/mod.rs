@@ -1,5 +1,6 @@
 //! Sends requests through an ingress on loopback.
 
+mod replicas;
 mod support;
 
 use std::convert::Infallible;

@@ -197,6 +197,7 @@ pub(super) fn task(route: &Route, number: u16) -> Endpoint {
         network_names: BTreeMap::new(),
         is_ready: true,
         is_stopping: false,
+        replica: None,
         ingress: TaskIngress { routes: vec![served], ..TaskIngress::default() },
     }
 }

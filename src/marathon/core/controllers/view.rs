@@ -37,6 +37,7 @@ impl InstanceStatus {
             is_healthy_or_completed: self.is_healthy_or_completed(),
             is_ready: self.is_ready(),
             health: self.health(),
+            role: self.role(),
             agent_health_cause: self.agent_health_cause.as_deref(),
         }
     }

@@ -79,6 +79,13 @@ fn plan(
         for (index, service) in apply.services.iter_mut().enumerate() {
             let malformed = || bad_shape(&format!("/services({index})/app"), "an app must be an object");
             service.app = json!(draft.read(service.app.as_object().ok_or_else(malformed)?)?);
+            if service.app["labels"].get(mesita_api::replicas::TEMPLATES).is_some()
+                && !context.core.view().has_copy_records()
+            {
+                return Err(MarathonError::NotImplemented(
+                    "not every master knows x-mesita.templates yet; upgrade all nodes first".to_owned(),
+                ));
+            }
         }
     }
     let deployment_id = mesita_base::rng::Rng::new(rand::random()).uuid().to_string();

@@ -72,6 +72,7 @@ fn summary(id: &str, entry: &AppEntry, context: RequestContext<'_>, is_deploying
         "isPod": entry.current.is_pod(),
         "isJob": facts.is_job,
         "status": facts.status(),
+        "role": tasks.iter().find_map(TaskView::role),
         "instances": facts.instances,
         "running": facts.running,
         "staged": counts.staged,

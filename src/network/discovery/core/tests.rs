@@ -25,6 +25,7 @@ fn task(framework_id: &str, id: &str, is_ready: bool) -> DirectoryChange {
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: false,
         is_stopping: false,
+        replica: None,
         ingress: Default::default(),
         is_ready,
     }))

@@ -35,7 +35,9 @@ impl NetworkAddresses {
         taken: &BTreeSet<Ipv4Addr>,
     ) -> Option<Ipv4Addr> {
         // A program in the container can write to the list of hosts from which the node knows the address.
-        if known.is_some_and(|address| !self.is_for_services(address) || taken.contains(&address)) {
+        if known.is_some_and(|address| {
+            !self.is_for_services(address) || taken.contains(&address) && !self.used.contains_key(&address)
+        }) {
             return None;
         }
         let has_service = |(_, (own, _)): &(&Ipv4Addr, &(ProjectService, usize))| own == service;

@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use mesita_api::discovery::{Endpoint, EndpointPort, Port, ProjectService, Protocol, TaskKey, Vip};
+use mesita_api::replicas::Role;
+
+use super::primaries::services_of;
 
 /// What an address of this node leads to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +24,15 @@ pub enum Destination {
     At(Ipv4Addr),
     /// A service of a compose project that publishes ports at this address of each machine.
     Published(ProjectService, IpAddr),
+}
+
+impl Destination {
+    /// The role of the replicas to which it leads, if it chooses among them.
+    #[must_use]
+    pub fn role(&self) -> Option<Role> {
+        let (Self::Project(service) | Self::Published(service, _)) = self else { return None };
+        Role::of_destination(&service.service)
+    }
 }
 
 /// A port of a task.
@@ -106,17 +118,29 @@ impl Backends {
 }
 
 /// The ports of services behind which a task is. `listening` has the ports on which its container listens, if its node
-/// has reported them.
+/// has reported them. `default_address` is where replicas publish a port that names no address.
 pub(super) fn ports_of_task(
     task: &Endpoint,
     listening: Option<&BTreeSet<Port>>,
+    default_address: IpAddr,
 ) -> Vec<(ServicePort, Target)> {
-    if task.is_stopping {
+    // The others must reach a replica while it hands its role over.
+    if task.is_stopping && task.replica.is_none() {
         return Vec::new();
     }
     let has_own_network = !task.addresses.is_empty();
     let mut found = Vec::new();
-    if let Some(service) = task.service.as_ref().filter(|_| has_own_network) {
+    let services = if has_own_network { services_of(task) } else { Vec::new() };
+    if let Some((replica, service)) = task.replica.as_ref().zip(services.get(1)) {
+        for &(address, of_host, own) in &replica.ports {
+            let published = Destination::Published(service.clone(), address.unwrap_or(default_address));
+            found.push((
+                (published, Port::tcp(of_host)),
+                Target { port: Port::tcp(own), is_host_port: false },
+            ));
+        }
+    }
+    for service in &services {
         for port in own_ports(task, listening) {
             let name = (Destination::Project(service.clone()), port);
             found.push((name, Target { port, is_host_port: false }));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mesita_api::discovery::{DirectoryChange, Endpoint, TaskKey};
 use mesita_api::ingress::labels::ProxyProtocol;
+use mesita_api::replicas::Role;
 use mesita_base::rng::Rng;
 
 use super::backends::ServicePort;
@@ -44,7 +45,7 @@ impl Proxy {
     #[must_use]
     pub fn choose(&self, port: &ServicePort, rng: &mut Rng) -> Vec<Backend> {
         let ranked = self.backends.of(port).filter_map(|(key, target)| {
-            let task = self.tasks.get(key)?;
+            let task = self.tasks.get(key).filter(|task| self.has_role_for(port, key, task))?;
             Some((self.rank(key, task), key, task, *target))
         });
         let mut ranked: Vec<_> = ranked.collect();
@@ -64,12 +65,23 @@ impl Proxy {
     /// Whether a port of a service still leads to a task, so that datagrams of its clients may go there.
     #[must_use]
     pub fn leads_to(&self, port: &ServicePort, task: &TaskKey) -> bool {
-        let rank = |key: &TaskKey| self.tasks.get(key).map(|task| self.rank(key, task));
+        let rank = |key: &TaskKey| {
+            self.tasks
+                .get(key)
+                .filter(|task| self.has_role_for(port, key, task))
+                .map(|task| self.rank(key, task))
+        };
         let is_best = |own: Rank| {
             own == Rank::Ready
                 || self.backends.of(port).filter_map(|(key, _)| rank(key)).all(|other| own <= other)
         };
         self.backends.leads_to(port, task) && rank(task).is_some_and(is_best)
+    }
+
+    fn has_role_for(&self, port: &ServicePort, key: &TaskKey, task: &Endpoint) -> bool {
+        port.0.role().is_none_or(|role| {
+            self.served_role(key, task) == Some(role) && (task.is_ready || role == Role::Primary)
+        })
     }
 
     fn rank(&self, key: &TaskKey, task: &Endpoint) -> Rank {
@@ -93,11 +105,11 @@ impl Proxy {
         let mut best = BTreeMap::new();
         for (key, task) in ready() {
             let rank = self.rank(key, task);
-            let known = best.entry((&key.0, &task.name)).or_insert(rank);
+            let known = best.entry((&key.0, app_of(task))).or_insert(rank);
             *known = rank.min(*known);
         }
         let worse =
-            ready().filter(|(key, task)| best.get(&(&key.0, &task.name)) != Some(&self.rank(key, task)));
+            ready().filter(|(key, task)| best.get(&(&key.0, app_of(task))) != Some(&self.rank(key, task)));
         let worse: BTreeSet<TaskKey> = worse.map(|(key, _)| key.clone()).collect();
         for key in worse.symmetric_difference(&self.passed_over) {
             let Some(task) = self.tasks.get(key) else { continue };
@@ -106,4 +118,12 @@ impl Proxy {
         }
         self.passed_over = worse;
     }
+}
+
+/// What the tasks that can take each other's requests have in common.
+fn app_of(task: &Endpoint) -> (&str, &str) {
+    task.service
+        .as_ref()
+        .zip(task.replica.as_ref())
+        .map_or((&task.name, ""), |(own, replica)| (&own.project, &replica.service))
 }

@@ -47,6 +47,8 @@ pub enum Effect {
     TellNames(Arc<NamesOfServices>),
     /// A task has ended. Its connections end, too, because its machine may be unable to end them.
     EndConnections(TaskKey),
+    /// A task is no longer the primary. The connections that it got in this role end.
+    EndPrimary(TaskKey),
     /// The machine of a node is lost. Its connections to the tasks of this node end.
     EndConnectionsFrom(NodeId),
     /// Follow the heartbeats of exactly these nodes.
@@ -73,6 +75,7 @@ pub(super) fn announced(destination: &Destination, address: Option<Ipv4Addr>) ->
         network_names: BTreeMap::new(),
         is_in_bridge: false,
         is_stopping: false,
+        replica: None,
         ingress: Default::default(),
         is_ready: true,
     };

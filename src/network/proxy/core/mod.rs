@@ -10,6 +10,9 @@ mod choice_tests;
 mod effects;
 mod names;
 mod nodes;
+mod primaries;
+#[cfg(test)]
+mod primaries_tests;
 mod proxy;
 mod published;
 mod sessions;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mesita_api::discovery::ProjectService;
+use mesita_api::replicas::names_by_service;
 use mesita_api::service_names::NetworkNames;
 
 use super::proxy::Proxy;
@@ -16,7 +17,8 @@ impl Proxy {
         }
         let mut has_changed = false;
         for service in std::mem::take(&mut self.renamed_services) {
-            let is_needed = self.nodes.are_several();
+            let is_needed =
+                self.nodes.are_several() || self.primaries.keys().any(|one| one.project == service.project);
             let names = if is_needed { self.names_of(&service) } else { NetworkNames::new() };
             if self.names.get(&service).map_or(names.is_empty(), |known| *known == names) {
                 continue;
@@ -37,8 +39,17 @@ impl Proxy {
         let members = self.members.get(service).into_iter().flatten();
         let tasks = members.filter_map(|key| self.tasks.get(key));
         let mut names = NetworkNames::new();
-        for (network, own) in tasks.flat_map(|task| &task.network_names) {
-            names.entry(network.clone()).or_default().extend(own.iter().cloned());
+        let all = tasks.filter_map(|task| {
+            Some(names_by_service(
+                &task.service.as_ref()?.service,
+                task.network_names.clone(),
+                task.replica.as_deref(),
+            ))
+        });
+        for (network, own) in
+            all.flatten().filter(|(name, _)| *name == service.service).flat_map(|(_, names)| names)
+        {
+            names.entry(network).or_default().extend(own);
         }
         names
     }

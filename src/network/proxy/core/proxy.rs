@@ -8,6 +8,7 @@ use mesita_api::discovery::{
     DirectoryChange, Endpoint, EngineNetwork, ListeningPorts, Liveness, NodeAddress, Port, ProjectService,
     Protocol, TaskKey, TaskPort,
 };
+use mesita_api::replicas::Role;
 use mesita_api::service_names::NamesOfServices;
 use mesita_base::address::Subnet;
 use mesita_base::id::NodeId;
@@ -17,6 +18,7 @@ use super::addresses::Networks;
 use super::backends::{Backends, Destination, ServicePort, Target, ports_of_task};
 use super::effects::{Effect, ServiceAddress, announced};
 use super::nodes::{Nodes, Refusal, Route};
+use super::primaries::{Primary, services_of};
 use super::published::PublishedPorts;
 use crate::discovery::core::Unconfirmed;
 
@@ -37,12 +39,13 @@ pub struct Proxy {
     pub(super) tasks: BTreeMap<TaskKey, Arc<Endpoint>>,
     /// The tasks of each service, ready or not.
     pub(super) members: BTreeMap<ProjectService, BTreeSet<TaskKey>>,
+    pub(super) primaries: BTreeMap<ProjectService, Primary>,
     pub(super) unconfirmed: Unconfirmed,
     is_complete: bool,
     pub(super) absences: Absences,
     /// Ready tasks that get no new connections, because their nodes are silent or absent and others are not.
     pub(super) passed_over: BTreeSet<TaskKey>,
-    /// Whether `passed_over` may have to change.
+    /// Whether `passed_over` or `primaries` may have to change.
     pub(super) needs_rank_check: bool,
     /// The changes for [`Proxy::take_view`].
     pub(super) view: Vec<DirectoryChange>,
@@ -50,6 +53,8 @@ pub struct Proxy {
     heartbeat_nodes: BTreeSet<NodeAddress>,
     /// Whether the node may listen on published ports.
     may_publish: bool,
+    /// Whether it ignores all other tasks, and takes all agents for those of this node.
+    pub(crate) serves_only_replicas: bool,
     /// The last report of each node that is followed.
     reports: BTreeMap<NodeId, ListeningPorts>,
     /// The ports on which the containers of `tasks` listen. A container keeps them while its node restarts.
@@ -86,6 +91,7 @@ impl Proxy {
             nodes: Nodes { own, agents: BTreeMap::new(), masters: Arc::default(), liveness: BTreeMap::new() },
             tasks: BTreeMap::new(),
             members: BTreeMap::new(),
+            primaries: BTreeMap::new(),
             unconfirmed: Unconfirmed::default(),
             is_complete: false,
             absences: Absences::default(),
@@ -94,6 +100,7 @@ impl Proxy {
             view: Vec::new(),
             heartbeat_nodes: BTreeSet::new(),
             may_publish: true,
+            serves_only_replicas: false,
             reports: BTreeMap::new(),
             listening: BTreeMap::new(),
             backends: Backends::default(),
@@ -128,7 +135,7 @@ impl Proxy {
             DirectoryChange::Agent(mut agent) => {
                 self.unconfirmed.agents.remove(&agent.agent_id);
                 self.absences.agent_returned(&agent.agent_id);
-                if agent.node_id.is_none() {
+                if agent.node_id.is_none() || self.serves_only_replicas {
                     // The cluster has only this node.
                     Arc::make_mut(&mut agent).node_id = Some(self.nodes.own);
                 }
@@ -220,10 +227,15 @@ impl Proxy {
     /// Takes the changes of the directory as this proxy sees it: with the tasks that it keeps while their agents are
     /// absent, and with only those tasks as ready that should get new connections.
     pub fn take_view(&mut self) -> Vec<DirectoryChange> {
+        self.update_ranks();
+        std::mem::take(&mut self.view).into_iter().map(|change| self.with_served_role(change)).collect()
+    }
+
+    fn update_ranks(&mut self) {
         if std::mem::take(&mut self.needs_rank_check) {
+            self.update_primaries();
             self.update_passed_over();
         }
-        std::mem::take(&mut self.view)
     }
 
     /// The nodes of the cluster have changed.
@@ -360,6 +372,7 @@ impl Proxy {
 
     /// Takes the effects since the last call, in their order.
     pub fn take_effects(&mut self) -> Vec<Effect> {
+        self.update_ranks();
         if std::mem::take(&mut self.needs_check) {
             let followed = self.nodes_to_follow();
             if followed != self.followed {
@@ -392,12 +405,20 @@ impl Proxy {
         let is_own = |key: &TaskKey| {
             self.tasks.get(key).is_some_and(|task| self.nodes.of_task(task) == Some(self.nodes.own))
         };
-        let published =
-            self.backends.published().filter(|_| self.may_publish).filter_map(|(at, service, tasks)| {
-                let has_own_task = tasks.keys().any(is_own);
-                // A task of this node may have started while the node owned all ports.
-                (owns_all || has_own_task).then_some((at, service, has_own_task))
-            });
+        let published = self.backends.published().filter_map(|(at, service, tasks)| {
+            let has_own_task = tasks.keys().any(is_own);
+            let is_of_replicas = tasks
+                .keys()
+                .take(1)
+                .filter_map(|key| self.tasks.get(key))
+                .any(|task| task.service.as_ref() != Some(service));
+            // A task of this node may have started while the node owned all ports.
+            (is_of_replicas || owns_all || has_own_task && self.may_publish).then_some((
+                at,
+                service,
+                has_own_task,
+            ))
+        });
         self.effects.extend(self.published.update(published));
     }
 
@@ -413,7 +434,13 @@ impl Proxy {
             let ports = report.and_then(|report| report.get(&key)).cloned();
             self.listening.extend(ports.map(|ports| (key.clone(), ports)));
         }
-        if let Some(service) = &task.service {
+        for service in &services_of(&task) {
+            if Role::of_destination(&service.service) == Some(Role::Primary)
+                && !self.primaries.contains_key(service)
+            {
+                self.primaries.insert(service.clone(), Primary::default());
+                self.needs_name_check = true;
+            }
             self.members.entry(service.clone()).or_default().insert(key.clone());
             self.needs_check |= self.addresses.contains_key(&Destination::Project(service.clone()));
             let before = self.tasks.get(&key).map(|before| &before.network_names);
@@ -432,9 +459,8 @@ impl Proxy {
         self.passed_over.remove(key);
         self.needs_port_check |= task.ports.iter().any(|port| port.published_at.is_some());
         self.view.push(DirectoryChange::TaskEnded(key.0.clone(), key.1.clone()));
-        if let Some(service) = &task.service
-            && let Some(members) = self.members.get_mut(service)
-        {
+        for service in &services_of(&task) {
+            let Some(members) = self.members.get_mut(service) else { continue };
             members.remove(key);
             if members.is_empty() {
                 self.members.remove(service);
@@ -448,8 +474,11 @@ impl Proxy {
 
     /// Opens and closes ports after something about a task has changed.
     fn update_backends(&mut self, key: &TaskKey) {
-        let task = self.tasks.get(key);
-        let ports = task.map(|task| ports_of_task(task, self.listening.get(key))).unwrap_or_default();
+        let task = self.tasks.get(key).filter(|task| task.replica.is_some() || !self.serves_only_replicas);
+        let default_address = if self.may_publish { Ipv4Addr::UNSPECIFIED } else { Ipv4Addr::LOCALHOST };
+        let ports = task
+            .map(|task| ports_of_task(task, self.listening.get(key), default_address.into()))
+            .unwrap_or_default();
         self.needs_rank_check = true;
         self.needs_port_check |= ports.iter().any(|((to, _), _)| matches!(to, Destination::Published(..)));
         for port in self.backends.put(key, ports) {

@@ -40,7 +40,7 @@ pub(super) fn proxy() -> Proxy {
     proxy
 }
 
-fn service(name: &str) -> ProjectService {
+pub(super) fn service(name: &str) -> ProjectService {
     ProjectService { project: "shop".to_owned(), service: name.to_owned() }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn key(task: &str) -> TaskKey {
 }
 
 /// A container of a service on a node.
-fn container(task: &str, name: &str, node: u64) -> Endpoint {
+pub(super) fn container(task: &str, name: &str, node: u64) -> Endpoint {
     Endpoint {
         task_id: task.into(),
         framework_id: "f".into(),
@@ -63,6 +63,7 @@ fn container(task: &str, name: &str, node: u64) -> Endpoint {
         network_names: BTreeMap::new(),
         is_in_bridge: true,
         is_stopping: false,
+        replica: None,
         ingress: Default::default(),
         is_ready: true,
     }
@@ -100,7 +101,7 @@ fn at(address: Ipv4Addr) -> ServiceAddress {
     ServiceAddress { bridge: Some("br-shop".to_owned()), address }
 }
 
-fn listens(task: &str, ports: &[Port]) -> ListeningPorts {
+pub(super) fn listens(task: &str, ports: &[Port]) -> ListeningPorts {
     BTreeMap::from([(key(task), ports.iter().copied().collect())])
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use mesita_api::interfaces::tunnels::Tunnel;
+use mesita_api::replicas::{ROLE_RETRY_INTERVAL, ROLE_TIMEOUT, Role};
 use tokio::io::{AsyncWriteExt as _, copy_bidirectional_with_sizes};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -84,11 +85,14 @@ pub(super) async fn connect_here(addresses: &[SocketAddr]) -> io::Result<TcpStre
 pub(super) async fn serve(shared: &Arc<Shared>, mut client: TcpStream, port: &ServicePort) {
     let mut has_stopped = shared.has_stopped.subscribe();
     let serving = async {
-        let found = connect_to_any(shared, port).await;
+        let found = match port.0.role() {
+            Some(_) => tokio::time::timeout(ROLE_TIMEOUT, Box::pin(await_replica(shared, port))).await.ok(),
+            None => connect_to_any(shared, port).await,
+        };
         let (connection, backend, end) = found.ok_or_else(|| io::Error::other("no instance answers"))?;
         tokio::select! {
             carried = connection.carry(&mut client, &backend) => carried,
-            () = after_end(shared, &backend.route, end) => Err(io::Error::other("the task has ended")),
+            () = after_end(shared, port, &backend.route, end) => Err(io::Error::other("the task has ended")),
         }
     };
     let served = tokio::select! {
@@ -99,6 +103,16 @@ pub(super) async fn serve(shared: &Arc<Shared>, mut client: TcpStream, port: &Se
         tracing::debug!(%error, ?port, "a forwarded connection broke");
         if let Err(error) = client.set_zero_linger() {
             tracing::debug!(%error, "the client has disconnected already");
+        }
+    }
+}
+
+/// Connects as soon as a replica has the role for a port, and answers.
+async fn await_replica(shared: &Shared, port: &ServicePort) -> (Connection, Backend, watch::Receiver<()>) {
+    loop {
+        match connect_to_any(shared, port).await {
+            Some(connected) => return connected,
+            None => tokio::time::sleep(ROLE_RETRY_INTERVAL).await,
         }
     }
 }
@@ -130,11 +144,11 @@ async fn connect_to_any(
 }
 
 /// Completes when a connection must end because its task has.
-async fn after_end(shared: &Shared, route: &Route, mut end: watch::Receiver<()>) {
+async fn after_end(shared: &Shared, port: &ServicePort, route: &Route, mut end: watch::Receiver<()>) {
     // The sender never sends, so the error means that the task has ended.
     let _ = end.changed().await;
     let is_lost = matches!(route, Route::Away(node, _) if !shared.state().core.answers(node.id));
-    if !is_lost {
+    if !is_lost && port.0.role() != Some(Role::Primary) {
         tokio::time::sleep(LAST_DATA_TIMEOUT).await;
     }
 }

@@ -12,6 +12,7 @@ use mesita_os::datagrams::ServerSocket;
 use mesita_os::virtual_host::VirtualHost;
 use tokio::net::TcpListener;
 
+use super::borrowed::BorrowedAddress;
 use super::connect::serve;
 use super::descriptors::OfferedDescriptor;
 use super::sockets::blocking;
@@ -112,6 +113,26 @@ pub(super) async fn listen(shared: Arc<Shared>, place: Place, address: IpAddr, p
     match listener {
         Listener::Tcp(listener) => accept(&shared, &listener, &port).await,
         Listener::Udp(socket) => datagrams::serve(shared, socket, port).await,
+    }
+}
+
+/// The same for TCP at a borrowed address.
+pub(super) async fn listen_borrowed(
+    shared: Arc<Shared>,
+    place: Arc<BorrowedAddress>,
+    address: SocketAddr,
+    port: ServicePort,
+) {
+    loop {
+        match place.listen(address).await {
+            Ok((listener, end)) => {
+                tokio::select! { () = accept(&shared, &listener, &port) => {}, _ = end => {} }
+            }
+            Err(error) => {
+                tracing::warn!(%error, %address, "this port does not lead to its replicas; the node keeps trying");
+                tokio::time::sleep(LISTEN_RETRY_DELAYS.1).await;
+            }
+        }
     }
 }
 

@@ -6,6 +6,7 @@
 //! connects the service framework to tasks. In a cluster of one node, `single_node` takes the place of the others.
 //! `own_process` and `descriptors` let the proxy outlive its node.
 
+mod borrowed;
 mod connect;
 mod datagrams;
 mod descriptors;
@@ -31,7 +32,8 @@ use mesita_api::discovery::{
     DirectoryChange, EngineNetwork, ListeningPorts, NodeAddress, ProjectService, Protocol, TaskKey, TaskPort,
 };
 use mesita_api::interfaces::tunnels::{DatagramQueues, OtherNodes, OwnTasks};
-use mesita_api::interfaces::{DirectoryApi, ServiceAddresses, ServiceGuard, ServiceNetwork};
+use mesita_api::interfaces::{AddressLender, DirectoryApi, ServiceAddresses, ServiceGuard, ServiceNetwork};
+use mesita_api::replicas::Role;
 use mesita_api::service_names::NamesOfServices;
 use mesita_base::address::Subnet;
 use mesita_base::connections::{ConnectionLimits, Connections};
@@ -78,6 +80,7 @@ impl fmt::Debug for Handle {
 /// What all connections and containers share.
 struct Shared {
     nodes: Arc<dyn OtherNodes>,
+    lender: Option<Arc<dyn AddressLender>>,
     state: Mutex<State>,
     /// Held while effects are performed, so that they keep their order.
     sockets: tokio::sync::Mutex<Sockets>,
@@ -106,6 +109,8 @@ struct State {
     services: watch::Sender<Arc<NamesOfServices>>,
     /// The tasks with connections. Dropping the sender ends them.
     ends: BTreeMap<TaskKey, watch::Sender<()>>,
+    /// The same for the connections that tasks have as primaries.
+    primary_ends: BTreeMap<TaskKey, watch::Sender<()>>,
     /// The nodes with connections to the tasks of this one. Dropping the sender ends them.
     peers: BTreeMap<NodeId, watch::Sender<()>>,
     /// See [`Proxy::take_view`].
@@ -116,16 +121,24 @@ impl Handle {
     /// Creates a proxy that reaches other nodes through `nodes`. It does nothing before [`Handle::start`].
     #[must_use]
     pub fn new(nodes: Arc<dyn OtherNodes>) -> Self {
-        Self::with(nodes, false)
+        Self::with(nodes, None, false)
     }
 
-    /// Creates the proxy of a cluster that has only this node. It serves virtual addresses.
+    /// Creates the proxy of a cluster that has only this node. It serves virtual addresses, and replicas at those of `lender`.
     #[must_use]
-    pub fn of_single_node(own: NodeId) -> Self {
-        Self::with(Arc::new(SingleNode(own)), true)
+    pub fn of_single_node(own: NodeId, lender: Option<Arc<dyn AddressLender>>) -> Self {
+        Self::with(Arc::new(SingleNode(own)), lender, true)
     }
 
-    fn with(nodes: Arc<dyn OtherNodes>, is_alone: bool) -> Self {
+    /// Creates a proxy that serves only replicas with an identity. All agents run in this process.
+    #[must_use]
+    pub fn for_replicas(own: NodeId, lender: Option<Arc<dyn AddressLender>>) -> Self {
+        let proxy = Self::of_single_node(own, lender);
+        proxy.shared.state().core.serves_only_replicas = true;
+        proxy
+    }
+
+    fn with(nodes: Arc<dyn OtherNodes>, lender: Option<Arc<dyn AddressLender>>, is_alone: bool) -> Self {
         let range = Subnet::new(VIRTUAL_RANGE.0, VIRTUAL_RANGE.1);
         let mut core = Proxy::new(nodes.own_id(), nodes.cluster_id(), range);
         if is_alone {
@@ -138,11 +151,13 @@ impl Handle {
             (host::open_files() / DESCRIPTORS_PER_TASK_SOCKET).clamp(1, Semaphore::MAX_PERMITS);
         let shared = Shared {
             nodes,
+            lender,
             state: Mutex::new(State {
                 core,
                 effects: Vec::new(),
                 services: watch::Sender::default(),
                 ends: BTreeMap::new(),
+                primary_ends: BTreeMap::new(),
                 peers: BTreeMap::new(),
                 view: Directory::default(),
             }),
@@ -282,13 +297,15 @@ impl Shared {
         }
         let addresses = self.state().change(|core| core.join(&network, services));
         self.perform_effects(&mut sockets).await;
+        let has_all =
+            self.lender.is_none() || addresses.values().all(|address| sockets.borrowed.contains_key(address));
         drop(sockets);
         let known = KnownAddresses {
             shared: self,
             bridge: network.bridge,
             addresses: addresses.values().copied().collect(),
         };
-        Some(ServiceAddresses { addresses, guard: Box::new(known) })
+        has_all.then(|| ServiceAddresses { addresses, guard: Box::new(known) })
     }
 
     /// See [`ServiceNetwork::reserve_ports`].
@@ -297,12 +314,17 @@ impl Shared {
         ReservedPorts { shared: self, reservation }
     }
 
-    /// The instances for a connection, each with a receiver that fails when the task has ended.
+    /// The instances for a connection, each with a receiver that fails when the task has ended or has lost its role.
     fn choose(&self, port: &ServicePort) -> Vec<(Backend, watch::Receiver<()>)> {
         let mut state = self.state();
         let chosen = state.core.choose(port, &mut Rng::new(rand::random()));
         let with_end = |backend: Backend| {
-            let end = state.end_of(&backend.task);
+            let end = match port.0.role() {
+                Some(Role::Primary) => {
+                    state.primary_ends.entry(backend.task.clone()).or_default().subscribe()
+                }
+                _ => state.end_of(&backend.task),
+            };
             (backend, end)
         };
         chosen.into_iter().map(with_end).collect()
@@ -329,6 +351,7 @@ impl State {
         for effect in self.core.take_effects() {
             match effect {
                 Effect::EndConnections(task) => drop(self.ends.remove(&task)),
+                Effect::EndPrimary(task) => drop(self.primary_ends.remove(&task)),
                 Effect::EndConnectionsFrom(node) => drop(self.peers.remove(&node)),
                 Effect::TellNames(names) => drop(self.services.send_replace(names)),
                 effect => self.effects.push(effect),
@@ -378,11 +401,7 @@ impl ServiceNetwork for Handle {
         network: EngineNetwork,
         services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
     ) -> Option<ServiceAddresses> {
-        if self.needs_addresses(&services).await {
-            self.give_addresses(network, services).await
-        } else {
-            None
-        }
+        self.give_addresses(network, self.needed_addresses(services).await?).await
     }
 
     fn names_of_services(&self) -> watch::Receiver<Arc<NamesOfServices>> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mesita_api::discovery::{DirectoryChange, EngineNetwork, ListeningPorts, Liveness, ProjectService};
 use mesita_api::interfaces::ServiceAddresses;
+use mesita_api::replicas::Role;
 use mesita_base::id::NodeId;
 use mesita_base::spawn::BackgroundJobs;
 
@@ -69,10 +70,15 @@ impl Handle {
         restoring.await;
     }
 
-    /// Whether a container needs addresses for these services. Waits for a moment if this node does not know all others.
-    pub async fn needs_addresses(&self, services: &BTreeMap<ProjectService, Option<Ipv4Addr>>) -> bool {
-        let is_running = services.values().any(Option::is_some);
-        is_running || self.shared.has_other_nodes().await
+    /// Those of these services for which a container needs addresses: on the only node, just the roles of replicas. Waits for a
+    /// moment if this node does not know all others.
+    pub async fn needed_addresses(
+        &self,
+        mut services: BTreeMap<ProjectService, Option<Ipv4Addr>>,
+    ) -> Option<BTreeMap<ProjectService, Option<Ipv4Addr>>> {
+        let needs_all = services.values().any(Option::is_some) || self.shared.has_other_nodes().await;
+        services.retain(|service, _| needs_all || Role::of_destination(&service.service).is_some());
+        (!services.is_empty()).then_some(services)
     }
 
     /// Like [`ServiceNetwork::join`](mesita_api::interfaces::ServiceNetwork::join), for a container that needs addresses.

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use mesita_api::discovery::{EngineNetwork, NodeAddress, Port};
+use mesita_api::discovery::{EngineNetwork, NodeAddress, Port, Protocol};
 use mesita_base::address::Subnet;
 use mesita_base::backoff::Backoff;
 use mesita_os::virtual_host::VirtualHost;
 use tokio::task::{AbortHandle, JoinHandle};
 
+use super::borrowed::BorrowedAddress;
 use super::descriptors::OfferedDescriptor;
 use super::listeners::{self, Place};
 use super::{Shared, VIRTUAL_RANGE};
@@ -26,6 +27,8 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration
 pub(super) struct Sockets {
     /// The hosts with the addresses in networks of the engine, by the bridges of these networks.
     hosts: BTreeMap<String, Arc<VirtualHost>>,
+    /// In their place, if the proxy has a lender.
+    pub(super) borrowed: BTreeMap<Ipv4Addr, Arc<BorrowedAddress>>,
     /// The hosts and their routes for a successor, by their names in `Descriptors`.
     offered: BTreeMap<String, OfferedDescriptor>,
     /// Whether another process listens in the place of this one.
@@ -104,7 +107,10 @@ impl Sockets {
                 }
             }
             // `State::change` has dealt with these.
-            Effect::EndConnections(_) | Effect::EndConnectionsFrom(_) | Effect::TellNames(_) => {}
+            Effect::EndConnections(_)
+            | Effect::EndPrimary(_)
+            | Effect::EndConnectionsFrom(_)
+            | Effect::TellNames(_) => {}
         }
     }
 
@@ -151,7 +157,7 @@ impl Sockets {
 
     /// Creates a host for the addresses in a network. Returns false if that is not possible.
     pub(super) async fn join_network(&mut self, network: &EngineNetwork, shared: &Shared) -> bool {
-        if self.hosts.contains_key(&network.bridge) {
+        if self.hosts.contains_key(&network.bridge) || shared.lender.is_some() {
             return true;
         }
         let (bridge, subnet) = (network.bridge.clone(), network.subnet);
@@ -179,6 +185,14 @@ impl Sockets {
             self.add_virtual_host(shared).await;
             return self.add_named_address(at.address, shared).await;
         };
+        if let Some(lender) = shared.lender.clone() {
+            match BorrowedAddress::new(lender, bridge.clone(), at.address).await {
+                Ok(place) => drop(self.borrowed.insert(at.address, Arc::new(place))),
+                Err(error) => {
+                    tracing::warn!(%error, %bridge, "cannot get an address for the name of replicas")
+                }
+            }
+        }
         let (Some(host), address) = (self.hosts.get(bridge).cloned(), at.address) else { return };
         // An inherited host has its addresses already.
         if let Err(error) = blocking(move || host.add_address(address)).await
@@ -199,6 +213,7 @@ impl Sockets {
             }
             return;
         }
+        self.borrowed.remove(&at.address);
         // The host of virtual addresses has all others of them from the beginning.
         let host = at.bridge.as_ref().and_then(|bridge| self.hosts.get(bridge)).cloned();
         let (Some(host), address) = (host, at.address) else { return };
@@ -258,6 +273,11 @@ impl Sockets {
     }
 
     fn listen(&mut self, at: ServiceAddress, port: ServicePort, shared: &Arc<Shared>) {
+        if let Some(place) = self.borrowed.get(&at.address).filter(|_| port.1.protocol == Protocol::Tcp) {
+            let (address, at) = ((at.address, port.1.number).into(), (at, port.1));
+            let listening = listeners::listen_borrowed(Arc::clone(shared), Arc::clone(place), address, port);
+            return drop(self.listeners.insert(at, tokio::spawn(listening).abort_handle()));
+        }
         let host = match (&at.bridge, &self.virtual_host) {
             (Some(bridge), _) => self.hosts.get(bridge),
             (None, VirtualAddresses::Own(host)) => {

@@ -111,6 +111,7 @@ fn container(task: &str, node: u64, address: [u8; 4], port: EndpointPort) -> End
         network_names: std::collections::BTreeMap::new(),
         is_in_bridge: true,
         is_stopping: false,
+        replica: None,
         ingress: Default::default(),
         is_ready: true,
     }

@@ -22,8 +22,8 @@ const RESOURCES = [["cpus", "CPU"], ["mem", "Memory"], ["disk", "Disk"], ["gpus"
 const { compare } = new Intl.Collator();
 
 /** A coloured word for a status. */
-export function badge(status) {
-  return h("span", { class: `badge ${status.replaceAll(" ", "-")}` }, status);
+export function badge(status, role) {
+  return h("span", { class: `badge ${status.replaceAll(" ", "-")}` }, (status === "running" && role) || status);
 }
 
 /** The address of a service's page. */
@@ -123,7 +123,7 @@ function attention(services) {
 
 const COLUMNS = [
   { title: "Service", cell: (service) => h("a", { href: serviceLink(service.id) }, serviceName(service)) },
-  { title: "Status", cell: (service) => badge(service.status) },
+  { title: "Status", cell: (service) => badge(service.status, service.role) },
   { title: "Instances", number: true, cell: (service) => `${number(service.running)} / ${number(service.instances)}` },
   { title: "Healthy", number: true, wide: true, cell: (service) => service.healthy ?? "–" },
   { title: "Address", wide: true, cell: (service) => addressLinks(service.addresses) },

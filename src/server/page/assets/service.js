@@ -215,7 +215,7 @@ export function service(id, wantedTab, redraw) {
       const action = (title, act, kind) => h("button", { type: "button", class: kind, onclick: () => act(present) }, title);
       return [
         h("header", { class: "title" },
-          h("div", null, h("h1", null, serviceName(present)), badge(present.status),
+          h("div", null, h("h1", null, serviceName(present)), badge(present.status, present.role),
             !present.isJob && h("span", { class: "quiet" }, ` ${number(present.running)} of ${number(present.instances)} run`)),
           h("div", { class: "buttons" }, present.isJob ? action("Run now", runNow) : [action("Scale", scale), action("Restart", restart)], action("Stop", remove, "danger"))),
         problem && h("p", { class: "problem", role: "alert" }, problem),

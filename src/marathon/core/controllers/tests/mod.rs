@@ -9,5 +9,6 @@ mod operations;
 mod probation;
 mod recovery;
 mod releases;
+mod replicas;
 mod rollback;
 mod start_stop;

@@ -34,7 +34,7 @@ impl Disks {
             .expect("a plan")
     }
 
-    fn lose(&mut self, host: &str) -> RecoveryPlan {
+    pub(super) fn lose(&mut self, host: &str) -> RecoveryPlan {
         self.set_reachable(host, false);
         self.run(2);
         self.plan()

@@ -1,0 +1,24 @@
+scope: db
+etcd3: {hosts: "etcd-1:2379,etcd-2:2379,etcd-3:2379"}
+restapi: {listen: "0.0.0.0:8008"}
+bootstrap:
+  dcs:
+    # The shortest lock that Patroni allows. A lost primary is replaced when it has expired.
+    ttl: 20
+    loop_wait: 2
+    retry_timeout: 6
+    # A commit waits until a second replica has it, and only that one can take over.
+    synchronous_mode: true
+    synchronous_mode_strict: true
+    postgresql:
+      use_pg_rewind: true
+      parameters: {wal_keep_size: 1GB, wal_sender_timeout: 10s, wal_receiver_timeout: 10s}
+  initdb: [data-checksums]
+postgresql:
+  listen: 0.0.0.0:5432
+  data_dir: /data/postgres
+  pgpass: /tmp/pgpass
+  authentication:
+    superuser: {username: postgres}
+    replication: {username: replicator}
+  pg_hba: [local all all trust, host all all all scram-sha-256, host replication all all scram-sha-256]

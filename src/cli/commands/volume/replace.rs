@@ -1,0 +1,66 @@
+//! `mesita volume replace`: lets a replica start empty, because the others have its data.
+
+use mesita_api::replicas::Role;
+use mesita_client::services::client::MarathonClient;
+use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::services::state::{Health, Instance};
+use mesita_client::services::volumes::give_up;
+use mesita_client::{ClientError, Exit};
+use mesita_definitions::AppSpec;
+use serde_json::json;
+
+use crate::output::Report;
+
+pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Report, ClientError> {
+    let (service, list) =
+        (lookup::find(services, typed, Purpose::Change).await?.service, services.with_instances().await?);
+    let is_one = lookup::replicas(&list, services.project(), typed).next().is_none();
+    let Some((replica, id)) = service.replica.as_ref().zip(service.replica_set_id()).filter(|_| is_one)
+    else {
+        return Err(ClientError::with(
+            Exit::Usage,
+            format!("{typed} is no single replica of a service with templates"),
+        )
+        .hint("name one such as db-2; `mesita ps` lists them"));
+    };
+    let mut others = lookup::replicas(&list, None, id)
+        .flat_map(|(_, instances)| instances)
+        .filter(|one| one.service != service.id);
+    let has_data = |one: &&Instance| {
+        one.is_running()
+            && matches!(one.health, Health::Healthy | Health::Unchecked)
+            && (!replica.has_primary || one.role == Some(Role::Primary))
+    };
+    let Some(source) = others.find(has_data) else {
+        let needed = if replica.has_primary { "a healthy primary" } else { "healthy" };
+        return Err(ClientError::new(format!(
+            "{typed} may have the last copy of the data: no other replica is {needed}"
+        ))
+        .hint("bring one back first, or use `mesita volume restore`"));
+    };
+    let (mut names, shared) =
+        (volumes(services, &service.id).await?, volumes(services, &source.service).await?);
+    names.retain(|name| !shared.contains(name));
+    let mut lines = Vec::new();
+    for name in &names {
+        match give_up(services, name).await {
+            // An earlier attempt has come so far.
+            Err(error) if error.exit == Exit::NotFound => {}
+            result => result.map(|()| lines.push(format!("gave up the data in {name}")))?,
+        }
+    }
+    lines
+        .push(format!("{typed} is empty at its next start; `mesita wait {typed}` waits until it is healthy"));
+    Ok(Report {
+        json: json!({ "schema": 1, "service": service.id, "removed": names }),
+        items: None,
+        lines,
+        ids: names,
+    })
+}
+
+async fn volumes(services: &MarathonClient, id: &str) -> Result<Vec<String>, ClientError> {
+    let app = serde_json::from_value(services.definition(id).await?)
+        .map_err(|error| ClientError::new(format!("cannot read {id}: {error}")))?;
+    Ok(AppSpec::new(app).volumes().map(str::to_owned).collect())
+}

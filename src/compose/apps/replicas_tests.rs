@@ -1,0 +1,91 @@
+//! Services with templates, from their files to the apps of their replicas.
+
+use std::collections::BTreeMap;
+
+use mesita_api::service_names::network_names;
+use mesita_definitions::AppSpec;
+use serde_json::{Value, json};
+
+use super::{Options, apps};
+use crate::reader::Problem;
+use crate::reader::tests::read;
+
+/// The apps of a project with two replicas of `db`, after these values were set.
+fn mapped(changes: &[(&str, Value)]) -> Result<Vec<AppSpec>, String> {
+    let db = json!({ "build": ".", "scale": 2, "volumes": ["data:/data"], "x-mesita": { "templates": true, "primary": { "port": 8008 } } });
+    let mut file = json!({ "name": "shop", "services": { "db": db }, "volumes": { "data": { "name": "data-{{.Task.Slot}}" } } });
+    for (path, value) in changes {
+        path.split('.').fold(&mut file, |place, key| &mut place[key]).clone_from(value);
+    }
+    let shown =
+        |problems: Vec<Problem>| problems.iter().map(|problem| format!("{problem}\n")).collect::<String>();
+    let project = read(&[("compose.yaml", &file.to_string())])?.project;
+    let mapped =
+        apps(&project, &BTreeMap::new(), &Options { state_directory: "/state".into() }).map_err(shown)?;
+    Ok(mapped.apps.into_iter().map(AppSpec::new).collect())
+}
+
+fn names(app: &AppSpec) -> Vec<String> {
+    network_names(app.parameters()).into_values().flatten().collect()
+}
+
+#[test]
+fn each_replica_has_its_own_name_values_and_volume_and_they_share_image_and_ports() {
+    let text = r#"{{.Service.Name}}-{{ .Task.Slot }} {{ .Node.Hostname }} {{index .Service.Labels "tier"}} {{"{{"}}x}}"#;
+    let found = mapped(&[
+        ("services.db.environment.ME", json!(text)),
+        ("services.db.labels.tier", json!("gold")),
+        ("services.db.hostname", json!("{{.Node.ID}}")),
+        ("services.db.ports", json!(["15432:5432"])),
+        ("services.web", json!({ "image": "i", "depends_on": ["db"], "environment": { "ME": text } })),
+    ]);
+    let [_, second, web] = &found.expect("valid")[..] else { panic!("three apps") };
+    let definition = json!(second.definition);
+    assert_eq!(definition["env"]["ME"], "db-2 {{.Node.Hostname}} gold {{x}}");
+    assert_eq!(definition["container"]["docker"]["image"], "shop-db");
+    assert_eq!((second.instances(), Vec::from_iter(second.volumes())), (1, vec!["data-2"]));
+    assert_eq!(names(second), ["db-2"], "the engine must not know db");
+    assert_eq!(second.replica.as_ref().expect("a replica").ports, [(None, 15_432, 5_432)]);
+    assert_eq!(second.fixed_ports().count(), 0);
+    assert_eq!(Vec::from_iter(web.depends_on.iter().map(|one| &one.app_id)), ["/shop/db-1", "/shop/db-2"]);
+    assert_eq!(json!(web.definition.env["ME"]), text, "without the switch, braces are text");
+}
+
+#[test]
+fn two_services_get_their_own_volumes_from_one_definition() {
+    let etcd = json!({ "image": "i", "volumes": ["data:/data"], "x-mesita": { "templates": true } });
+    let name = json!("{{.Service.ID}}-{{.Task.Slot}}");
+    let found = mapped(&[("services.etcd", etcd), ("volumes.data.name", name)]).expect("valid");
+    assert_eq!(
+        Vec::from_iter(found.iter().flat_map(AppSpec::volumes)),
+        ["shop_db-1", "shop_db-2", "shop_etcd-1"]
+    );
+    assert_eq!(names(&found[2]), ["etcd", "etcd-1"]);
+}
+
+#[test]
+fn a_mistake_is_named_once_with_its_remedy() {
+    for (path, value, words) in [
+        ("services.db.environment.A", json!("{{.Task.slot}}"), "{{.Task.slot}} has no value"),
+        ("services.db.environment.A", json!("pass{{word"), "a template has no end"),
+        ("services.db.scale", json!(0), "from 1 to 50"),
+        ("services.db.scale", json!(9_999), "from 1 to 50"),
+        ("services.db.ports", json!(["53:53/udp"]), "only single TCP ports"),
+        ("services.db.network_mode", json!("host"), "primary and network_mode"),
+        ("services.db.deploy.mode", json!("global"), "primary and mode: global"),
+        ("services.db.deploy.update_config.order", json!("start-first"), "templates and order"),
+        ("services.db.x-mesita.schedule", json!("@daily"), "templates and schedule"),
+        ("services.db.x-mesita.templates", json!(false), "templates: true is missing"),
+        ("services.db.x-mesita.primary.test", json!("true"), "either `test`"),
+        ("services.db.x-mesita.primary.path", json!("primary"), "such as /primary"),
+        ("services.db.x-mesita.primary", json!({ "test": "" }), "either `test`"),
+        ("services.db-2.image", json!("i"), "need the name db-2"),
+        ("services.db-ro.image", json!("i"), "need the name db-ro"),
+        ("services.web", json!({ "image": "i", "volumes": ["data:/d"] }), "the volume data has a template"),
+        ("volumes.data", json!({}), r#"give it `name: "shop_data-{{.Task.Slot}}"`"#),
+        ("volumes.data.name", json!("{{.Node.ID}}"), "keep its name on every machine"),
+    ] {
+        let problems = mapped(&[(path, value)]).map(drop).expect_err(words);
+        assert_eq!(problems.matches(words).count(), 1, "{problems}");
+    }
+}

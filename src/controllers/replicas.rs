@@ -1,0 +1,136 @@
+//! What the replicas of a service ask of each other: only one is down by plan, the primary goes last, and they keep apart.
+
+use mesita_api::deploy_policy::NodeProperty;
+use mesita_api::replicas::Role;
+use mesita_api::transfers::{Phase, Purpose, Transfer};
+use mesita_definitions::{AppSpec, Instance};
+
+use crate::{Health, KnownAgent, View};
+
+/// Whether a transfer stops or pauses its services, and could as well do so later. A restore must also work while they are broken.
+pub(crate) fn is_planned_stop(transfer: &Transfer) -> bool {
+    matches!(transfer.purpose, Purpose::Move | Purpose::Backup { dump: None, hooks: None, .. })
+        && !transfer.backs_up_old_copy()
+}
+
+impl View {
+    /// All replicas of the service to which an app belongs. None if it is no replica.
+    pub fn replicas(&self, id: &str) -> Vec<&AppSpec> {
+        let Some(set) = self.app(id).and_then(AppSpec::replica_set_id) else { return Vec::new() };
+        let apps = self.app_ids_from(set).take_while(|id| id.starts_with(set)).filter_map(|id| self.app(id));
+        apps.filter(|app| app.replica_set_id() == Some(set)).collect()
+    }
+
+    /// Whether an app is a replica that runs as the primary.
+    pub(crate) fn is_primary(&self, id: &str) -> bool {
+        self.statuses(id).any(|status| status.role == Some(Role::Primary))
+    }
+
+    /// Whether a replica is healthy, and nothing is about to stop it.
+    pub fn is_up(&self, app: &AppSpec) -> bool {
+        let mut transfers = app.volumes().filter_map(|volume| self.transfer_of(volume));
+        app.instances() > 0
+            && self.statuses(app.id()).any(|status| status.is_ready && status.is_probed)
+            && !transfers
+                .any(|one| one.holds_services() || one.phase == Phase::Finishing && is_planned_stop(one))
+    }
+
+    /// Whether an app has a task of an earlier configuration.
+    pub fn has_outdated_task(&self, id: &str) -> bool {
+        self.live_instances(id).any(|instance| Some(instance.version_ns) < self.config_ns(id))
+    }
+
+    /// Why no update, drain or transfer may stop a replica now. A user who stops or removes it is obeyed.
+    pub fn replica_wait(&self, id: &str) -> Option<String> {
+        self.app(id).filter(|app| app.replica.is_some() && app.instances() > 0 && !self.ends_all())?;
+        // One that is down already may need the change to recover. The record of a task that a new leader has not heard of may be old.
+        self.statuses(id).find(|own| {
+            !own.is_over
+                && !own.killing
+                && (!own.confirmed || own.health >= Health::Unknown || own.role == Some(Role::Primary))
+        })?;
+        let mut others = self.replicas(id).into_iter().filter(|other| other.id() != id);
+        if let Some(down) = others.clone().find(|other| !self.is_up(other)) {
+            return Some(format!(
+                "{id} runs on until {} is healthy, because only one replica may be down",
+                down.id()
+            ));
+        }
+        let next = others.find(|other| {
+            self.is_primary(id) && !self.is_primary(other.id()) && self.has_outdated_task(other.id())
+        })?;
+        Some(format!("{id} is the primary, and runs on until {} is updated", next.id()))
+    }
+
+    /// The same for the services that a transfer is about to stop.
+    pub(crate) fn transfer_wait(&self, transfer: &Transfer) -> Option<String> {
+        transfer.services.iter().filter(|_| is_planned_stop(transfer)).find_map(|id| self.replica_wait(id))
+    }
+
+    /// The volumes that the replicas have in the place of a volume of one of them. Without a primary there are none, because
+    /// nothing says that the replicas have the same data: they may be shards.
+    pub(crate) fn replica_volumes(&self, volume: &str) -> Vec<(&AppSpec, &str)> {
+        let owners = self
+            .apps_with_volume(volume)
+            .filter_map(|id| self.app(id))
+            .filter(|app| app.replica.as_ref().is_some_and(|own| own.has_primary));
+        let mut places =
+            owners.filter_map(|app| Some((app.id(), app.volumes().position(|name| name == volume)?)));
+        let Some((id, place)) = places.next() else { return Vec::new() };
+        self.replicas(id).into_iter().filter_map(|app| Some((app, app.volumes().nth(place)?))).collect()
+    }
+
+    /// How many other replicas have their tasks or their data on the host of an agent, in its zones, and on the agent itself.
+    /// `placed` are instances that are about to be launched.
+    pub(crate) fn replicas_near(&self, id: &str, agent: &KnownAgent, placed: &[Instance]) -> [usize; 3] {
+        let mut counts = [0; 3];
+        for other in self.replicas(id).into_iter().filter(|other| other.id() != id) {
+            let mut instances = self.live_instances(other.id()).chain(self.launching()).chain(placed);
+            let of_task =
+                instances.find(|one| one.app_id == other.id()).map(|one| (&one.host, &one.agent_id));
+            let of_data = other
+                .volumes()
+                .find_map(|volume| self.state().volumes().get(volume))
+                .map(|one| (&one.host, &one.agent_id));
+            let Some((host, agent_id)) = of_task.or(of_data) else { continue };
+            let labels = other.deploy.spread.iter().filter_map(|text| match NodeProperty::parse(text)? {
+                NodeProperty::Attribute(name) => Some(name),
+                NodeProperty::Name => None,
+            });
+            let zones = |agent: &KnownAgent| {
+                labels
+                    .clone()
+                    .map(|name| agent.text_attribute(&name))
+                    .chain([agent.zone()])
+                    .collect::<Vec<_>>()
+            };
+            let pairs = self.nodes().get(agent_id).into_iter().flat_map(zones).zip(zones(agent));
+            counts[0] += usize::from(*host == agent.info.hostname);
+            counts[1] += pairs.filter(|(theirs, own)| own.is_some() && theirs == own).count();
+            counts[2] += usize::from(agent_id == agent.id());
+        }
+        counts
+    }
+
+    /// Why a replica does not start on an agent. Its data would bind it there, so it waits for the offer of a better one.
+    pub fn spread_refusal(&self, app: &AppSpec, agent_id: &str, placed: &[Instance]) -> Option<String> {
+        app.replica.as_ref()?;
+        let here = self.replicas_near(app.id(), self.nodes().get(agent_id)?, placed);
+        let home = app.volumes().find_map(|volume| self.state().volumes().get(volume));
+        if home.is_none()
+            && app.is_placed()
+            && app.deploy.instances_per_node().is_some_and(|most| here[2] >= most)
+        {
+            return Some("it has as many replicas as max_replicas_per_node allows".to_owned());
+        }
+        let loads = std::cell::LazyCell::new(|| self.loads());
+        let better = self.nodes().active().find(|agent| {
+            home.is_none_or(|home| home.host == agent.info.hostname)
+                && self.replicas_near(app.id(), agent, placed) < here
+                && loads
+                    .get(agent.id())
+                    .is_some_and(|load| self.room_refusal(app, agent, &[], load.with(app, 1)).is_none())
+        })?;
+        Some(format!("{} is further from the other replicas", better.machine().name))
+    }
+}

@@ -1,0 +1,82 @@
+//! Relays that hold an address for the proxy of a laptop, which may lack the right to create network devices. They need no privilege,
+//! and no data passes through them.
+
+use std::collections::HashMap;
+use std::error::Error;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bollard::query_parameters::CreateContainerOptionsBuilder;
+use mesita_api::interfaces::AddressLender;
+use mesita_docker::containerizer::{ADDRESS_RELAY_PREFIX, bridge_name};
+use mesita_docker::engine::Engine;
+use serde_json::json;
+
+use super::container::{PROGRAM_PATH, RELAY_LABEL, RelayLauncher, remove};
+
+/// Time from the start of a relay until it must have connected.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Starts such relays, with the labels of the node's containers.
+pub struct AddressRelays(pub HashMap<String, String>);
+
+impl AddressRelays {
+    async fn start(
+        &self,
+        bridge: &str,
+        address: Ipv4Addr,
+    ) -> Result<UnixStream, Box<dyn Error + Send + Sync>> {
+        let (client, name) =
+            (Engine::default().client().await?.clone(), format!("{ADDRESS_RELAY_PREFIX}{address}"));
+        let mut networks = client.list_networks(None).await?.into_iter();
+        let network = networks
+            .find(|one| bridge_name(one.id.as_deref(), one.options.as_ref()).as_deref() == Some(bridge));
+        // The proxy could not reach the containers of an engine that is rootless, or in a virtual machine.
+        let is_here = std::fs::read_to_string("/proc/net/dev")?.contains(&format!("{bridge}:"));
+        let network = network
+            .and_then(|one| one.name)
+            .filter(|_| is_here)
+            .ok_or("this machine does not have the bridge")?;
+        let (launcher, folder) = (
+            RelayLauncher::new(client.clone(), HashMap::new()),
+            tempfile::Builder::new().permissions(std::fs::Permissions::from_mode(0o700)).tempdir()?,
+        );
+        launcher.ensure_image().await?;
+        let (path, mut labels) = (folder.path().join("proxy"), self.0.clone());
+        let listener = tokio::net::UnixListener::bind(&path)?;
+        // The folder keeps other users out.
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
+        labels.insert(RELAY_LABEL.to_owned(), name.clone());
+        let plan = json!({
+            "Image": launcher.image, "Cmd": [PROGRAM_PATH], "Labels": labels, "StopSignal": "SIGKILL",
+            "NetworkingConfig": { "EndpointsConfig": { &network: { "IPAMConfig": { "IPv4Address": address } } } },
+            "HostConfig": {
+                "NetworkMode": network, "Mounts": [{ "Type": "bind", "Source": path.to_str(), "Target": "/proxy" }], "AutoRemove": true,
+                "CapDrop": ["ALL"], "SecurityOpt": ["label=disable"], "Sysctls": { "net.ipv4.ip_unprivileged_port_start": "0" },
+            },
+        });
+        // Its predecessor may still be ending.
+        if let Some(id) = client.inspect_container(&name, None).await.ok().and_then(|found| found.id) {
+            remove(client.clone(), id).await;
+        }
+        client
+            .create_container(
+                Some(CreateContainerOptionsBuilder::new().name(&name).build()),
+                serde_json::from_value(plan)?,
+            )
+            .await?;
+        client.start_container(&name, None).await?;
+        Ok(tokio::time::timeout(CONNECT_TIMEOUT, listener.accept()).await??.0.into_std()?)
+    }
+}
+
+#[async_trait]
+impl AddressLender for AddressRelays {
+    async fn lend(&self, bridge: &str, address: Ipv4Addr) -> io::Result<UnixStream> {
+        Box::pin(self.start(bridge, address)).await.map_err(io::Error::other)
+    }
+}

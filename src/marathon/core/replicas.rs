@@ -1,0 +1,64 @@
+//! The framework's part for replicas with an identity. `mesita_controllers` has the rules that transfers share.
+
+use mesita_api::deploy_policy::node_attributes::{ARCH, OS};
+use mesita_api::replicas::{LAUNCH_TEMPLATES, TEMPLATES};
+use mesita_api::v1;
+use mesita_definitions::Instance;
+
+use super::departures::Departure;
+use super::state::Services;
+
+impl Services {
+    /// Replaces the templates in the variables and the host name of a task.
+    pub(super) fn fill_templates(&self, instance: &Instance, task: &mut v1::TaskInfo) {
+        if !task.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == TEMPLATES) {
+            return;
+        }
+        // The agents of a laptop have no attributes, and run on the machine of their master.
+        let attribute = |name, own: &str| {
+            self.nodes
+                .get(&instance.agent_id)
+                .and_then(|agent| agent.text_attribute(name))
+                .unwrap_or_else(|| own.to_owned())
+        };
+        let (system, processor) = (attribute(OS, "linux"), attribute(ARCH, std::env::consts::ARCH));
+        let (node, id) = (self.nodes.name_of(&instance.agent_id, &instance.host), &instance.task_id);
+        // A host name has at most 64 bytes.
+        let short_id = format!(
+            "{}-{}",
+            instance.instance_id.rsplit('-').next().unwrap_or_default(),
+            instance.incarnation
+        );
+        let values = [&instance.agent_id, node, &system, &processor, &short_id, id];
+        let variables = task
+            .command
+            .iter_mut()
+            .flat_map(|command| &mut command.environment)
+            .flat_map(|all| &mut all.variables);
+        let flags = task
+            .container
+            .iter_mut()
+            .flat_map(|container| &mut container.docker)
+            .flat_map(|docker| &mut docker.parameters);
+        let hostnames = flags.filter(|flag| flag.key == "hostname").map(|flag| &mut flag.value);
+        for text in variables.filter_map(|variable| variable.value.as_mut()).chain(hostnames) {
+            LAUNCH_TEMPLATES
+                .into_iter()
+                .zip(values)
+                .for_each(|(template, value)| *text = text.replace(template, value));
+        }
+    }
+
+    /// Whether an app is a replica, and most replicas of its service are healthy in their present configuration.
+    pub(super) fn has_healthy_majority(&self, id: &str) -> bool {
+        let (view, all) = (self.view(), self.view().replicas(id));
+        all.iter().filter(|app| view.is_up(app) && !view.has_outdated_task(app.id())).count() * 2 > all.len()
+    }
+
+    /// Why an update or a drain does not stop a replica yet.
+    pub(super) fn replica_reason(&self, id: &str) -> Option<String> {
+        let is_drained =
+            || self.instances_of(id).any(|(_, status)| status.departure == Some(Departure::Stops));
+        self.view().replica_wait(id).filter(|_| is_drained() || self.view().has_outdated_task(id))
+    }
+}

@@ -1,0 +1,190 @@
+//! Replicas with an identity. The test is their election: a replica is the primary while its volume has the file `primary`.
+
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
+
+use mesita::cluster::{Cluster, Command, Executor};
+use mesita_base::clock::SystemClock;
+use mesita_base::time::Clock as _;
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::{containers_of, engine, networks_of};
+use crate::harness::needs::is_root;
+use crate::several_machines;
+use crate::support::{own_run_id, wait_for};
+
+/// Serves its name and its starts over HTTP, and greets with its name on port 7.
+const SERVER: &str = "echo $ME > /data/index.html; echo start >> /data/starts; httpd -p 80 -h /data; \
+                      exec busybox nc -ll -p 7 -e sh -c 'echo $ME; cat'";
+
+fn file(shop: &ComposeFolder, replicas: u32) -> Value {
+    let db = json!({
+        "scale": replicas, "volumes": ["data:/data"], "pull_policy": "never", "restart": "always",
+        "environment": { "ME": "{{.Service.Name}}-{{.Task.Slot}}" },
+        "x-mesita": { "templates": true, "primary": { "port": 80, "path": "/primary" } },
+    });
+    json!({
+        "services": { "db": shop.service(SERVER, db), "web": shop.service("exec sleep 1000", json!({})) },
+        "volumes": { "data": { "name": "${COMPOSE_PROJECT_NAME}_data-{{.Task.Slot}}" } },
+    })
+}
+
+fn await_page(shop: &ComposeFolder, address: &str, wanted: &str) {
+    wait_for(&format!("{wanted:?} at {address}"), || {
+        (shop.run(&["exec", "web", "wget", "-qO-", address]).stdout == wanted.as_bytes()).then_some(())
+    });
+}
+
+#[track_caller]
+fn assert_refused(shop: &ComposeFolder, line: &str, words: &str) {
+    let output = shop.run(&Vec::from_iter(line.split(' ')));
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && said.contains(words), "{line}: {said}");
+}
+
+#[test]
+fn names_and_ports_follow_the_primary_and_its_connections_are_reset() {
+    let Some(shop) = ComposeFolder::new().filter(|_| is_root()) else { return };
+    // No other test listens on this address, so the port stays free.
+    let address = TcpListener::bind("127.0.50.1:0").and_then(|free| free.local_addr()).expect("a port");
+    let mut file = file(&shop, 2);
+    file["services"]["db"]["ports"] = json!([format!("{address}:7")]);
+    shop.save(&file);
+    // Only root can give a running container the names of later services.
+    shop.says(&["up", "-d", "web"]);
+    shop.says(&["up", "-d", "db"]);
+    let explained = shop.says(&["explain", "db"]);
+    assert!(
+        explained.contains("succeeds in 0 replicas") && explained.contains("share a machine"),
+        "{explained}"
+    );
+
+    for (primary, other) in [("db-2", "db-1"), ("db-1", "db-2")] {
+        shop.says(&["exec", primary, "touch", "/data/primary"]);
+        await_page(&shop, "db", &format!("{primary}\n"));
+        await_page(&shop, "db-ro", &format!("{other}\n"));
+        let (mut open, mut greeting) = (TcpStream::connect(address).expect("connected"), [0; 5]);
+        open.set_read_timeout(Some(Duration::from_secs(60))).expect("set");
+        open.read_exact(&mut greeting).expect("a greeting");
+        assert_eq!(&greeting[..4], primary.as_bytes());
+        assert!(shop.says(&["ps"]).lines().any(|line| line.starts_with(primary) && line.contains("primary")));
+
+        // `exec db` means the primary.
+        shop.says(&["exec", "db", "busybox", "rm", "/data/primary"]);
+        assert_eq!(open.read(&mut greeting).map_err(|error| error.kind()), Err(ErrorKind::ConnectionReset));
+    }
+
+    // A user removes the containers that hold the addresses of the names.
+    let relays =
+        || containers_of(&own_run_id()).into_iter().filter(|one| one["Labels"]["mesita.relay"].is_string());
+    let killed = relays().map(|one| {
+        engine("POST", &format!("/containers/{}/kill", one["Id"].as_str().expect("an id")), b"").0
+    });
+    assert_eq!(Vec::from_iter(killed), [204; 2]);
+    await_page(&shop, "db-ro", "db-1\n");
+
+    let clock = SystemClock::new();
+    let (began, mut waiting) = (clock.now().mono, TcpStream::connect(address).expect("connected"));
+    waiting.write_all(b"hello").expect("written");
+    assert!(
+        waiting.read(&mut [0]).is_err()
+            && clock.now().mono.since(began) >= mesita::api::replicas::ROLE_TIMEOUT
+    );
+    assert_refused(&shop, "volume replace db-1", "may have the last copy");
+    assert_refused(&shop, "fault cut web db-1", "would miss them");
+    shop.says(&["down"]);
+    assert_eq!((relays().count(), networks_of(&own_run_id()).len()), (0, 0));
+}
+
+#[test]
+fn a_replica_keeps_its_volume_when_it_restarts_and_while_it_is_scaled_away() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let deploy = |replicas| {
+        let mut file = file(&shop, replicas);
+        file["services"]["db"]["x-mesita"] = json!({ "templates": true });
+        shop.save(&file);
+        shop.says(&["up", "-d"]);
+    };
+    deploy(2);
+    await_page(&shop, "db-2/starts", "start\n");
+    deploy(1);
+    assert_eq!(shop.says(&["ps", "--services"]), "db-1\nweb\n");
+    await_page(&shop, "db", "db-1\n");
+    deploy(2);
+    await_page(&shop, "db-2/starts", "start\nstart\n");
+    assert_eq!(shop.says(&["restart", "db"]), "restarted db-1\nrestarted db-2\n");
+    await_page(&shop, "db-1/starts", "start\nstart\n");
+
+    for (line, words) in [
+        ("scale db 5", "deploy.replicas"),
+        ("compose scale db-1=2", "a replica has one instance"),
+        ("compose stop db", "by their own names: db-1 db-2"),
+        ("run db true", "by their own names"),
+        ("up -d db-3", "no service \"db-3\""),
+        ("volume replace db", "no single replica"),
+        ("volume replace web", "no single replica"),
+        ("volume replace db-1", "stop its app first"),
+    ] {
+        assert_refused(&shop, line, words);
+    }
+}
+
+#[test]
+fn a_test_in_process_reaches_the_new_primary_after_the_loss_of_an_agent() {
+    let Some(folder) = ComposeFolder::new().filter(|_| is_root()) else { return };
+    let mut file = file(&folder, 2);
+    file["services"]["db"]["x-mesita"]["primary"] =
+        json!({ "test": ["CMD", "busybox", "test", "-e", "/data/primary"] });
+    folder.save(&file);
+    let test = async {
+        let builder = Cluster::builder().agents(2).executor(Executor::Docker).testing().run_id(own_run_id());
+        let cluster = builder.start().await.expect("a cluster");
+        let shop = cluster.up(folder.path()).await?;
+        let (first, second) = (shop.service("db-1")?, shop.service("db-2")?);
+        assert_ne!(first.agent().await?, second.agent().await?);
+        let reach =
+            |name| Command::shell(format!("until [ \"$(wget -qO- db)\" = {name} ]; do sleep 0.2; done"));
+        first.write_file("/data/primary", "").await?;
+        second.exec(reach("db-1")).await?.check()?;
+        let outage = cluster.lose_agent(first.agent().await?).await?;
+        second.write_file("/data/primary", "").await?;
+        second.exec(reach("db-2")).await?.check()?;
+        outage.heal().await?;
+        shop.down().await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(Box::pin(test)).expect("no error");
+}
+
+#[test]
+fn a_lost_replica_starts_empty_elsewhere_and_its_old_copy_stays() {
+    let Some((shop, mut cluster)) = ComposeFolder::new().zip(several_machines::Cluster::start()) else {
+        return;
+    };
+    let mut db = file(&shop, 3)["services"]["db"].take();
+    (db["x-mesita"], db["network_mode"]) = (json!({ "templates": true }), json!("none"));
+    db["environment"]["NODE"] = json!("{{.Node.Hostname}}");
+    shop.save(&json!({ "services": { "db": db }, "volumes": file(&shop, 3)["volumes"] }));
+    let run =
+        |cluster: &several_machines::Cluster, arguments: &[&str]| cluster.run(2, &shop.path(), arguments);
+    run(&cluster, &["deploy"]).expect("deployed");
+    let is_on_second = |name: &&str| run(&cluster, &["exec", name, "sh", "-c", "[ $NODE = node-1 ]"]).is_ok();
+    let [lost] = Vec::from_iter(["db-1", "db-2", "db-3"].into_iter().filter(is_on_second))[..] else {
+        panic!("one on each node")
+    };
+    run(&cluster, &["exec", lost, "touch", "/data/old"]).expect("written");
+
+    cluster.nodes[1].kill();
+    wait_for("the advice", || {
+        run(&cluster, &["explain", "db"]).ok().filter(|said| said.contains("volume replace"))
+    });
+    run(&cluster, &["volume", "replace", lost]).expect("replaced");
+    let files = wait_for("the new replica", || run(&cluster, &["exec", lost, "ls", "/data"]).ok());
+    assert!(!files.contains("old"), "{files}");
+    cluster.restart(1);
+    wait_for("the old copy", || {
+        run(&cluster, &["volume", "copies"]).ok().filter(|said| said.contains("node-1"))
+    });
+}
