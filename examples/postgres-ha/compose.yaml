@@ -1,7 +1,7 @@
 # PostgreSQL that loses no row with its machine: Patroni replicates and elects, and etcd holds its lock.
 x-member: &member
   image: ${PATRONI_IMAGE:-patroni:3}
-  build: .
+  pull_policy: never
   restart: always
   init: true
 

@@ -3,7 +3,7 @@
 set -eu
 member() { etcdctl --endpoints etcd-1:2379,etcd-2:2379,etcd-3:2379 --command-timeout 2s member "$@"; }
 
-if [ ! -d "$ETCD_DATA_DIR/member/wal" ] && members=$(member list 2>/dev/null); then
+if [ ! -d "$ETCD_DATA_DIR/member/wal" ] && members=$({ member list || member list || member list; } 2>/dev/null); then
     # Only a member that has run before has an address for clients.
     earlier=$(echo "$members" | grep -F "$ETCD_ADVERTISE_CLIENT_URLS" | cut -d, -f1)
     [ -z "$earlier" ] || member remove "$earlier"

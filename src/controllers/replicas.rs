@@ -42,18 +42,34 @@ impl View {
 
     /// Why no update, drain or transfer may stop a replica now. A user who stops or removes it is obeyed.
     pub fn replica_wait(&self, id: &str) -> Option<String> {
-        self.app(id).filter(|app| app.replica.is_some() && app.instances() > 0 && !self.ends_all())?;
-        // One that is down already may need the change to recover. The record of a task that a new leader has not heard of may be old.
-        self.statuses(id).find(|own| {
-            !own.is_over
-                && !own.killing
-                && (!own.confirmed || own.health >= Health::Unknown || own.role == Some(Role::Primary))
-        })?;
-        let mut others = self.replicas(id).into_iter().filter(|other| other.id() != id);
-        if let Some(down) = others.clone().find(|other| !self.is_up(other)) {
+        let app =
+            self.app(id).filter(|app| app.replica.is_some() && app.instances() > 0 && !self.ends_all())?;
+        // The record of a task that a new leader has not heard of may be old.
+        let own =
+            self.statuses(id).find(|own| own.is_probed || !own.confirmed && !own.is_over && !own.killing)?;
+        // It may need the update to recover. But it may also be unhealthy because it has lost its primary, and be the next one.
+        let is_repair = own.health == Health::Unhealthy
+            && self.has_outdated_task(id)
+            && self.nodes().get(&own.instance.agent_id).is_some_and(KnownAgent::takes_tasks);
+        let is_down = |other: &&AppSpec| match is_repair {
+            true => !self.statuses(other.id()).any(|status| status.is_probed && status.confirmed),
+            false => !self.is_up(other),
+        };
+        // The transfer of a volume that replicas share must stop them all.
+        let held =
+            app.volumes().filter_map(|volume| self.transfer_of(volume)).find(|one| one.holds_services());
+        let mut others = self.replicas(id).into_iter().filter(|other| {
+            other.id() != id && held.is_none_or(|held| held.services.iter().all(|one| one != other.id()))
+        });
+        // `mesita stop` removes the app of a replica.
+        let mut ids = (1..=app.deploy.numbered_replicas.unwrap_or(0))
+            .filter_map(|slot| Some(format!("{}-{slot}", app.replica_set_id()?)));
+        let down = ids
+            .find(|id| self.app(id).is_none())
+            .or_else(|| Some(others.clone().find(is_down)?.id().to_owned()));
+        if let Some(down) = down {
             return Some(format!(
-                "{id} runs on until {} is healthy, because only one replica may be down",
-                down.id()
+                "{id} runs on until {down} is healthy, because only one replica may be down; `mesita stop` overrules that"
             ));
         }
         let next = others.find(|other| {
@@ -69,7 +85,7 @@ impl View {
 
     /// The volumes that the replicas have in the place of a volume of one of them. Without a primary there are none, because
     /// nothing says that the replicas have the same data: they may be shards.
-    pub(crate) fn replica_volumes(&self, volume: &str) -> Vec<(&AppSpec, &str)> {
+    pub fn replica_volumes(&self, volume: &str) -> Vec<(&AppSpec, &str)> {
         let owners = self
             .apps_with_volume(volume)
             .filter_map(|id| self.app(id))
@@ -127,6 +143,12 @@ impl View {
         let better = self.nodes().active().find(|agent| {
             home.is_none_or(|home| home.host == agent.info.hostname)
                 && self.replicas_near(app.id(), agent, placed) < here
+                && self
+                    .image_problem(&Instance {
+                        app_id: app.id().to_owned(),
+                        ..self.planned_instance(app, agent)
+                    })
+                    .is_none()
                 && loads
                     .get(agent.id())
                     .is_some_and(|load| self.room_refusal(app, agent, &[], load.with(app, 1)).is_none())

@@ -16,8 +16,7 @@ use mesita_api::task_labels::PROJECT;
 use mesita_client::local::clusters::state_directory;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::EngineChoice;
-use mesita_docker::containerizer::Reaper;
-use mesita_docker::engine::is_absent;
+use mesita_docker::containerizer::{Reaper, remove_network};
 use mesita_node::reap_directories;
 use mesita_os::files::{passable_directory, private_directory, private_options, write_private};
 use mesita_os::owner::{self, Owner};
@@ -102,10 +101,7 @@ impl ProjectRecord {
         remove_from_engine(&Vec::from_iter(volumes.volumes.into_iter().flatten().map(|one| one.name)))
             .await?;
         for id in networks.into_iter().filter_map(|network| network.id) {
-            client
-                .remove_network(&id)
-                .await
-                .or_else(|error| if is_absent(&error) { Ok(()) } else { Err(engine_error(error)) })?;
+            remove_network(client, &id).await.map_err(mesita_client::ClientError::new)?;
         }
         // The last holder removes the files.
         drop(self.hold_files());

@@ -125,15 +125,27 @@ fn a_replica_keeps_its_volume_when_it_restarts_and_while_it_is_scaled_away() {
         ("up -d db-3", "no service \"db-3\""),
         ("volume replace db", "no single replica"),
         ("volume replace web", "no single replica"),
-        ("volume replace db-1", "stop its app first"),
+        ("volume replace db-1", "mesita scale db-1 0"),
     ] {
         assert_refused(&shop, line, words);
     }
+    let named = crate::support::output_of(
+        shop.command(&["compose", "down", "-v", "db"]).env("COMPOSE_PROJECT_NAME", &shop.name),
+    );
+    assert!(!named.status.success(), "the refusal is not taken for missing files");
+    for line in ["stop db", "start db", "scale db-2 0"] {
+        shop.says(&Vec::from_iter(line.split(' ')));
+    }
+    let volume = format!("{}_data-2", shop.name);
+    assert_refused(&shop, "volume replace db-2", &format!("`mesita volume rm {volume}` destroys it"));
+    shop.says(&["volume", "rm", "--yes", &volume]);
+    shop.says(&["scale", "db-2", "1"]);
+    await_page(&shop, "db-2/starts", "start\n");
 }
 
 #[test]
 fn a_test_in_process_reaches_the_new_primary_after_the_loss_of_an_agent() {
-    let Some(folder) = ComposeFolder::new().filter(|_| is_root()) else { return };
+    let Some(folder) = ComposeFolder::new() else { return };
     let mut file = file(&folder, 2);
     file["services"]["db"]["x-mesita"]["primary"] =
         json!({ "test": ["CMD", "busybox", "test", "-e", "/data/primary"] });

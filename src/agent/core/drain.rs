@@ -7,12 +7,14 @@
 use std::time::Duration;
 
 use mesita_api::agent_protocol::{self, from_agent};
+use mesita_api::replicas::REPLICA;
 use mesita_api::v1;
 use mesita_base::time::{Mono, Now};
 
 use super::containers::{Container, KillCause};
 use super::io::Effect;
 use super::state::Agent;
+use super::tasks::Task;
 
 /// How long the service framework may take to replace its instances. `mesita cluster drain` has the same default.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -107,6 +109,15 @@ impl Agent {
 
     /// Takes the steps of a drain that are due. Called after each input.
     pub(super) fn continue_drain(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        // Only the service framework knows whether the other replicas can spare one of this machine.
+        let is_replica = |task: &Task| {
+            task.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == REPLICA)
+        };
+        if matches!(self.drain, Some(Drain::Moving(until)) if until <= now.mono)
+            && self.tasks.iter().any(|(_, task)| is_replica(task))
+        {
+            self.drain = Some(Drain::Moving(now.mono.after(MOVE_TIMEOUT)));
+        }
         if let Some(Drain::Moving(until)) = self.drain
             && (self.operator_drain.is_some() || !self.master_moves_services || until <= now.mono)
         {

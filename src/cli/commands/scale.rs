@@ -33,9 +33,14 @@ pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -
     let services = MarathonClient::new(target)?;
     let (name, instances) = wanted(&arguments.service, arguments.instances)?;
     let service = lookup::find(&services, name, Purpose::Change).await?.service;
-    if let Some(replica) = &service.replica {
-        return Err(ClientError::with(Exit::Usage, format!("the replicas of {} have identities, which its file defines", replica.service))
-            .hint("change `deploy.replicas` there, and deploy; `mesita stop` and `mesita start` take single replicas"));
+    if let Some(replica) =
+        service.replica.as_ref().filter(|replica| instances > 1 || !name.ends_with(&replica.name()))
+    {
+        return Err(ClientError::with(
+            Exit::Usage,
+            format!("the replicas of {} have identities, which its file defines", replica.service),
+        )
+        .hint("change `deploy.replicas` there, and deploy"));
     }
     let change = services.scale(&service, instances, arguments.force).await?;
     let ids = vec![service.id.clone()];

@@ -58,6 +58,19 @@ impl Context {
         Ok(loaded)
     }
 
+    /// These names, with those of the replicas in the place of a service with templates. Unchanged if the files cannot be read.
+    pub(super) fn with_replicas(&self, services: &[String]) -> Vec<String> {
+        let loaded = self.request(services).ok().and_then(|request| reader::load(&request, &DiskFiles).ok());
+        let Some(all) = loaded.map(|loaded| loaded.project.services) else { return services.to_vec() };
+        let meant = |typed: &String| {
+            all.iter()
+                .filter(|(name, one)| *name == typed || one.is_replica_of(typed))
+                .map(|(name, _)| name.clone())
+                .collect::<Vec<_>>()
+        };
+        services.iter().flat_map(meant).collect()
+    }
+
     /// Removes the warnings that matter to every command, and prints them unless the files were read before.
     pub(super) fn print_general_warnings(&self, warnings: &mut Vec<Warning>) {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
@@ -74,6 +87,7 @@ impl Context {
         }
         match (self.load(services), folder::chosen_name()) {
             (Ok(loaded), _) => Ok(NamedProject { name: loaded.project.name.clone(), loaded: Some(loaded) }),
+            (Err(error), _) if self.with_replicas(services) != services => Err(error),
             (Err(_), Some(name)) => Ok(NamedProject { name, loaded: None }),
             (Err(error), None) => Err(error),
         }

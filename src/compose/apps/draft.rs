@@ -39,12 +39,15 @@ impl Findings {
     pub(super) fn refuse(&mut self, place: Place, kind: ProblemKind) {
         let Place { position, path } = place;
         let unset_variables = Vec::new();
-        self.problems.push(Problem { position: Some(position), path, kind, unset_variables });
+        // The replicas of a service have the same findings.
+        let problem = Problem { position: Some(position), path, kind, unset_variables };
+        self.problems.extend(Some(problem).filter(|new| !self.problems.contains(new)));
     }
 
     pub(super) fn warn(&mut self, place: Place, kind: WarningKind) {
         let Place { position, path } = place;
-        self.mapped.warnings.push(Warning { position: Some(position), path, kind });
+        let warning = Warning { position: Some(position), path, kind };
+        self.mapped.warnings.extend(Some(warning).filter(|new| !self.mapped.warnings.contains(new)));
     }
 
     /// The result of the mapping.
@@ -74,10 +77,11 @@ impl Place {
     /// it, or if `key` is empty, this is the place of the service.
     pub(super) fn of_key(name: &str, service: &Service, key: &str) -> Self {
         let first = key.split('.').next().unwrap_or_default();
-        Self::new(name, key, service.position_of(first).unwrap_or(&service.position))
+        Self::new(name, service, key, service.position_of(first).unwrap_or(&service.position))
     }
 
-    fn new(name: &str, key: &str, position: &Position) -> Self {
+    fn new(name: &str, service: &Service, key: &str, position: &Position) -> Self {
+        let name = service.replica.as_ref().map_or(name, |replica| &replica.service);
         let path = format!("services.{name}.{key}").trim_end_matches('.').to_owned();
         Self { position: position.clone(), path }
     }
@@ -136,7 +140,7 @@ impl<'a> Draft<'a> {
 
     /// The place of an entry below a key of the service.
     pub(super) fn entry(&self, key: &str, position: &Position) -> Place {
-        Place::new(self.name, key, position)
+        Place::new(self.name, self.service, key, position)
     }
 
     /// Reports that the service cannot run.

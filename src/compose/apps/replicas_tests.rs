@@ -68,6 +68,7 @@ fn a_mistake_is_named_once_with_its_remedy() {
     for (path, value, words) in [
         ("services.db.environment.A", json!("{{.Task.slot}}"), "{{.Task.slot}} has no value"),
         ("services.db.environment.A", json!("pass{{word"), "a template has no end"),
+        ("services.db.volumes", json!(["./{{.Task.Slot}}:/d"]), "a named volume at /d"),
         ("services.db.scale", json!(0), "from 1 to 50"),
         ("services.db.scale", json!(9_999), "from 1 to 50"),
         ("services.db.ports", json!(["53:53/udp"]), "only single TCP ports"),

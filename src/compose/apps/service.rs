@@ -14,7 +14,7 @@ use super::draft::Draft;
 use super::names::{app_id, service_segment};
 use super::networks::Connection;
 use super::{health, ingress, mounts, networks, ports, program, resources, rollout, security};
-use crate::reader::model::{Condition, Restart};
+use crate::reader::model::{Condition, MountSource, Restart};
 use crate::reader::{ProblemKind, WarningKind};
 
 /// Compose's default for the time between the stop signal and SIGKILL.
@@ -92,6 +92,16 @@ fn add_replica(draft: &mut Draft<'_>, connection: Connection, has_health_check: 
         let limit =
             "without a healthcheck, an update stops the next replica as soon as the last one has started";
         draft.warn(draft.key("x-mesita"), WarningKind::PartlyHonoured { limit });
+    }
+    if replica.slot == 2
+        && draft
+            .service
+            .mounts
+            .iter()
+            .any(|mount| !mount.is_read_only && matches!(mount.source, MountSource::Bind(_)))
+    {
+        let limit = "replicas on one machine write to the same folder; mount it with :ro, or use a volume with a template";
+        draft.warn(draft.key("volumes"), WarningKind::PartlyHonoured { limit });
     }
     let ports = if connection == Connection::Own { ports::of_all_replicas(draft) } else { Vec::new() };
     draft.labels.insert(REPLICA.to_owned(), json!(Replica { ports, ..replica }).to_string());

@@ -120,6 +120,12 @@ fn fill_service(
         *text = fill(text, &value)?;
     }
     for mount in &mut service.mounts {
+        if matches!(&mount.source, MountSource::Bind(bind) if bind.path.to_string_lossy().contains("{{")) {
+            return Err(format!(
+                "a path of the host takes no template; mount a named volume at {}",
+                mount.target
+            ));
+        }
         let MountSource::Volume { name: Some(key), .. } = &mut mount.source else { continue };
         let Some(volume) = volumes.get(key).cloned() else { continue };
         let own = fill(&volume.name, &value)?;

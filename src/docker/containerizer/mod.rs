@@ -73,7 +73,7 @@ pub use containers::{DockerConfig, DockerContainerizer};
 pub use image::rebuilt;
 pub use labels::{DataOwner, of_owner as owner_labels};
 pub use main_process::AttachRequest;
-pub use networks::ADDRESS_RELAY_PREFIX;
+pub use networks::{ADDRESS_RELAY_PREFIX, remove as remove_network};
 pub use ownership::{ContainerOwner, ProjectContainer, service_of_container};
 pub use probe::ContainerPorts;
 pub use reap::{Orphan, Reaped, Reaper, remove as remove_own_container};

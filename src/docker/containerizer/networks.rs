@@ -559,7 +559,10 @@ pub(super) async fn list(
 pub const ADDRESS_RELAY_PREFIX: &str = "mesita-address-";
 
 /// Removes a network. A network that is already gone is no error, but one that containers use is.
-pub(super) async fn remove(client: &bollard::Docker, name: &str) -> Result<(), String> {
+///
+/// # Errors
+/// The engine refuses.
+pub async fn remove(client: &bollard::Docker, name: &str) -> Result<(), String> {
     if if_present(client.remove_network(name).await).is_ok() {
         return Ok(());
     }

@@ -251,7 +251,7 @@ impl Services {
             victims.extend(self.replaced_instances(id));
         }
         victims.extend(self.view().held_instances(id));
-        let stays = stays || self.view().replica_wait(id).is_some() && self.view().has_outdated_task(id);
+        let stays = stays || self.replica_update_wait(id).is_some();
         if let Some(target) = self.target_version(id).filter(|target| !target.waits && !stays) {
             let groups = self.group_instances(id, target.replace_before_ns);
             if !groups.has_unconfirmed && self.may_launch(&target.app) {

@@ -18,7 +18,7 @@ use super::host_ports::PortUsers;
 use super::in_place::OldInstances;
 use super::instance_status::InstanceStatus;
 use super::io::Effect;
-use super::matcher::{self, PortUse, RejectReason, explain};
+use super::matcher::{self, PortUse, explain};
 use super::pending_launches::Launch;
 use super::reservations::{InstanceIdentity, with_disks};
 use super::spread::GroupCounts;
@@ -240,13 +240,7 @@ impl Services {
             .or(without_volumes)
             .or_else(|| super::maintenance::refusal(&app, offer, now.wall))
             .or_else(|| self.eviction_refusal(&app, &offer.agent_id.value))
-            .or_else(|| {
-                Some(RejectReason::UnfulfilledConstraint.because(self.view().spread_refusal(
-                    &app,
-                    &offer.agent_id.value,
-                    volume_users,
-                )?))
-            })
+            .or_else(|| self.spread_refusal(&app, offer, volume_users))
             .or_else(|| self.data_elsewhere(&app, host, missing, now.mono))
             .or_else(|| self.lacks_image(app.id(), &offer.agent_id.value, now.mono));
         let ports = PortUse { offered: &self.offered_ports, users: port_users, ending: &BTreeSet::new() };

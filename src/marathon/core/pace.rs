@@ -61,13 +61,20 @@ impl Services {
     pub(super) fn advance_pauses(&mut self, id: &str, now: Mono) -> Option<Mono> {
         let delay_ms = self.app(id)?.update_policy()?.delay_ms;
         let target = self.target_version(id).filter(|_| delay_ms > 0)?;
-        self.old_instances(id, target.replace_before_ns).next()?;
+        let replicas = self.view().replicas(id).into_iter().map(|app| app.id().to_owned());
+        let mut waiting: Vec<String> = replicas.filter(|id| self.view().has_outdated_task(id)).collect();
+        if waiting.is_empty() {
+            self.old_instances(id, target.replace_before_ns).next()?;
+        }
         let end = now.after(Duration::from_millis(delay_ms).min(MAX_PAUSE));
         let mut next = None;
         for status in self.apps.get_mut(id)?.statuses_mut() {
             status.update_pause = match status.update_pause {
                 UpdatePause::NotBegun if is_ready_successor(status, &target) => UpdatePause::Until(end),
-                UpdatePause::Until(at) if at <= now => UpdatePause::Over,
+                UpdatePause::Until(at) if at <= now => {
+                    self.dirty_apps.extend(waiting.drain(..));
+                    UpdatePause::Over
+                }
                 pause => pause,
             };
             if let UpdatePause::Until(at) = status.update_pause {

@@ -69,12 +69,25 @@ impl Services {
         };
         let (mut schedules, mut undecided) = (Vec::new(), Vec::new());
         for (name, record) in self.records.volume_records() {
+            // Each backup of replicas may come from another one.
+            let replicas: Vec<_> = self
+                .view()
+                .replica_volumes(name)
+                .into_iter()
+                .map(|(_, name)| self.records.volume(name))
+                .collect();
+            let last_success = |own: &mesita_api::volume_record::Schedule| {
+                let others = replicas.iter().filter_map(|one| {
+                    one.last_success(one.schedules.iter().find(|same| same.schedule.is_same(&own.schedule))?)
+                });
+                others.chain(record.last_success(own)).max_by_key(|time| time.0)
+            };
             schedules.extend(record.schedules.iter().map(|schedule| ScheduleState {
                 volume: name.clone(),
                 number: schedule.number.to_string(),
                 has_failed: schedule.failure.is_some(),
                 last_success:
-                    record.last_success(schedule).map(|time| time.0.nanos().unsigned_abs() / 1_000_000_000),
+                    last_success(schedule).map(|time| time.0.nanos().unsigned_abs() / 1_000_000_000),
             }));
             let diverged = record.copies.iter().filter(|copy| copy.state == CopyState::Diverged).count();
             let has_conflict = record.conflict(name).is_some();

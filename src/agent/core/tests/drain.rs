@@ -301,3 +301,23 @@ fn tasks_run_on_while_the_master_moves_services_until_its_order_or_the_deadline(
         env.no_effects();
     }
 }
+
+#[test]
+fn a_replica_runs_beyond_the_deadline_until_the_master_orders_its_end() {
+    let mut env = TestEnv::registered();
+    let to_agent::Message::Registered(plain) = registered("S1") else { unreachable!() };
+    env.receive(to_agent::Message::Registered(agent_protocol::Registered {
+        moves_services: Some(true),
+        ..plain
+    }));
+    let mut task = task_info("t");
+    let label = mesita_api::v1::Label { key: mesita_api::replicas::REPLICA.to_owned(), value: None };
+    task.labels.get_or_insert_default().labels.push(label);
+    env.running(task, &[]);
+    env.handle(Input::Drain);
+    env.sent();
+    env.wait(seconds(301));
+    env.no_effects();
+    env.receive(to_agent::Message::Drain(agent_protocol::Drain::default()));
+    env.signal(Signal::Term);
+}

@@ -1,6 +1,7 @@
 //! `mesita volume replace`: lets a replica start empty, because the others have its data.
 
 use mesita_api::replicas::Role;
+use mesita_client::services::agent_names::NamesOfAgents;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::services::state::{Health, Instance};
@@ -38,9 +39,17 @@ pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Re
         ))
         .hint("bring one back first, or use `mesita volume restore`"));
     };
+    if service.running > 0 {
+        return Err(ClientError::new(format!("{typed} still runs"))
+            .hint(format!("if its machine works, type `mesita scale {typed} 0` first")));
+    }
     let (mut names, shared) =
         (volumes(services, &service.id).await?, volumes(services, &source.service).await?);
     names.retain(|name| !shared.contains(name));
+    if !NamesOfAgents::read(services.target()).await.has_nodes() {
+        return Err(ClientError::new("only a cluster of nodes can set the data of a replica aside")
+            .hint(format!("`mesita volume rm {}` destroys it", names.join(" "))));
+    }
     let mut lines = Vec::new();
     for name in &names {
         match give_up(services, name).await {

@@ -21,7 +21,11 @@ pub(in crate::compose) struct Start {
     wait_timeout: u32,
 }
 
-pub(super) async fn run(arguments: Start, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(mut arguments: Start, context: &Context) -> Result<(), ClientError> {
+    // This undoes `mesita stop`, which takes one name for all replicas. A pipe can be read only once.
+    if !arguments.services.is_empty() && context.flags.files.iter().all(|file| file.is_file()) {
+        arguments.services = context.with_replicas(&arguments.services);
+    }
     let existing = context.existing(&arguments.services).await?;
     let services = existing.graph.with_dependencies(existing.selected(&arguments.services));
     if let Some(problem) = existing.nothing_to_start(&services) {

@@ -121,11 +121,80 @@ fn a_broken_version_reaches_one_replica_and_the_next_update_begins_with_that() {
 }
 
 #[test]
-fn replicas_that_are_all_broken_do_not_wait_for_each_other() {
+fn replicas_that_are_all_broken_wait_only_until_the_others_run() {
     let mut nodes = healthy(&replicas(3)).nodes;
     (1..=3).for_each(|slot| nodes.tell(slot, false, false));
     nodes.script.put(&replicas(3));
-    assert_eq!(nodes.end_killed().len(), 3);
+    for _ in 1..=3 {
+        assert_eq!((nodes.end_killed().len(), nodes.start_all().len()), (1, 1));
+    }
+}
+
+#[test]
+fn secondaries_that_are_unhealthy_without_their_primary_stay_for_the_election() {
+    let mut disks = healthy(&replicas(3));
+    disks.set_reachable("a", false);
+    (2..=3).for_each(|slot| disks.nodes.tell(slot, false, false));
+    disks.nodes.drain("b");
+    disks.nodes.script.put(&replicas(3));
+    assert_eq!(disks.nodes.end_killed(), NONE);
+}
+
+#[test]
+fn a_replica_whose_app_a_stop_has_removed_counts_as_down() {
+    let mut apps = replicas(3);
+    apps.iter_mut().for_each(|app| app["labels"][DEPLOY_POLICY] = r#"{"numberedReplicas":3}"#.into());
+    let mut nodes = healthy(&apps).nodes;
+    nodes.script.remove("/db-2");
+    nodes.drain("b");
+    assert_eq!(nodes.end_killed(), ["/db-2 on c"]);
+    nodes.assert_reason("/db-3", "until /db-2 is healthy");
+}
+
+#[test]
+fn an_update_pauses_between_replicas() {
+    let (mut nodes, mut apps) = (healthy(&replicas(3)).nodes, replicas(3));
+    apps.iter_mut().for_each(|app| app["labels"][DEPLOY_POLICY] = r#"{"update":{"delayMs":60000}}"#.into());
+    nodes.script.put(&apps);
+    for slot in [2, 3, 1] {
+        assert_eq!((nodes.end_killed().len(), nodes.start_all().len()), (1, 1));
+        nodes.tell(slot, true, false);
+        nodes.script.run_for(seconds(59));
+        assert_eq!(nodes.end_killed(), NONE);
+        nodes.script.run_for(seconds(2));
+    }
+}
+
+#[test]
+fn a_volume_that_all_replicas_share_can_move() {
+    let mut apps = replicas(2);
+    apps[1]["container"] = apps[0]["container"].clone();
+    let mut disks = Disks::running(&apps);
+    (1..=2).for_each(|slot| disks.nodes.tell(slot, true, false));
+    disks.transfer(TransferRequest::Move {
+        volume: "data-1".to_owned(),
+        to: "node-b".to_owned(),
+        leaves_host_paths: false,
+    });
+    assert_eq!(disks.nodes.places(), "bb");
+}
+
+#[test]
+fn a_replica_returns_to_its_folder_of_the_host_although_another_zone_has_room() {
+    let mut nodes = Nodes::running(&replicas(1));
+    let mut second = replicas(2).remove(1);
+    second["container"]["docker"]["parameters"] = json!([]);
+    second["container"]["volumes"] =
+        json!([{ "hostPath": "/srv/db", "containerPath": "/data", "mode": "RW" }]);
+    nodes.change("c", |agent| agent.is_reachable = false);
+    nodes.script.put(&[second]);
+    let task = nodes.start_all().remove(0);
+    nodes.change("c", |agent| agent.is_reachable = true);
+    nodes.script.exit(&task, 1);
+    nodes.script.commit();
+    nodes.script.run_for(seconds(5));
+    nodes.start_all();
+    assert_eq!(nodes.places(), "ab");
 }
 
 #[test]
