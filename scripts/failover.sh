@@ -180,7 +180,7 @@ stage_replace() {
     avoid "$lost"
     power_off "$lost"
     wait_for_writes "${others[@]}"
-    quietly mesita cluster remove "$lost"
+    quietly mesita cluster remove "$lost" --yes
     add_host four
     join four
     hosts=("${others[@]}" four)

@@ -55,6 +55,7 @@ services:
       ETCD_ADVERTISE_CLIENT_URLS: http://etcd-{{.Task.Slot}}:2379
       ETCD_INITIAL_CLUSTER: etcd-1=http://etcd-1:2380,etcd-2=http://etcd-2:2380,etcd-3=http://etcd-3:2380
       ETCD_AUTO_COMPACTION_RETENTION: 1h
+      ETCD_ENABLE_V2: "true"
       ETCD_PRE_VOTE: "true"
     volumes: ["etcd:/data"]
     healthcheck: {test: "curl -fs localhost:2379/health", interval: 3s, start_period: 1m}

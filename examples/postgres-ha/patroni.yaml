@@ -1,5 +1,7 @@
 scope: db
-etcd3: {hosts: "etcd-1:2379,etcd-2:2379,etcd-3:2379"}
+# Not `etcd3`: with that, a primary of Patroni 3.0.2 that returns from a partition can overwrite its successor's lock, and rows are
+# lost (patroni/patroni#2689).
+etcd: {hosts: "etcd-1:2379,etcd-2:2379,etcd-3:2379"}
 restapi: {listen: "0.0.0.0:8008"}
 bootstrap:
   dcs:
