@@ -11,8 +11,8 @@ x-member: &member
 services:
   web:
     image: python:3.11
-    command: python3 /web.py
-    configs: [web.py]
+    command: python3 /notes.py
+    configs: [notes.py]
     restart: always
     init: true
     ports: ["8000:8000"]
@@ -39,5 +39,5 @@ volumes:
   data: {name: "${COMPOSE_PROJECT_NAME}_{{.Service.Name}}-{{.Task.Slot}}"}
 
 configs:
-  web.py: {file: web.py}
+  notes.py: {file: notes.py}
   member.sh: {file: member.sh}

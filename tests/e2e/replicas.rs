@@ -1,6 +1,6 @@
 //! Replicas with an identity. The test is their election: a replica is the primary while its volume has the file `primary`.
 
-use std::io::{ErrorKind, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
@@ -199,4 +199,50 @@ fn a_lost_replica_starts_empty_elsewhere_and_its_old_copy_stays() {
     wait_for("the old copy", || {
         run(&cluster, &["volume", "copies"]).ok().filter(|said| said.contains("node-1"))
     });
+}
+
+#[test]
+fn the_primary_gets_its_port_when_that_is_free_and_stays_reachable_through_an_update_and_a_rollback() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let taken = TcpListener::bind("127.0.50.2:0").expect("a port");
+    let address = taken.local_addr().expect("an address");
+    let mut file = file(&shop, 2);
+    file["services"]["db"]["ports"] = json!([format!("{address}:7")]);
+    file["services"]["web"]["links"] = json!(["db:postgres"]);
+    shop.save(&file);
+    shop.says(&["up", "-d"]);
+    shop.says(&["exec", "db-2", "touch", "/data/primary"]);
+    await_page(&shop, "postgres", "db-2\n");
+    drop(taken);
+    let greeting =
+        wait_for("the port", || BufReader::new(TcpStream::connect(address).ok()?).lines().next()?.ok());
+    assert_eq!(greeting, "db-2");
+
+    file["services"]["db"]["environment"]["ME"] = json!("new-{{.Task.Slot}}");
+    shop.save(&file);
+    shop.says(&["up", "-d"]);
+    await_page(&shop, "postgres", "new-2\n");
+    shop.says(&["rollback"]);
+    await_page(&shop, "db", "db-2\n");
+    await_page(&shop, "db-ro/starts", "start\nstart\nstart\n");
+
+    shop.says(&["down"]);
+    wait_for("the release of the port", || TcpListener::bind(address).ok());
+    shop.says(&["up", "-d"]);
+    await_page(&shop, "db", "new-2\n");
+}
+
+#[test]
+fn a_service_that_gets_templates_ends_before_its_replica_uses_the_volume() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let script = "trap 'echo end >> /data/starts; exit' TERM; echo start >> /data/starts; httpd -h /data; sleep 1000 & wait";
+    let mut file = file(&shop, 1);
+    file["volumes"]["data"] = json!({});
+    for (starts, has_templates) in [false, true, false].into_iter().enumerate() {
+        let keys = json!({ "volumes": ["data:/data"], "stop_grace_period": "1m", "x-mesita": { "templates": has_templates } });
+        file["services"]["db"] = shop.service(script, keys);
+        shop.save(&file);
+        shop.says(&["up", "-d"]);
+        await_page(&shop, "db/starts", &format!("{}start\n", "start\nend\n".repeat(starts)));
+    }
 }

@@ -69,6 +69,12 @@ fn a_mistake_is_named_once_with_its_remedy() {
         ("services.db.environment.A", json!("{{.Task.slot}}"), "{{.Task.slot}} has no value"),
         ("services.db.environment.A", json!("pass{{word"), "a template has no end"),
         ("services.db.volumes", json!(["./{{.Task.Slot}}:/d"]), "a named volume at /d"),
+        ("services.db.hostname", json!("{{.Service.Name}}"), "call the host db-{{.Task.Slot}}"),
+        ("services.web", json!({ "image": "i", "network_mode": "service:db" }), "network_mode needs one"),
+        ("services.web", json!({ "image": "i", "pid": "service:db" }), "pid needs one container"),
+        ("services.web", json!({ "image": "i", "ipc": "service:db" }), "ipc needs one container"),
+        ("services.web", json!({ "image": "i", "volumes_from": ["db"] }), "volumes_from needs one"),
+        ("services.web", json!({ "image": "i", "network_mode": "bridge", "links": ["db"] }), "links needs"),
         ("services.db.scale", json!(0), "from 1 to 50"),
         ("services.db.scale", json!(9_999), "from 1 to 50"),
         ("services.db.ports", json!(["53:53/udp"]), "only single TCP ports"),
@@ -88,5 +94,48 @@ fn a_mistake_is_named_once_with_its_remedy() {
     ] {
         let problems = mapped(&[(path, value)]).map(drop).expect_err(words);
         assert_eq!(problems.matches(words).count(), 1, "{problems}");
+    }
+}
+
+#[test]
+fn two_projects_from_a_file_for_swarm_share_no_volume() {
+    for (name, wanted) in [
+        ("{{.Service.Name}}-{{.Task.Slot}}", "staging_db-1"),
+        (r#"{{index .Service.Labels "com.docker.stack.namespace"}}_{{.Task.Slot}}"#, "staging_1"),
+        (r#"{{index .Service.Labels "owner"}}{{.Task.Slot}}"#, "sales1"),
+    ] {
+        let found = mapped(&[
+            ("name", json!("staging")),
+            ("services.db.labels.owner", json!("nobody")),
+            ("services.db.deploy.labels", json!(["owner=sales"])),
+            ("volumes.data.name", json!(name)),
+        ]);
+        assert_eq!(Vec::from_iter(found.expect("valid")[0].volumes()), [wanted]);
+    }
+}
+
+#[test]
+fn a_host_name_leads_to_its_replica_and_a_range_of_ports_is_published() {
+    let found = mapped(&[
+        ("services.db.hostname", json!("node{{.Task.Slot}}")),
+        ("services.db.ports", json!(["2379-2380:2379-2380"])),
+    ]);
+    let second = &found.expect("valid")[1];
+    assert_eq!(names(second), ["db-2", "node2"]);
+    assert_eq!(
+        second.replica.as_ref().expect("a replica").ports,
+        [(None, 2_379, 2_379), (None, 2_380, 2_380)]
+    );
+}
+
+#[test]
+fn the_engine_never_learns_the_name_of_the_primary() {
+    for (path, value) in [
+        ("services.db.networks.default.aliases", json!(["postgres"])),
+        ("services.web", json!({ "image": "i", "links": ["db:postgres"] })),
+    ] {
+        let first = &mapped(&[(path, value)]).expect("valid")[0];
+        assert_eq!(names(first), ["db-1"], "{path}");
+        assert_eq!(Vec::from_iter(&first.replica.as_ref().expect("a replica").names), ["db", "postgres"]);
     }
 }

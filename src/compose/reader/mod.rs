@@ -37,6 +37,7 @@ mod short_syntax;
 mod spacing;
 mod substitute;
 mod summary;
+mod templates;
 #[cfg(test)]
 pub(crate) mod tests;
 mod texts;

@@ -105,7 +105,7 @@ const KEYS: &[Key] = &[
     key("services.*.cpu_percent", WINDOWS),
     key("services.*.credential_spec", WINDOWS),
     unless("services.*.deploy.endpoint_mode", &["dnsrr"], SWARM),
-    key("services.*.deploy.labels", "they belong to a Swarm service; `labels` are those of the containers"),
+    key("services.*.deploy.labels", "only templates read them; `labels` are those of the containers"),
     key("services.*.deploy.resources.reservations.generic_resources", SWARM),
     unless("services.*.deploy.rollback_config.failure_action", &["pause"], FAILED_ROLLBACK),
     unless("services.*.deploy.rollback_config.max_failure_ratio", &["0", "0.0"], FAILURE_RATIO),

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesita_api::replicas::{LAUNCH_TEMPLATES, Replica, SECONDARIES_SUFFIX};
+use mesita_api::docker::OtherContainer;
+use mesita_api::replicas::{Replica, SECONDARIES_SUFFIX};
 
-use super::model::{MountSource, NetworkMode, Project, Service, Volume};
+use super::model::{MountSource, NetworkMode, Project, Service, SharedNamespace, Volume};
 use super::node::Node;
 use super::problem::{Definition, Diagnostics, ProblemKind};
+use super::templates::Values;
 
 /// The name that a service has in the files, for a name that may be that of a replica.
 pub(super) fn declared_name(document: &Node, typed: &str) -> String {
@@ -22,16 +24,16 @@ pub(super) fn expand(project: &mut Project, chosen: &[String], diagnostics: &Dia
     let Project { name: project, services, disabled_services, volumes, .. } = project;
     let declared: BTreeSet<String> = services.keys().chain(disabled_services.keys()).cloned().collect();
     let mut replicas: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    replace_links(services, diagnostics);
     for services in [&mut *services, disabled_services] {
         for (name, service) in std::mem::take(services) {
-            let is_numbered = service.has_templates && !service.rollout.policy.global;
-            let mut own = match is_numbered {
+            let mut own = match is_numbered(&service) {
                 true => (1..=service.replicas).map(|slot| replica(project, &name, &service, slot)).collect(),
                 false => vec![service],
             };
             for service in own.iter_mut().filter(|service| service.has_templates) {
-                if let Err(rule) = check_names(service, &declared)
-                    .and_then(|()| fill_service(project, &name, service, volumes))
+                if let Err(rule) = fill_service(project, &name, service, volumes)
+                    .and_then(|()| check_names(service, &declared))
                 {
                     let rule = format!("services.{name}: {rule}");
                     diagnostics.problem_in_line(service.position.clone(), ProblemKind::Refused { rule });
@@ -73,6 +75,51 @@ pub(super) fn expand(project: &mut Project, chosen: &[String], diagnostics: &Dia
     }
 }
 
+pub(super) fn is_numbered(service: &Service) -> bool {
+    service.has_templates && !service.rollout.policy.global
+}
+
+/// Makes a link to replicas an alias of their service, and refuses the keys that need a single container.
+fn replace_links(services: &mut BTreeMap<String, Service>, diagnostics: &Diagnostics) {
+    for name in
+        Vec::from_iter(services.iter().filter(|(_, one)| is_numbered(one)).map(|(name, _)| name.clone()))
+    {
+        let mut aliases = Vec::new();
+        for other in services.values_mut() {
+            let is_in_networks = matches!(other.networking.mode, NetworkMode::Networks(_));
+            let links = &mut other.networking.links;
+            aliases.extend(
+                links.extract_if(.., |link| is_in_networks && link.service == name).map(|link| link.alias),
+            );
+            let namespace = Some(SharedNamespace::Service(name.clone()));
+            let uses = [
+                ("links", links.iter().any(|link| link.service == name)),
+                ("network_mode", other.networking.mode == NetworkMode::Service(name.clone())),
+                ("ipc", other.security.ipc == namespace),
+                ("pid", other.security.pid == namespace),
+                (
+                    "volumes_from",
+                    other
+                        .volumes_from
+                        .iter()
+                        .any(|from| from.source == OtherContainer::Service(name.clone())),
+                ),
+            ];
+            for (key, _) in uses.into_iter().filter(|(_, is_used)| *is_used) {
+                let rule = format!(
+                    "{key} needs one container, but {name} has replicas with templates; reach it through a network"
+                );
+                diagnostics.problem_in_line(other.position.clone(), ProblemKind::Refused { rule });
+            }
+        }
+        if let Some(NetworkMode::Networks(networks)) =
+            services.get_mut(&name).map(|own| &mut own.networking.mode)
+        {
+            networks.iter_mut().for_each(|network| network.aliases.extend(aliases.clone()));
+        }
+    }
+}
+
 fn replica(project: &str, name: &str, service: &Service, slot: u32) -> Service {
     let (mut own, has_primary) =
         (Service { replicas: 1, ..service.clone() }, service.primary_check.is_some());
@@ -94,6 +141,10 @@ fn replica(project: &str, name: &str, service: &Service, slot: u32) -> Service {
 
 fn check_names(service: &Service, declared: &BTreeSet<String>) -> Result<(), String> {
     let Some(replica) = &service.replica else { return Ok(()) };
+    let mut own = service.networking.hostname.iter().chain(&service.container_name);
+    if let Some(name) = own.find(|name| replica.has_primary && replica.names.contains(*name)) {
+        return Err(format!("{name} must lead only to the primary; call the host {name}-{{{{.Task.Slot}}}}"));
+    }
     let of_secondaries = replica.has_primary.then(|| format!("{}{SECONDARIES_SUFFIX}", replica.service));
     let taken = of_secondaries.into_iter().chain([replica.name()]).find(|name| declared.contains(name));
     taken.map_or(Ok(()), |name| Err(format!("its replicas need the name {name}; rename that service")))
@@ -107,17 +158,14 @@ fn fill_service(
     volumes: &mut BTreeMap<String, Volume>,
 ) -> Result<(), String> {
     let slot = service.replica.as_ref().map(|replica| replica.slot.to_string());
-    let value = |template: &str| match template {
-        ".Task.Slot" => slot.clone(),
-        ".Service.Name" => Some(name.to_owned()),
-        ".Service.ID" => Some(format!("{project}_{name}")),
-        _ => match template.strip_prefix("index .Service.Labels ") {
-            Some(key) => service.labels.get(key.trim().trim_matches('"')).cloned(),
-            None => Some(template.strip_prefix('"')?.strip_suffix('"')?.to_owned()),
-        },
-    };
+    let id = format!("{project}_{name}");
+    let mut labels = service.labels.clone();
+    labels.extend(service.rollout.labels.clone());
+    labels.insert("com.docker.stack.namespace".to_owned(), project.to_owned());
+    labels.extend(service.image.clone().map(|image| ("com.docker.stack.image".to_owned(), image)));
+    let values = Values { name, id: &id, slot: slot.as_deref(), labels: &labels };
     for text in service.process.environment.values_mut().chain([&mut service.networking.hostname]).flatten() {
-        *text = fill(text, &value)?;
+        *text = values.fill(text)?;
     }
     for mount in &mut service.mounts {
         if matches!(&mount.source, MountSource::Bind(bind) if bind.path.to_string_lossy().contains("{{")) {
@@ -128,7 +176,8 @@ fn fill_service(
         }
         let MountSource::Volume { name: Some(key), .. } = &mut mount.source else { continue };
         let Some(volume) = volumes.get(key).cloned() else { continue };
-        let own = fill(&volume.name, &value)?;
+        // As in a stack of Swarm, two projects from one file must not share a volume.
+        let own = Values { name: &id, ..values }.fill(&volume.name)?;
         if own.contains("{{") {
             return Err(format!(
                 "the volume {key} must keep its name on every machine; use only .Task.Slot and .Service in it"
@@ -148,26 +197,4 @@ fn fill_service(
         }
     }
     Ok(())
-}
-
-/// Replaces the templates in a text. Those that only a launch knows stay, in their usual spelling.
-fn fill(mut text: &str, value: &dyn Fn(&str) -> Option<String>) -> Result<String, String> {
-    let mut filled = String::new();
-    while let Some((before, rest)) = text.split_once("{{") {
-        // The rest of the text may be a password.
-        let (template, after) =
-            rest.split_once("}}").ok_or(r#"a template has no end; write {{"{{"}} for two braces"#)?;
-        let spelled = format!("{{{{{}}}}}", template.trim());
-        let found = if LAUNCH_TEMPLATES.contains(&spelled.as_str()) {
-            Some(spelled.clone())
-        } else {
-            value(template.trim())
-        };
-        filled += before;
-        filled += &found.ok_or_else(|| {
-            format!("the template {spelled} has no value here; docs/replicas.md lists those that have")
-        })?;
-        text = after;
-    }
-    Ok(filled + text)
 }

@@ -1,5 +1,7 @@
 //! What the `deploy` section of a service says about its place, its updates and its restarts.
 
+use std::collections::BTreeMap;
+
 use mesita_api::deploy_policy::DeployPolicy;
 
 /// Where the containers of a service run, and how they are replaced.
@@ -11,4 +13,6 @@ pub struct Rollout {
     pub failure_action: Option<&'static str>,
     /// `update_config.monitor`, in milliseconds.
     pub monitor_ms: Option<u64>,
+    /// `labels`, for templates.
+    pub labels: BTreeMap<String, String>,
 }

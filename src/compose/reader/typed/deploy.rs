@@ -17,7 +17,7 @@ const UNKNOWN_SPREAD: &str = "write a property of nodes, such as node.labels.zon
 
 /// Reads the keys of the section `deploy`. Also returns the condition of its restart policy, if it has one.
 pub(super) fn rollout(fields: &mut Fields<'_>) -> (Rollout, Option<Restart>) {
-    let mut rollout = Rollout::default();
+    let mut rollout = Rollout { labels: fields.text_pairs("labels"), ..Rollout::default() };
     rollout.policy.global = fields.non_empty("mode").is_some_and(|cursor| is_global(&cursor));
     fields.read("placement", |cursor| cursor.fields(|fields| placement(fields, &mut rollout.policy)));
     rollout.policy.rollback = fields.read("rollback_config", |cursor| cursor.fields(|fields| pace(fields)));

@@ -23,7 +23,7 @@ pub(super) fn read(fields: &mut Fields<'_>, service: &mut Service) {
     if has_primary && !service.has_templates {
         fields.cursor.missing("templates: true");
     }
-    let is_numbered = service.has_templates && !policy.global;
+    let is_numbered = crate::reader::replicas::is_numbered(service);
     if is_numbered && !(1..=MAX_REPLICAS).contains(&service.replicas) {
         let expected = format!("from 1 to {MAX_REPLICAS} for a service with templates");
         fields

@@ -368,3 +368,42 @@ fn a_release_removes_the_replicas_that_a_service_no_longer_has_and_no_other_serv
         script.start_all();
     }
 }
+
+#[test]
+fn a_crash_during_an_update_halts_it_until_that_replica_is_healthy() {
+    let mut nodes = healthy(&replicas(3)).nodes;
+    nodes.script.put(&replicas(3));
+    assert_eq!((nodes.end_killed().len(), nodes.start_all().len()), (1, 1));
+    let task = nodes.script.tasks_of("/db-1").remove(0);
+    nodes.script.exit(&task, 1);
+    nodes.tell(2, true, true);
+    nodes.script.run_for(seconds(5));
+    assert_eq!((nodes.start_all().len(), nodes.end_killed().len()), (1, 0));
+    nodes.tell(1, true, false);
+    assert_eq!(nodes.end_killed(), ["/db-3 on b"]);
+}
+
+#[test]
+fn an_update_and_a_drain_do_not_take_one_replica_each() {
+    let mut nodes = healthy(&replicas(3)).nodes;
+    nodes.script.put(&replicas(3));
+    nodes.drain("b");
+    assert_eq!(nodes.end_killed(), ["/db-2 on c"]);
+    nodes.start_all();
+    nodes.tell(2, true, false);
+    assert_eq!(nodes.end_killed(), ["/db-3 on b"]);
+    nodes.script.run_for(seconds(600));
+    assert_eq!(nodes.end_killed(), NONE);
+}
+
+#[test]
+fn two_replicas_that_claim_the_role_do_not_block_an_update() {
+    let mut nodes = healthy(&replicas(3)).nodes;
+    nodes.tell(2, true, true);
+    nodes.script.put(&replicas(3));
+    for (slot, host) in [(3, 'b'), (1, 'a'), (2, 'c')] {
+        assert_eq!(nodes.end_killed(), [format!("/db-{slot} on {host}")]);
+        nodes.start_all();
+        nodes.tell(slot, true, false);
+    }
+}
