@@ -102,7 +102,6 @@ impl Node {
             claim_data(&environment, outlives)?;
         }
         let bound: Vec<_> = masters.iter().flatten().filter_map(|master| master.addresses).collect();
-
         let (link, traffic) =
             Box::pin(cluster_link::connect(&mut jobs, &environment, &masters, &network)).await?;
         let environment_of_agents = Environment {
@@ -131,8 +130,8 @@ impl Node {
 
         let dns = dns.start(&mut jobs, &environment.directory, traffic.names.clone());
         let advertise = environment.config.advertise.as_ref();
-        let addresses = Addresses::new(advertise, &bound, agents.addresses(), link.peer, dns);
         Ok(Self {
+            addresses: Addresses::new(advertise, &bound, agents.addresses(), link.peer, dns),
             jobs,
             failures,
             deferred_failures: VecDeque::new(),
@@ -144,7 +143,6 @@ impl Node {
             traffic,
             network,
             data,
-            addresses,
             reserved: BTreeMap::new(),
             is_removed: false,
         })

@@ -30,6 +30,12 @@ pub fn detect(work_dir: &Path) -> Host {
     Host { cpus, mem_mib: mem, disk_mib: disk }
 }
 
+/// Whether the network namespace of this process has a device with this name.
+#[must_use]
+pub fn has_network_device(name: &str) -> bool {
+    nix::net::if_::if_nametoindex(name).is_ok()
+}
+
 /// The hardware threads that this process may use; 1 if unknown.
 #[must_use]
 pub fn processors() -> usize {

@@ -118,6 +118,7 @@ mod tests {
         let policy = OrphanPolicy {
             project: Some("notes".to_owned()),
             defined: ["web".to_owned()].into(),
+            declared: ["web".to_owned()].into(),
             removes: false,
         };
         for (project, name, is_orphan) in

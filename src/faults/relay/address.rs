@@ -36,7 +36,7 @@ impl AddressRelays {
         let network = networks
             .find(|one| bridge_name(one.id.as_deref(), one.options.as_ref()).as_deref() == Some(bridge));
         // The proxy could not reach the containers of an engine that is rootless, or in a virtual machine.
-        let is_here = std::fs::read_to_string("/proc/net/dev")?.contains(&format!("{bridge}:"));
+        let is_here = mesita_os::host::has_network_device(bridge);
         let network = network
             .and_then(|one| one.name)
             .filter(|_| is_here)

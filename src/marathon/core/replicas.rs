@@ -9,6 +9,9 @@ use super::departures::Departure;
 use super::matcher::{Reject, RejectReason};
 use super::state::Services;
 
+/// The processor for which this program is built.
+const PROCESSOR: &str = if cfg!(target_arch = "aarch64") { "aarch64" } else { "x86_64" };
+
 impl Services {
     /// Replaces the templates in the variables and the host name of a task.
     pub(super) fn fill_templates(&self, instance: &Instance, task: &mut v1::TaskInfo) {
@@ -22,7 +25,7 @@ impl Services {
                 .and_then(|agent| agent.text_attribute(name))
                 .unwrap_or_else(|| own.to_owned())
         };
-        let (system, processor) = (attribute(OS, "linux"), attribute(ARCH, std::env::consts::ARCH));
+        let (system, processor) = (attribute(OS, "linux"), attribute(ARCH, PROCESSOR));
         let (node, id) = (self.nodes.name_of(&instance.agent_id, &instance.host), &instance.task_id);
         // A host name has at most 64 bytes.
         let short_id = format!(
