@@ -58,8 +58,7 @@ pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Re
             result => result.map(|()| lines.push(format!("gave up the data in {name}")))?,
         }
     }
-    lines
-        .push(format!("{typed} is empty at its next start; `mesita wait {typed}` waits until it is healthy"));
+    lines.push(format!("{typed} is empty at its next start; `mesita ps {typed}` shows when it is healthy"));
     Ok(Report {
         json: json!({ "schema": 1, "service": service.id, "removed": names }),
         items: None,
