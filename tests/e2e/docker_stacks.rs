@@ -190,11 +190,13 @@ fn networks_of_a_killed_cluster_are_reaped() {
     let Some(image) = Image::make() else { return };
     let _sweep = ContainerCleanup;
     let (front, _, labels) = networks_label(&image);
-    let dev = Dev::start(&[]);
+    // The node of any other test may remove the networks of a killed node whose directory is temporary.
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = folder.path().join("data");
+    let dev = Dev::start(&["--data-dir", data.to_str().expect("a path")]);
     deploy(&dev, &app("/one", &image, "echo up; exec sleep 1000", &[("network", &front)], &labels));
     wait_for_log(&dev, "/one", "up");
     let run_id = dev.run_id.clone();
-    let data = crate::support::directories_of(&run_id).pop().expect("a temporary directory");
     dev.stop("KILL");
     let own = || processes_of(&run_id).iter().filter(|line| line.contains("mesita")).count();
     wait_for("every process of ours to end", || (own() == 0).then_some(()));
