@@ -88,7 +88,7 @@ fn the_tests_of_the_example_find_its_bug_and_pass_with_its_fix() {
         assert!(command.current_dir(folder.path()).status().expect("a shell").success(), "{line}");
     };
     shell(
-        r#"cp -R "$0/web" "$0/tests" .; sed "s/image: busybox/image: $1/" "$0/compose.yaml" > compose.yaml"#,
+        r#"cp -R "$0/web" "$0/orders" "$0/tests" "$0"/*.sh .; sed "s/image: busybox/image: $1/" "$0/compose.yaml" > compose.yaml"#,
     );
     let mut rust = Command::new(std::env::current_exe().expect("this program"));
     rust.args(["--ignored", "resilience_example::"]).current_dir(folder.path());
@@ -96,7 +96,7 @@ fn the_tests_of_the_example_find_its_bug_and_pass_with_its_fix() {
         let (code, said) = outcome(test);
         assert!(code != Some(0) && said.contains("the link between web and stock hangs"), "{said}");
     }
-    shell(r#"git apply "$0/fix.patch""#);
+    shell("echo FIX=timeout > .env");
     for test in [&mut python, &mut rust] {
         let (code, said) = outcome(test);
         assert!(code == Some(0) && said.contains("1 passed"), "{said}");

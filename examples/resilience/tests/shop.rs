@@ -1,4 +1,4 @@
-//! Finds the bug of the shop: its page waits for the stock service without a time limit.
+//! Finds one bug of the shop: its page waits for the stock service without a time limit.
 
 use std::error::Error;
 
@@ -6,7 +6,7 @@ use mesita::Cluster;
 use mesita::cluster::Executor;
 
 fn page(url: &str) -> String {
-    let answer = minreq::get(url).with_timeout(3).send().expect("the page answers within 3 s");
+    let answer = minreq::get(url).with_timeout(6).send().expect("the page answers within 6 s");
     String::from_utf8_lossy(answer.as_bytes()).into_owned()
 }
 

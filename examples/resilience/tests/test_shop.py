@@ -2,7 +2,7 @@ from urllib.request import urlopen
 
 
 def page(shop):
-    with urlopen(shop.service("web").url(8000), timeout=3) as answer:
+    with urlopen(shop.service("web").url(8000), timeout=6) as answer:
         return answer.read().decode()
 
 
