@@ -38,6 +38,7 @@ const PURE: &[&str] = &[
     "agent/core",
     "agent/log_shipping/core",
     "faults/core",
+    "testkit/explore/core",
     "network/discovery/core",
     "network/proxy/core",
     "ingress/core",

@@ -160,7 +160,7 @@ pub(crate) enum Command {
     Reap(Reap),
     /// Explain why a service is not running as it should.
     Explain(Explain),
-    /// Break the network between two services or lose an agent on purpose, to test how the project copes.
+    /// Find how a project fails, or break a link, a volume or an agent on purpose.
     ///
     /// This works in the clusters of `dev`, `up` and `with`, and not in a `mesita node`. A fault lasts until `mesita fault
     /// heal`, or until its cluster ends.
@@ -272,6 +272,7 @@ impl Command {
             self,
             Self::Dev(_)
                 | Self::With(_)
+                | Self::Fault(FaultCommand::Explore(_))
                 | Self::Node(_)
                 | Self::Reap(_)
                 | Self::Doctor

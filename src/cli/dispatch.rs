@@ -12,11 +12,12 @@ use mesita_node::settings::{Layers, NodeCommand};
 use mesita_project::cluster_finder;
 
 use crate::args::{Cli, Command};
+use crate::commands::fault::FaultCommand::{Explore, Running};
 use crate::commands::{
     alert, checkpoint, cluster, completion, config, context, cp, debug, demo_web, deploy, dev, doctor, down,
-    events, exec, explain, export, fault, image, import, job, logs, man, node, plan, projects, ps, quota,
-    reap, rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up, version, volume,
-    wait, with,
+    events, exec, explain, explore, export, fault, image, import, job, logs, man, node, plan, projects, ps,
+    quota, reap, rebalance, releases, restart, rollback, run, scale, secret, stop, top, ui, up, version,
+    volume, wait, with,
 };
 use crate::options::global::Global;
 use crate::options::project;
@@ -139,7 +140,8 @@ async fn dispatch(
         Command::Reap(arguments) => reap::reap(&arguments, printer).await,
         Command::With(arguments) => Box::pin(with::with(arguments, printer)).await,
         Command::Explain(arguments) => show(printer, &explain::explain(&arguments, &target().await?).await?),
-        Command::Fault(command) => Box::pin(fault::fault(command, global, &target().await?)).await,
+        Command::Fault(Explore(arguments)) => Box::pin(explore::explore(arguments, printer)).await,
+        Command::Fault(Running(command)) => Box::pin(fault::fault(command, global, &target().await?)).await,
         Command::Checkpoint(command) => Box::pin(checkpoint::run(command, global, &target().await?)).await,
         Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global), printer)).await,
         Command::Debug(command) => {

@@ -61,6 +61,8 @@ macro_rules! blocking_twin {
 
 blocking_twin!(#[must_use = "dropping a project removes it"] BlockingProject(Project) {
     fn heal() -> ();
+    fn isolate(service: &str) -> BlockingOutage => BlockingOutage;
+    fn fill(volume: &str) -> BlockingOutage => BlockingOutage;
     fn wait_healthy(timeout: Duration) -> ();
     fn status() -> ProjectStatus;
     fn checkpoint() -> Checkpoint;
@@ -100,10 +102,13 @@ blocking_twin!(#[derive(Clone)] #[must_use = "a link does nothing until a fault 
     fn delay(delay: Duration) -> BlockingOutage => BlockingOutage;
     fn delay_with_jitter(delay: Duration, jitter: Duration) -> BlockingOutage => BlockingOutage;
     fn limit(bytes_per_second: u64) -> BlockingOutage => BlockingOutage;
+    fn loss(percent: u8) -> BlockingOutage => BlockingOutage;
     fn inject(effect: LinkEffect) -> BlockingOutage => BlockingOutage;
 });
 
 blocking_twin!(#[derive(Clone)] BlockingOutage(Outage) {
+    fn packets() -> u64;
+    fn heal_after(time: Duration) -> BlockingOutage => BlockingOutage;
     fn heal() -> ();
 });
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use mesita_api::ApiError;
-use mesita_api::faults::{ActiveFault, Fault, FaultSelection, LinkFault, NumberedAgent};
+use mesita_api::faults::{ActiveFault, Fault, FaultSelection, NumberedAgent};
 use mesita_api::interfaces::{FaultApi, MarathonApi, OperatorApi};
 use mesita_api::v1::master;
 use mesita_base::clock::SystemClock;
@@ -56,7 +56,7 @@ struct SharedFaults {
     table: Mutex<FaultTable>,
     /// Held during each change.
     has_stopped: tokio::sync::Mutex<bool>,
-    link_added: Notify,
+    project_fault_added: Notify,
 }
 
 impl InjectedFaults {
@@ -75,7 +75,7 @@ impl InjectedFaults {
             record,
             table: Mutex::default(),
             has_stopped: tokio::sync::Mutex::new(false),
-            link_added: Notify::new(),
+            project_fault_added: Notify::new(),
         }))
     }
 
@@ -93,8 +93,8 @@ impl InjectedFaults {
     pub async fn run(self, mut shutdown: Shutdown) -> Result<(), Fatal> {
         let following = async {
             loop {
-                self.0.link_added.notified().await;
-                while self.0.has_link_faults() {
+                self.0.project_fault_added.notified().await;
+                while self.0.has_project_faults() {
                     tokio::time::sleep(PROJECT_CHECK_INTERVAL).await;
                     self.heal_obsolete().await;
                 }
@@ -114,7 +114,7 @@ impl InjectedFaults {
             if let Ok(links) = &self.0.links {
                 links.stop().await;
             }
-            self.0.table().remove(|active| matches!(active.fault, Fault::Link(_)));
+            self.0.table().remove(|active| active.fault.project().is_some());
         };
         let stopped = tokio::time::timeout(deadline, stopping).await;
         stopped.err().map(|_| format!("the injected faults did not end within {} s", deadline.as_secs()))
@@ -123,14 +123,15 @@ impl InjectedFaults {
     async fn heal_obsolete(&self) {
         // Read the faults first: a later one may belong to a project that the list lacks.
         let mut obsolete = self.0.table().entries().to_vec();
-        if !self.0.has_link_faults() {
+        if !self.0.has_project_faults() {
             return;
         }
         let healed = async {
             let projects = link_checks::projects(&*self.0.services).await?;
             obsolete.retain(|entry| entry.is_obsolete(&projects));
             if !obsolete.is_empty() {
-                self.heal_where(move |active| obsolete.iter().any(|entry| entry.active == *active)).await?;
+                self.heal_where(move |active| obsolete.iter().any(|entry| entry.active.id == active.id))
+                    .await?;
             }
             Ok::<(), ApiError>(())
         };
@@ -165,8 +166,8 @@ impl FaultApi for InjectedFaults {
         to_completion(async move {
             let _change = shared.begin_change().await?;
             match fault {
-                Fault::Link(link) => Box::pin(shared.break_link(link)).await,
                 Fault::LostAgent(number) => Box::pin(shared.lose_agent(number)).await,
+                _ => Box::pin(shared.break_project(fault)).await,
             }
         })
         .await
@@ -189,6 +190,26 @@ impl FaultApi for InjectedFaults {
         }
     }
 
+    async fn get(&self, id: u64) -> Result<ActiveFault, ApiError> {
+        // A fault that is ending has lost its counters, and is not among the ended ones yet.
+        let _change = self.0.begin_change().await?;
+        let found =
+            self.0.active().into_iter().find(|active| active.id == id).or_else(|| self.0.table().ended(id));
+        found.ok_or_else(|| ApiError::NotFound(format!("there is no fault with the id {id}")))
+    }
+
+    async fn heal_after(&self, id: u64, ms: u64) -> Result<ActiveFault, ApiError> {
+        let (active, shared) = (self.get(id).await?, Arc::downgrade(&self.0));
+        tokio::spawn(async move {
+            tokio::time::sleep(Duration::from_millis(ms)).await;
+            let Some(faults) = shared.upgrade().map(Self) else { return };
+            if let Err(error) = faults.heal_where(move |active| active.id == id).await {
+                tracing::warn!(%error, "the time of fault {id} is over, but it does not end");
+            }
+        });
+        Ok(active)
+    }
+
     async fn agents(&self) -> Result<Vec<NumberedAgent>, ApiError> {
         Ok(self.0.agents()?.numbered())
     }
@@ -200,11 +221,15 @@ impl SharedFaults {
     }
 
     fn active(&self) -> Vec<ActiveFault> {
-        self.table().entries().iter().map(|entry| entry.active.clone()).collect()
+        let counted = |FaultEntry { active, .. }: &FaultEntry| {
+            let links = self.links.as_ref().map(|links| links.hits(active.id)).unwrap_or_default();
+            ActiveFault { packets: links.iter().map(|link| link.packets).sum(), links, ..active.clone() }
+        };
+        self.table().entries().iter().map(counted).collect()
     }
 
-    fn has_link_faults(&self) -> bool {
-        self.table().entries().iter().any(|entry| matches!(entry.active.fault, Fault::Link(_)))
+    fn has_project_faults(&self) -> bool {
+        self.table().entries().iter().any(|entry| entry.active.fault.project().is_some())
     }
 
     fn agents(&self) -> Result<Arc<dyn FaultTarget>, ApiError> {
@@ -224,19 +249,18 @@ impl SharedFaults {
         Ok(has_stopped)
     }
 
-    async fn break_link(&self, link: LinkFault) -> Result<ActiveFault, ApiError> {
+    async fn break_project(&self, fault: Fault) -> Result<ActiveFault, ApiError> {
         let links = self.links()?;
-        let release = link_checks::check(&*self.services, &link).await?;
-        let (active, replaced) =
-            self.table().admit(Fault::Link(link.clone()), SystemClock::new().now().wall)?;
+        let release = link_checks::check(&*self.services, &fault).await?;
+        let (active, replaced) = self.table().admit(fault.clone(), SystemClock::new().now().wall)?;
         // The new fault comes first, so that the link never works in between.
-        links.add(active.id, link).await.map_err(|error| match error {
+        links.add(active.id, fault).await.map_err(|error| match error {
             // The engine has failed. Clients would take the status 503 for a cluster without a leader.
             ApiError::Unavailable(problem) => ApiError::Internal(problem),
             other => other,
         })?;
         self.record(FaultEntry { active: active.clone(), release });
-        self.link_added.notify_one();
+        self.project_fault_added.notify_one();
         if let Some(earlier) = &replaced {
             self.end(earlier).await?;
         }
@@ -268,13 +292,13 @@ impl SharedFaults {
 
     async fn end(&self, active: &ActiveFault) -> Result<(), ApiError> {
         match active.fault {
-            Fault::Link(_) => self.links()?.remove(active.id).await?,
+            Fault::Link(_) | Fault::FullVolume { .. } => self.links()?.remove(active.id).await?,
             Fault::LostAgent(number) => {
                 self.agents()?.restart(number).await?;
                 self.wait_for_agent(number).await?;
             }
         }
-        self.table().remove(|other| other.id == active.id);
+        self.table().end(active.clone());
         self.note(format!("healed: {}", active.description));
         Ok(())
     }

@@ -17,18 +17,19 @@
 //! 4. `core::switch::Switch::receive` gets each packet on these routes, and holds, drops, delays or answers it.
 //! 5. The run loop repeats steps 2 and 3 whenever the engine reports a change of its containers.
 //!
-//! A fault applies to the addresses of the containers in their common networks. It does not apply to multicast, or to a
-//! connection through a published port of the host. A container that starts under a fault gets its relay a moment later.
+//! A fault applies to the addresses of the containers in their common networks. It does not apply to multicast. A host
+//! outside the project has no relay, so the container's relay takes both directions (`core::netlink::detour`).
+//! A container that starts under a fault gets its relay a moment later.
 //! Until then its peers hold their answers, if they know its address (`core::address_pool`), but its datagrams arrive.
 
 use std::sync::{Arc, OnceLock};
 
 use mesita_api::ApiError;
-use mesita_api::faults::LinkFault;
+use mesita_api::faults::{Fault, LinkPackets};
 use mesita_docker::containerizer::DataOwner;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::run::{self, Command, Reply};
+use crate::run::{self, Command, Reply, Traffic};
 
 /// The settings of [`LinkFaults`].
 #[derive(Clone, Debug)]
@@ -37,14 +38,15 @@ pub struct LinkFaultsConfig {
     pub owner: DataOwner,
     /// The test run that they belong to (`MESITA_RUN_ID`).
     pub run_id: Option<String>,
-    /// The seed of the jitter.
+    /// The seed of jitter and loss.
     pub seed: u64,
 }
 
 /// The faults between services of one cluster. Clones share them, and they end with the last clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct LinkFaults {
     config: LinkFaultsConfig,
+    traffic: Arc<Traffic>,
     /// Leads to the run loop, which the first call starts.
     commands: Arc<OnceLock<mpsc::UnboundedSender<Command>>>,
 }
@@ -53,19 +55,22 @@ impl LinkFaults {
     /// Starts nothing. Only the first fault connects to the engine.
     #[must_use]
     pub fn new(config: LinkFaultsConfig) -> Self {
-        Self { config, commands: Arc::default() }
+        Self { traffic: Arc::new(Traffic::new(config.seed)), config, commands: Arc::default() }
     }
 
-    /// Adds a fault, and returns when it is in effect. It also applies to containers that start later.
-    ///
-    /// Faults on one link combine: delays add up, and the lowest limit counts.
+    /// Adds a fault of a link or a volume, and returns when it is in effect. It also applies to containers that start later.
     ///
     /// # Errors
-    /// [`ApiError::Invalid`] if a number is beyond its limit, or the services have no link. [`ApiError::NotImplemented`]
+    /// [`ApiError::Invalid`] if the volume has no size, or the services have no link. [`ApiError::NotImplemented`]
     /// on a platform without relays. [`ApiError::Unavailable`] if the engine fails, or after [`LinkFaults::stop`].
-    pub async fn add(&self, id: u64, fault: LinkFault) -> Result<(), ApiError> {
-        fault.effect.check()?;
+    pub async fn add(&self, id: u64, fault: Fault) -> Result<(), ApiError> {
         self.ask(|reply| Command::Add(id, fault, reply)).await
+    }
+
+    /// The packets that a fault in effect has hit.
+    #[must_use]
+    pub fn hits(&self, id: u64) -> Vec<LinkPackets> {
+        self.traffic.hits(id)
     }
 
     /// Ends a fault, and returns when the packets that it has held back are delivered.
@@ -95,7 +100,7 @@ impl LinkFaults {
     fn commands(&self) -> &mpsc::UnboundedSender<Command> {
         self.commands.get_or_init(|| {
             let (commands, received) = mpsc::unbounded_channel();
-            tokio::spawn(Box::pin(run::run(self.config.clone(), received)));
+            tokio::spawn(Box::pin(run::run(self.config.clone(), Arc::clone(&self.traffic), received)));
             commands
         })
     }

@@ -1,5 +1,6 @@
 //! The list of the faults that are in effect, and its rules. This module carries out none of them.
 
+use std::collections::VecDeque;
 use std::mem::discriminant;
 
 use mesita_api::ApiError;
@@ -9,11 +10,14 @@ use mesita_base::time::Timestamp;
 
 /// Most faults that are in effect at the same time. A test needs a few, and each one of a link costs work on the engine.
 const MAX_ACTIVE_FAULTS: usize = 100;
+/// Ended faults whose packets a test can still ask for. Beyond this, the oldest is forgotten.
+const MAX_ENDED_FAULTS: usize = 1_000;
 
 /// The faults that are in effect, the oldest first.
 #[derive(Debug, Default)]
 pub(super) struct FaultTable {
     entries: Vec<FaultEntry>,
+    ended: VecDeque<ActiveFault>,
     last_id: u64,
 }
 
@@ -49,12 +53,23 @@ impl FaultTable {
             )));
         }
         self.last_id += 1;
-        let description = fault.to_string();
-        Ok((ActiveFault { id: self.last_id, fault, since: now.rfc3339_millis(), description }, replaced))
+        let (id, since, description) = (self.last_id, now.rfc3339_millis(), fault.to_string());
+        Ok((ActiveFault { id, fault, since, description, packets: 0, links: Vec::new() }, replaced))
     }
 
     pub(super) fn add(&mut self, entry: FaultEntry) {
         self.entries.push(entry);
+    }
+
+    /// Removes a fault, and remembers it as it is given.
+    pub(super) fn end(&mut self, ended: ActiveFault) {
+        self.remove(|active| active.id == ended.id);
+        self.ended.push_front(ended);
+        self.ended.truncate(MAX_ENDED_FAULTS);
+    }
+
+    pub(super) fn ended(&self, id: u64) -> Option<ActiveFault> {
+        self.ended.iter().find(|ended| ended.id == id).cloned()
     }
 
     pub(super) fn remove(&mut self, fault: impl Fn(&ActiveFault) -> bool) {
@@ -66,8 +81,8 @@ impl FaultEntry {
     /// Whether the fault belongs to a project that was deleted since. The releases also tell that of a project that has
     /// come back meanwhile.
     pub(super) fn is_obsolete(&self, projects: &[ProjectStatus]) -> bool {
-        let Fault::Link(link) = &self.active.fault else { return false };
-        projects.iter().find(|project| project.name == link.project).is_none_or(|project| {
+        let Some(name) = self.active.fault.project() else { return false };
+        projects.iter().find(|project| project.name == name).is_none_or(|project| {
             let mut later = project.releases.iter().filter(|release| release.number > self.release);
             later.any(|release| release.operation == "delete")
         })

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::{Path, RawQuery, Request, State};
 use axum::middleware::from_fn;
-use axum::routing::{delete, get};
+use axum::routing::{get, post};
 use mesita_api::ApiError;
 use mesita_api::faults::{FaultSelection, PATH};
 use mesita_api::interfaces::FaultApi;
@@ -22,7 +22,8 @@ pub fn faults_router(api: Arc<dyn FaultApi>) -> Router {
     Router::new()
         .route(PATH, get(list).post(inject).delete(heal_several))
         .route(&format!("{PATH}/agents"), get(agents))
-        .route(&format!("{PATH}/{{id}}"), delete(heal_one))
+        .route(&format!("{PATH}/{{id}}"), get(show).delete(heal_one))
+        .route(&format!("{PATH}/{{id}}/heal-after-ms"), post(heal_after))
         .with_state(api)
         .route_layer(from_fn(authorize))
 }
@@ -38,6 +39,15 @@ async fn agents(State(api): Api) -> Answer {
 async fn inject(State(api): Api, request: Request) -> Answer {
     let fault = read_json(request).await?;
     answer(api.inject(fault).await, PATH)
+}
+
+async fn show(State(api): Api, Path(id): Path<u64>) -> Answer {
+    answer(api.get(id).await, PATH)
+}
+
+async fn heal_after(State(api): Api, Path(id): Path<u64>, request: Request) -> Answer {
+    let ms = read_json(request).await?;
+    answer(api.heal_after(id, ms).await, PATH)
 }
 
 async fn heal_one(State(api): Api, Path(id): Path<String>) -> Answer {

@@ -98,6 +98,12 @@ impl Forwarder {
     }
 }
 
+/// The variable in which a command finds the address for a port of a service.
+#[must_use]
+pub fn address_variable(service: &str, port: impl std::fmt::Display) -> String {
+    format!("MESITA_SERVICE_{}_{port}", service.to_ascii_uppercase().replace(['-', '.'], "_"))
+}
+
 /// The address that a port of a container, such as `80/tcp`, has now. `None` if the container does not run.
 pub(super) async fn present_address(
     client: &Docker,

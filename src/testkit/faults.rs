@@ -10,12 +10,12 @@ use mesita_client::services::faults::{FaultClient, affecting};
 
 use super::error::ProjectError;
 
-/// The network between two services. Its faults apply to open connections and to new ones, and to all replicas.
+/// The network between two services, replicas or hosts. Its faults apply to open connections and to new ones.
 #[derive(Clone)]
 #[must_use = "a link does nothing until a fault is chosen"]
 pub struct Link {
     target: Target,
-    fault: LinkFault,
+    pub(super) fault: LinkFault,
 }
 
 /// A fault that is in effect. It lasts until it is healed or its project ends, even if this value is dropped.
@@ -89,6 +89,14 @@ impl Link {
         self.inject(LinkEffect::Limit { bytes_per_second }).await
     }
 
+    /// This many packets in a hundred are lost, in each direction.
+    ///
+    /// # Errors
+    /// As [`Link::cut`], or the number is not from 1 to 100.
+    pub async fn loss(&self, percent: u8) -> Result<Outage, ProjectError> {
+        self.inject(LinkEffect::Loss { percent }).await
+    }
+
     /// Applies an effect that was chosen at run time.
     ///
     /// # Errors
@@ -100,7 +108,7 @@ impl Link {
 }
 
 impl Outage {
-    async fn begin(target: &Target, fault: Fault) -> Result<Self, ProjectError> {
+    pub(super) async fn begin(target: &Target, fault: Fault) -> Result<Self, ProjectError> {
         Ok(Self { target: target.clone(), active: FaultClient::new(target)?.inject(&fault).await? })
     }
 
@@ -108,6 +116,28 @@ impl Outage {
     #[must_use]
     pub fn fault(&self) -> &ActiveFault {
         &self.active
+    }
+
+    /// How many packets the fault has held, dropped, reset or slowed. The number stays after its end.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn packets(&self) -> Result<u64, ProjectError> {
+        Ok(self.counted().await?.packets)
+    }
+
+    pub(super) async fn counted(&self) -> Result<ActiveFault, ProjectError> {
+        Ok(FaultClient::new(&self.target)?.get(self.active.id).await?)
+    }
+
+    /// Returns at once, and has the cluster end the fault after this time.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn heal_after(&self, time: Duration) -> Result<Self, ProjectError> {
+        let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        FaultClient::new(&self.target)?.heal_after(self.active.id, ms).await?;
+        Ok(self.clone())
     }
 
     /// Ends the fault. It is no error if it has ended already.

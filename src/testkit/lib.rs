@@ -13,12 +13,14 @@
 //!
 //! A [`Project`] hands out [`Service`]s and [`Link`]s. `addresses` gives the ports of containers addresses that never change,
 //! `health` decides when a wait is over, `report` describes a failure, and [`checkpoint`] saves and restores volumes.
+//! [`explore`] uses all of that to find how a project fails.
 
 mod addresses;
 pub mod checkpoint;
 mod command;
 mod deployment;
 mod error;
+pub mod explore;
 mod faults;
 mod files;
 mod health;
@@ -36,6 +38,7 @@ mod sessions;
 mod start;
 mod volume_archive;
 
+pub use addresses::address_variable;
 pub use command::{Command, Output};
 pub use error::ProjectError;
 pub use faults::{Link, Outage, lose_agent};

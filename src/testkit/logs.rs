@@ -91,7 +91,7 @@ impl Service {
         remote.within(timeout, &format!("a line of {self} with {text:?}"), searching).await
     }
 
-    async fn lines(&self, range: LogRange) -> Result<Vec<LogLine>, ProjectError> {
+    pub(super) async fn lines(&self, range: LogRange) -> Result<Vec<LogLine>, ProjectError> {
         Ok(read_log(&self.deployment.remote.engine, self.containers().await?, range).await?)
     }
 }

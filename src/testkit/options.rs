@@ -33,6 +33,7 @@ pub struct ProjectOptions {
     services: Vec<String>,
     variables: BTreeMap<String, String>,
     env_files: Vec<PathBuf>,
+    project_directory: Option<PathBuf>,
     pub(super) published: Vec<(String, u16)>,
     pub(super) timeout: Duration,
 }
@@ -48,9 +49,16 @@ impl ProjectOptions {
             services: Vec::new(),
             variables: BTreeMap::new(),
             env_files: Vec::new(),
+            project_directory: None,
             published: Vec::new(),
             timeout: DEFAULT_TIMEOUT,
         }
+    }
+
+    /// The project that the command line names, or else that of the current folder.
+    pub(super) fn of_command_line() -> Result<Self, ProjectError> {
+        let Request { files, profiles, env_files, project_directory, .. } = folder::request()?;
+        Ok(Self { files, profiles, env_files, project_directory, ..Self::new("") })
     }
 
     /// Merges another compose file into the earlier ones, as a second `-f` does.
@@ -119,6 +127,7 @@ impl ProjectOptions {
             profiles: self.profiles.clone(),
             services: self.services.clone(),
             env_files: self.env_files.clone(),
+            project_directory: self.project_directory.clone(),
             ..Request::default()
         };
         let mut loaded = folder::load_from(&request, &texts)?;

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use mesita_api::faults::{Fault, LinkPeer};
 use mesita_api::projects::{Goal, ProjectStatus};
 
 use super::checkpoint::{self, RestoreScope};
 use super::deployment::Deployment;
 use super::error::ProjectError;
-use super::faults::{self, Link};
+use super::faults::{self, Link, Outage};
 use super::ownership::OwnedProject;
 use super::service::Service;
 
@@ -21,7 +22,7 @@ use super::service::Service;
 #[must_use = "dropping a project removes it"]
 pub struct Project {
     deployment: SharedDeployment,
-    ownership: OwnedProject,
+    pub(super) ownership: OwnedProject,
     warnings: Vec<String>,
 }
 
@@ -75,11 +76,36 @@ impl Project {
 
     /// The network between two services. With the same name twice, it is the one among the replicas of a service.
     ///
+    /// An end can also be a replica (`db#2`), all other containers (`@all`), the test itself (`@test`) or an outside host
+    /// (`@example.com`). With a port, as in `db:5432`, the other ports keep working.
+    ///
     /// # Errors
-    /// The project has no such service.
+    /// An end is malformed, or the project has no such service.
     pub fn link(&self, from: &str, to: &str) -> Result<Link, ProjectError> {
-        let (from, to) = (self.service(from)?, self.service(to)?);
-        Ok(Link::new(&self.deployment.0.remote.target, self.name(), from.name(), to.name()))
+        let link = Link::new(&self.deployment.0.remote.target, self.name(), from, to);
+        for end in link.fault.ends().map_err(|error| ProjectError::Invalid(error.to_string()))? {
+            if let LinkPeer::Service(name, _) = end.peer {
+                self.service(name)?;
+            }
+        }
+        Ok(link)
+    }
+
+    /// Cuts a service, or a replica such as `db#2`, off from all other containers. The test still reaches it.
+    ///
+    /// # Errors
+    /// As [`Project::link`] and [`Link::cut`].
+    pub async fn isolate(&self, service: &str) -> Result<Outage, ProjectError> {
+        self.link(service, "@all")?.cut().await
+    }
+
+    /// Takes all free space of a volume, so that writes fail with "no space left on device".
+    ///
+    /// # Errors
+    /// The project has no such volume, or it is not a `tmpfs` of at most 1 GiB.
+    pub async fn fill(&self, volume: &str) -> Result<Outage, ProjectError> {
+        let fault = Fault::FullVolume { project: self.name().to_owned(), volume: volume.to_owned() };
+        Outage::begin(&self.deployment.0.remote.target, fault).await
     }
 
     /// Ends the faults of the project's links, and brings back the lost agents of its cluster.

@@ -51,6 +51,7 @@ mod embedding;
 mod engine;
 mod engines;
 mod exact_output;
+mod exploration;
 mod fatal_inputs;
 mod faults;
 mod fetch;

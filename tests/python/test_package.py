@@ -35,6 +35,15 @@ def test_a_project_is_used_broken_and_reset(mesita_project, tmp_path):
         assert web.exec("timeout 1 wget -qO- db").code != 0 and not answer.done()
         assert outage.description in mesita_project.report()
     assert answer.result().stdout == "changed"
+    assert outage.packets() > 0
+    with mesita_project.isolate("db#1"), mesita_project.link("@test", "db:81").loss(100) as missed:
+        assert urlopen(url).read() == b"changed"
+        assert web.exec("timeout 1 wget -qO- db").code != 0
+    assert missed.packets() == 0
+    mesita_project.link("web", "db").hang().heal_after(0.1)
+    assert web.exec("wget -qO- db").stdout == "changed"
+    with pytest.raises(mesita.Error, match="would fill this machine"):
+        mesita_project.fill("data")
 
     mark = db.log_mark()
     db.signal(signal.SIGKILL)

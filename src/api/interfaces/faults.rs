@@ -17,6 +17,16 @@ pub trait FaultApi: Send + Sync {
     /// `DELETE /ID`, `DELETE /?project=NAME` and `DELETE /`: ends faults, and returns them.
     async fn heal(&self, selection: FaultSelection) -> Result<Vec<ActiveFault>, ApiError>;
 
+    /// `GET /ID`: a fault with its packets, also one that has ended lately.
+    async fn get(&self, id: u64) -> Result<ActiveFault, ApiError> {
+        Err(ApiError::NotImplemented(format!("the fault {id} cannot be read alone")))
+    }
+
+    /// `POST /ID/heal-after-ms`: returns at once, and ends a fault after this many milliseconds.
+    async fn heal_after(&self, id: u64, _ms: u64) -> Result<ActiveFault, ApiError> {
+        Err(ApiError::NotImplemented(format!("the fault {id} cannot end by itself")))
+    }
+
     /// `GET /agents`: the agents, in the order of their numbers.
     async fn agents(&self) -> Result<Vec<NumberedAgent>, ApiError>;
 }

@@ -16,7 +16,7 @@ use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::options::global::Global;
-use crate::output::{Report, Table, ago, now};
+use crate::output::{Report, Table, ago, now, or_dash};
 
 /// The units of rates in bits per second, with the bytes per second that one of each stands for.
 const BIT_UNITS: [(&str, u64); 3] = [("kbit", 125), ("mbit", 125_000), ("gbit", 125_000_000)];
@@ -24,6 +24,18 @@ const BIT_UNITS: [(&str, u64); 3] = [("kbit", 125), ("mbit", 125_000), ("gbit", 
 /// Subcommands of `fault`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum FaultCommand {
+    /// Find how the project fails: run a command under a hang, a reset and a delay of each link, and a crash of each service.
+    ///
+    /// The command tests an isolated copy of the project, which it reaches at the ports of the compose file, or at
+    /// `MESITA_SERVICE_WEB_8000`. The exit code is 1 for new findings, and 125 if the exploration itself fails.
+    Explore(super::explore::Explore),
+    #[command(flatten)]
+    Running(RunningCommand),
+}
+
+/// Those that act on a running project.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RunningCommand {
     /// Drop all packets between two services, as a pulled cable does.
     Cut(Link),
     /// Let connections between two services open, but pass no data.
@@ -49,6 +61,28 @@ pub(crate) enum FaultCommand {
         #[arg(value_name = "RATE", value_parser = parse_rate)]
         bytes_per_second: u64,
     },
+    /// Drop packets between two services at random.
+    Loss {
+        #[command(flatten)]
+        link: Link,
+        /// The share of the packets in each direction, such as 20%.
+        #[arg(value_parser = parse_percent)]
+        percent: u8,
+    },
+    /// Cut a service off from all other containers of the project.
+    Isolate {
+        /// The service, or a replica such as db#2.
+        service: String,
+        #[command(flatten)]
+        lasting: FaultDuration,
+    },
+    /// Take all free space of a volume, which must be a tmpfs of at most 1 GiB.
+    Fill {
+        /// The name of the volume in the compose file.
+        volume: String,
+        #[command(flatten)]
+        lasting: FaultDuration,
+    },
     /// End an agent with all its containers and processes, as if its machine had lost power.
     ///
     /// After 10 s the master gives the agent up, and its services move to the other agents. Those with data in volumes
@@ -56,6 +90,8 @@ pub(crate) enum FaultCommand {
     KillAgent {
         /// The number of the agent, from 0. `mesita fault ls` shows what each agent runs.
         number: usize,
+        #[command(flatten)]
+        lasting: FaultDuration,
     },
     /// List the faults that are in effect, and the agents with their services.
     Ls,
@@ -73,15 +109,30 @@ pub(crate) enum FaultCommand {
 /// The link between two services.
 #[derive(Debug, Args)]
 pub(crate) struct Link {
-    /// A service of the project.
+    /// A service, a replica (db#2), all other containers (@all), this machine (@test) or an outside host (@example.com).
+    /// With a port, as in db:5432, the other ports keep working.
     #[arg(value_name = "SERVICE")]
     from: String,
-    /// The other service. The same name again means the network among its instances.
+    /// The other end. The same service again means the network among its instances.
     #[arg(value_name = "OTHER")]
     to: String,
     /// Affect only the packets that the first service sends to the second one.
     #[arg(long)]
     one_way: bool,
+    #[command(flatten)]
+    lasting: FaultDuration,
+}
+
+/// How long a fault lasts.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct FaultDuration {
+    /// End the fault after this time, such as 30s. The command returns at once.
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_milliseconds)]
+    for_ms: Option<u64>,
+}
+
+fn parse_percent(text: &str) -> Result<u8, &'static str> {
+    text.trim_end_matches('%').parse().map_err(|_| "write a whole number from 1 to 100, such as 20%")
 }
 
 /// Requires a unit, because a user who types `200` hardly means seconds.
@@ -106,42 +157,50 @@ fn parse_rate(text: &str) -> Result<u64, &'static str> {
 
 /// Runs a subcommand of `mesita fault`.
 pub(crate) async fn fault(
-    command: FaultCommand,
+    command: RunningCommand,
     global: &Global,
     target: &Target,
 ) -> Result<Exit, ClientError> {
     global.printer().report(&carry_out(command, global, target).await?).map(|()| Exit::Ok)
 }
 
-async fn carry_out(command: FaultCommand, global: &Global, target: &Target) -> Result<Report, ClientError> {
+async fn carry_out(command: RunningCommand, global: &Global, target: &Target) -> Result<Report, ClientError> {
     let (client, services) = (FaultClient::new(target)?, MarathonClient::new(target)?);
     // This comes first, because its error says why a node takes no faults.
     let active = client.list().await?;
     let deployed = services.with_live_instances().await?;
     let project = meant_project(target, global, &deployed);
     let (link, effect) = match command {
-        FaultCommand::Ls => {
+        RunningCommand::Ls => {
             let project = project.ok().flatten();
             return Ok(list(&active, &client.agents().await?, &deployed, project.as_deref()));
         }
-        FaultCommand::Heal { first, second } => {
+        RunningCommand::Heal { first, second } => {
             return heal(&client, &selections(first, second, project, &active)?).await;
         }
-        FaultCommand::KillAgent { number } => {
+        RunningCommand::KillAgent { number, lasting } => {
             project?;
-            return inject(&client, &Fault::LostAgent(number)).await;
+            return inject(&client, &Fault::LostAgent(number), lasting).await;
         }
-        FaultCommand::Cut(link) => (link, LinkEffect::Cut),
-        FaultCommand::Hang(link) => (link, LinkEffect::Hang),
-        FaultCommand::Reset(link) => (link, LinkEffect::Reset),
-        FaultCommand::Delay { link, ms, jitter_ms } => {
+        RunningCommand::Fill { volume, lasting } => {
+            let project = project?.ok_or_else(no_project)?;
+            return inject(&client, &Fault::FullVolume { project, volume }, lasting).await;
+        }
+        RunningCommand::Isolate { service, lasting } => {
+            (Link { from: service, to: "@all".to_owned(), one_way: false, lasting }, LinkEffect::Cut)
+        }
+        RunningCommand::Loss { link, percent } => (link, LinkEffect::Loss { percent }),
+        RunningCommand::Cut(link) => (link, LinkEffect::Cut),
+        RunningCommand::Hang(link) => (link, LinkEffect::Hang),
+        RunningCommand::Reset(link) => (link, LinkEffect::Reset),
+        RunningCommand::Delay { link, ms, jitter_ms } => {
             (link, LinkEffect::Delay { ms, jitter_ms: jitter_ms.unwrap_or(0) })
         }
-        FaultCommand::Limit { link, bytes_per_second } => (link, LinkEffect::Limit { bytes_per_second }),
+        RunningCommand::Limit { link, bytes_per_second } => (link, LinkEffect::Limit { bytes_per_second }),
     };
     effect.check().map_err(|error| ClientError::with(Exit::Usage, error.to_string()))?;
-    let (Link { from, to, one_way }, project) = (link, project?.ok_or_else(no_project)?);
-    inject(&client, &Fault::Link(LinkFault { project, from, to, one_way, effect })).await
+    let (Link { from, to, one_way, lasting }, project) = (link, project?.ok_or_else(no_project)?);
+    inject(&client, &Fault::Link(LinkFault { project, from, to, one_way, effect }), lasting).await
 }
 
 /// The project that the user names, else that of the folder, else the only one of the cluster.
@@ -176,9 +235,14 @@ fn no_project() -> ClientError {
     .hint("run this command in the folder of the project, or name the project with -p")
 }
 
-async fn inject(client: &FaultClient, fault: &Fault) -> Result<Report, ClientError> {
+async fn inject(client: &FaultClient, fault: &Fault, lasting: FaultDuration) -> Result<Report, ClientError> {
     let active = client.inject(fault).await?;
     let ActiveFault { id, description, .. } = &active;
+    if let Some(ms) = lasting.for_ms {
+        let stays =
+            |error: ClientError| error.hint(format!("the fault stays until `mesita fault heal {id}`"));
+        client.heal_after(*id, ms).await.map_err(stays)?;
+    }
     let line = format!("fault {id}: {description}");
     Ok(report(&[active], vec![line]))
 }
@@ -201,7 +265,12 @@ fn selections(
     let project = project?.ok_or_else(no_project)?;
     let is_between = |active: &&ActiveFault| {
         let Fault::Link(link) = &active.fault else { return false };
-        link.project == project && [(&first, &second), (&second, &first)].contains(&(&link.from, &link.to))
+        // `db` also stands for `db#2` and `db:5432`.
+        let means = |typed: &str, end: &str| {
+            end.strip_prefix(typed).is_some_and(|rest| rest.is_empty() || rest.starts_with(['#', ':']))
+        };
+        let connects = |one, two| means(one, &link.from) && means(two, &link.to);
+        link.project == project && (connects(&first, &second) || connects(&second, &first))
     };
     let found: Vec<_> =
         active.iter().filter(is_between).map(|active| FaultSelection::One(active.id)).collect();
@@ -228,11 +297,17 @@ fn list(
     deployed: &[(Service, Vec<Instance>)],
     project: Option<&str>,
 ) -> Report {
-    let mut table = Table::new(&["ID", "PROJECT", "FAULT", "SINCE"]);
+    let mut table = Table::new(&["ID", "PROJECT", "FAULT", "SINCE", "PACKETS"]);
     let now = now();
-    for ActiveFault { id, fault, since, description } in active {
-        let project = if let Fault::Link(link) = fault { &link.project } else { "-" };
-        table.row(vec![id.to_string(), project.to_owned(), description.clone(), ago(since, now)]);
+    for ActiveFault { id, fault, since, description, packets, .. } in active {
+        let packets = or_dash(matches!(fault, Fault::Link(_)).then_some(packets));
+        table.row(vec![
+            id.to_string(),
+            or_dash(fault.project()),
+            description.clone(),
+            ago(since, now),
+            packets,
+        ]);
     }
     let mut report = report(active, if active.is_empty() { Vec::new() } else { table.lines() });
     let (mut table, mut rows) = (Table::new(&["AGENT", "STATE", "SERVICES"]), Vec::new());

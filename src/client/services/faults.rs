@@ -50,6 +50,22 @@ impl FaultClient {
         self.read(reply, "/faults")
     }
 
+    /// A fault with its packets, also one that has ended lately.
+    ///
+    /// # Errors
+    /// There is no fault with the id, or the cluster does not answer.
+    pub async fn get(&self, id: u64) -> Result<ActiveFault, ClientError> {
+        self.read(self.client.get(&format!("{PATH}/{id}")).await?, "")
+    }
+
+    /// Has the cluster end a fault after this many milliseconds.
+    ///
+    /// # Errors
+    /// As [`FaultClient::get`].
+    pub async fn heal_after(&self, id: u64, ms: u64) -> Result<ActiveFault, ClientError> {
+        self.read(self.client.post(&format!("{PATH}/{id}/heal-after-ms"), &json!(ms)).await?, "")
+    }
+
     /// Ends faults, and returns them.
     ///
     /// # Errors
@@ -97,7 +113,7 @@ impl FaultClient {
     }
 }
 
-/// The faults that can explain how the services of a project behave: those of its links, and lost agents. Empty if the
+/// The faults that can explain how the services of a project behave: its own, and lost agents. Empty if the
 /// cluster takes no faults or does not answer, because the caller only adds them to another result.
 pub async fn affecting(target: &Target, project: Option<&str>) -> Vec<ActiveFault> {
     let listed = async { FaultClient::new(target)?.list().await };
@@ -105,18 +121,15 @@ pub async fn affecting(target: &Target, project: Option<&str>) -> Vec<ActiveFaul
         tracing::debug!(%error, "the faults of the cluster are unknown");
         Vec::new()
     });
-    faults.retain(|active| match &active.fault {
-        Fault::Link(link) => Some(link.project.as_str()) == project,
-        Fault::LostAgent(_) => true,
-    });
+    faults.retain(|active| active.fault.project().is_none_or(|own| Some(own) == project));
     faults
 }
 
-/// Brings lost agents back, because only they can remove their containers.
-pub async fn heal_agents(target: &Target) {
-    for ActiveFault { id, .. } in affecting(target, None).await {
+/// Ends the faults that hinder the removal of a project: only its agents can remove containers, and a full volume is in use.
+pub async fn heal_before_removal(target: &Target, project: Option<&str>) {
+    for ActiveFault { id, .. } in affecting(target, project).await {
         if let Err(error) = async { FaultClient::new(target)?.heal(&FaultSelection::One(id)).await }.await {
-            tracing::warn!(%error, "a lost agent does not come back");
+            tracing::warn!(%error, "the fault {id} does not end");
         }
     }
 }

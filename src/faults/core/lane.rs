@@ -1,14 +1,15 @@
-//! One direction of a link: the packets that one service has sent to another, and that have not arrived yet.
+//! One direction of a link: the packets to which the same faults apply, and that have not arrived yet.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use mesita_api::faults::{LinkEffect, LinkFault};
+use mesita_api::faults::LinkEffect;
 use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
 
 use super::netlink::Connection;
-use super::packet::{Packet, SYN, Segment};
+use super::packet::{Packet, SYN};
+use super::rule::{Direction, Rule};
 
 /// Bytes of the segments that wait for a heal. Beyond this, the oldest are lost, and their senders repeat them.
 pub(super) const MAX_HELD_BYTES: usize = 8 << 20;
@@ -25,24 +26,24 @@ pub(super) struct LaneEffects {
     is_cut: bool,
     hangs: bool,
     pub(super) resets: bool,
+    pub(super) loss_percent: u8,
     delay: Duration,
     jitter: Duration,
     bytes_per_second: Option<u64>,
 }
 
 impl LaneEffects {
-    /// Adds a fault, which hides the earlier ones of its kind. `is_forward` tells whether the lane leads from
-    /// `fault.from` to `fault.to`.
-    pub(super) fn add(&mut self, fault: &LinkFault, is_forward: bool) {
-        match fault.effect {
-            // A connection cannot end in one direction only.
+    /// Adds a fault, which hides the earlier ones of its kind.
+    pub(super) fn add(&mut self, rule: &Rule, direction: Direction) {
+        match rule.effect {
+            LinkEffect::Count => {}
+            LinkEffect::Loss { percent } => self.loss_percent = percent,
             LinkEffect::Reset => self.resets = true,
-            _ if fault.one_way && !is_forward => {}
             LinkEffect::Cut => self.is_cut = true,
             LinkEffect::Hang => self.hangs = true,
             LinkEffect::Delay { ms, jitter_ms } => {
                 // Among the replicas of a service, requests and answers take the same lane.
-                let passes = if fault.one_way && fault.from != fault.to { 1 } else { 2 };
+                let passes = if rule.one_way && direction != Direction::Both { 1 } else { 2 };
                 self.delay = Duration::from_millis(ms) / passes;
                 self.jitter = Duration::from_millis(jitter_ms) / passes;
             }
@@ -73,17 +74,18 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) fn effects(&self) -> LaneEffects {
-        self.effects
+    pub(super) fn new(effects: LaneEffects) -> Self {
+        Self { effects, ..Self::default() }
     }
 
-    /// Sets the effects, and takes out the packets whose fate must be decided again.
-    pub(super) fn change(&mut self, effects: LaneEffects) -> Vec<Packet> {
-        if effects == self.effects {
+    /// Takes out the packets whose fate must be decided again. Those under way keep their times if all still belong here.
+    pub(super) fn release(&mut self, belongs: impl Fn(&Packet) -> bool) -> Vec<Packet> {
+        if self.scheduled.iter().all(|(_, packet)| belongs(packet)) {
             self.held_bytes = 0;
             return self.held.drain(..).collect();
         }
-        std::mem::replace(self, Self { effects, ..Self::default() }).into_packets()
+        let Self { scheduled, held, .. } = std::mem::take(self);
+        scheduled.into_iter().map(|(_, packet)| packet).chain(held).collect()
     }
 
     /// Whether a fault holds segments.
@@ -94,16 +96,11 @@ impl Lane {
     /// A held segment stands for its retransmission, so it is lost once its sender no longer has the connection. A SYN stays:
     /// no program sees it unless its sender completes the handshake.
     pub(super) fn keep_only(&mut self, open: &BTreeSet<Connection>) {
-        let is_repeated = |one: Segment| {
-            one.has(SYN) || open.contains(&Connection { local: one.source, remote: one.destination })
-        };
-        self.held.retain(|packet| packet.tcp.is_some_and(is_repeated));
+        self.held.retain(|packet| {
+            packet.tcp.is_some_and(|segment| segment.has(SYN))
+                || open.contains(&Connection { local: packet.source, remote: packet.destination })
+        });
         self.held_bytes = self.held.iter().map(|packet| packet.bytes.len()).sum();
-    }
-
-    /// All packets that wait.
-    pub(super) fn into_packets(self) -> Vec<Packet> {
-        self.scheduled.into_iter().map(|(_, packet)| packet).chain(self.held).collect()
     }
 
     /// Whether a new packet is lost because too many are under way.

@@ -4,12 +4,20 @@ use std::net::{IpAddr, SocketAddr};
 
 use mesita_base::netlink::{DUMP, SOCKETS, attribute, errno, message, messages};
 
-use super::packet::{field, octets};
+use super::packet::{PROTOCOL_TCP, PROTOCOL_UDP, field, octets};
 use super::plan::Route;
 
 const RTM_SETLINK: u16 = 19;
 const RTM_NEWROUTE: u16 = 24;
 const RTM_DELROUTE: u16 = 25;
+const RTM_NEWRULE: u16 = 32;
+const RTM_DELRULE: u16 = 33;
+const RT_TABLE_MAIN: u32 = 254;
+const RT_TABLE_LOCAL: u32 = 255;
+/// `RTA_TABLE` and `FRA_TABLE`.
+const TABLE_ATTRIBUTE: u16 = 15;
+/// Added to the index of a device, this is its table for outside hosts. The rules of a killed relay lead to an empty one.
+const FIRST_TABLE: u32 = 50_520;
 const NLM_F_REPLACE: u16 = 0x100;
 const NLM_F_CREATE: u16 = 0x400;
 const AF_INET: u8 = 2;
@@ -46,29 +54,76 @@ fn set_link(device: u32, flags: u32, attribute: Vec<u8>) -> Vec<u8> {
     message(RTM_SETLINK, 0, &[link, attribute].concat())
 }
 
-/// Sends the packets for one address to a device. It replaces the route of an earlier relay that is still ending.
-pub(crate) fn add_route(device: u32, route: Route) -> Vec<u8> {
-    message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, &route_body(device, route))
+/// Adds or removes the detour of one peer's packets through a device. It replaces that of an earlier relay that is still ending.
+///
+/// For a container, that is a route. For an outside host, policy rules send TCP and UDP of both directions to the table of
+/// the device. ARP must not match these rules, or the container would stop answering its gateway.
+pub(crate) fn detour(device: u32, route: Route, is_added: bool) -> Vec<Vec<u8>> {
+    const FRA_DST: u16 = 1;
+    const FRA_SRC: u16 = 2;
+    const FRA_IP_PROTO: u16 = 22;
+    let (of_route, of_rule, flags) = match is_added {
+        true => (RTM_NEWROUTE, RTM_NEWRULE, NLM_F_CREATE | NLM_F_REPLACE),
+        false => (RTM_DELROUTE, RTM_DELRULE, 0),
+    };
+    let (family, prefix) = family_of(route.peer);
+    let table = if route.is_outside { FIRST_TABLE + device } else { RT_TABLE_MAIN };
+    let mut messages = vec![message(of_route, flags, &route_body(device, table, route, prefix))];
+    for protocol in [PROTOCOL_TCP, PROTOCOL_UDP].into_iter().filter(|_| route.is_outside) {
+        for (side, header) in [(FRA_DST, [family, prefix, 0]), (FRA_SRC, [family, 0, prefix])] {
+            let selector =
+                [attribute(side, &octets(route.peer)), attribute(FRA_IP_PROTO, &[protocol])].concat();
+            messages.push(rule(of_rule, header, 3, table, selector));
+        }
+    }
+    messages
 }
 
-/// Undoes [`add_route`].
-pub(crate) fn delete_route(device: u32, route: Route) -> Vec<u8> {
-    message(RTM_DELROUTE, 0, &route_body(device, route))
+/// Prepares the detours of outside hosts in the family of `route`: their rules come before the delivery to local addresses,
+/// and packets that return from the device bypass them. None of this has an effect without such a detour.
+pub(crate) fn prepare_outside(device: u32, device_name: &[u8], route: Route) -> [Vec<u8>; 5] {
+    const FRA_IIFNAME: u16 = 3;
+    let (header, returning) = ([family_of(route.peer).0, 0, 0], attribute(FRA_IIFNAME, device_name));
+    [
+        message(
+            RTM_NEWROUTE,
+            NLM_F_CREATE | NLM_F_REPLACE,
+            &route_body(device, FIRST_TABLE + device, route, 0),
+        ),
+        rule(RTM_NEWRULE, header, 1, RT_TABLE_LOCAL, returning.clone()),
+        rule(RTM_NEWRULE, header, 2, RT_TABLE_MAIN, returning),
+        rule(RTM_NEWRULE, header, 4, RT_TABLE_LOCAL, Vec::new()),
+        rule(RTM_DELRULE, header, 0, RT_TABLE_LOCAL, Vec::new()),
+    ]
 }
 
-fn route_body(device: u32, route: Route) -> Vec<u8> {
-    const RT_TABLE_MAIN: u8 = 254;
+/// `header` begins a `struct fib_rule_hdr`: the family, and the lengths of the prefixes of destination and source.
+fn rule(kind: u16, header: [u8; 3], priority: u32, table: u32, selector: Vec<u8>) -> Vec<u8> {
+    const FR_ACT_TO_TBL: u8 = 1;
+    const FRA_PRIORITY: u16 = 6;
+    let header = [header.as_slice(), &[0, 0, 0, 0, FR_ACT_TO_TBL, 0, 0, 0, 0]].concat();
+    let priority = attribute(FRA_PRIORITY, &priority.to_ne_bytes());
+    message(kind, 0, &[header, priority, attribute(TABLE_ATTRIBUTE, &table.to_ne_bytes()), selector].concat())
+}
+
+/// The family of an address, and its length in bits.
+fn family_of(address: IpAddr) -> (u8, u8) {
+    if address.is_ipv4() { (AF_INET, 32) } else { (AF_INET6, 128) }
+}
+
+/// A `prefix` of 0 makes it a default route.
+fn route_body(device: u32, table: u32, route: Route, prefix: u8) -> Vec<u8> {
     const RTPROT_STATIC: u8 = 4;
     const RT_SCOPE_LINK: u8 = 253;
     const RTN_UNICAST: u8 = 1;
     const RTA_DST: u16 = 1;
     const RTA_OIF: u16 = 4;
     const RTA_PREFSRC: u16 = 7;
-    let (family, prefix) = if route.peer.is_ipv4() { (AF_INET, 32) } else { (AF_INET6, 128) };
     [
         // `struct rtmsg`.
-        vec![family, prefix, 0, 0, RT_TABLE_MAIN, RTPROT_STATIC, RT_SCOPE_LINK, RTN_UNICAST, 0, 0, 0, 0],
-        attribute(RTA_DST, &octets(route.peer)),
+        vec![family_of(route.peer).0, prefix, 0, 0, 0, RTPROT_STATIC, RT_SCOPE_LINK, RTN_UNICAST, 0, 0, 0, 0],
+        attribute(TABLE_ATTRIBUTE, &table.to_ne_bytes()),
+        if prefix == 0 { Vec::new() } else { attribute(RTA_DST, &octets(route.peer)) },
         attribute(RTA_OIF, &device.to_ne_bytes()),
         attribute(RTA_PREFSRC, &octets(route.source)),
     ]
@@ -77,12 +132,11 @@ fn route_body(device: u32, route: Route) -> Vec<u8> {
 
 /// Asks for the TCP connections that a program or its peer may wait on: one message for each family of sockets.
 pub(crate) fn list_connections() -> [Vec<u8>; 2] {
-    const IPPROTO_TCP: u8 = 6;
     /// `ESTABLISHED`, `FIN_WAIT1`, `FIN_WAIT2`, `CLOSE_WAIT`, `LAST_ACK` and `CLOSING`.
     const STATES: u32 = 1 << 1 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11;
     [AF_INET, AF_INET6].map(|family| {
         // `struct inet_diag_req_v2`, with an empty id of a socket.
-        let request = [[family, IPPROTO_TCP, 0, 0].as_slice(), &STATES.to_ne_bytes(), &[0; 48]].concat();
+        let request = [[family, PROTOCOL_TCP, 0, 0].as_slice(), &STATES.to_ne_bytes(), &[0; 48]].concat();
         message(SOCKETS, DUMP, &request)
     })
 }

@@ -2,7 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-const PROTOCOL_TCP: u8 = 6;
+pub(super) const PROTOCOL_TCP: u8 = 6;
+pub(super) const PROTOCOL_UDP: u8 = 17;
 const TCP_HEADER_BYTES: u8 = 20;
 const HOP_LIMIT: u8 = 64;
 
@@ -14,7 +15,9 @@ pub(super) const RST: u8 = 0x04;
 /// An IPv4 or IPv6 packet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Packet {
-    pub(crate) destination: IpAddr,
+    /// Both ports are 0 unless the packet has a header of TCP or UDP.
+    pub(crate) source: SocketAddr,
+    pub(crate) destination: SocketAddr,
     pub(crate) bytes: Vec<u8>,
     /// `None` for other protocols, for fragments, and behind extension headers of IPv6.
     pub(super) tcp: Option<Segment>,
@@ -23,8 +26,6 @@ pub(crate) struct Packet {
 /// The header of a TCP segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Segment {
-    pub(super) source: SocketAddr,
-    pub(super) destination: SocketAddr,
     pub(super) sequence: u32,
     pub(super) acknowledgment: u32,
     pub(super) flags: u8,
@@ -34,25 +35,22 @@ pub(super) struct Segment {
 impl Packet {
     /// `None` if the bytes do not begin with an IP header.
     pub(super) fn parse(bytes: Vec<u8>) -> Option<Self> {
-        let (source, destination, tcp_offset): (IpAddr, IpAddr, _) = match bytes.first()? >> 4 {
+        let (addresses, protocol, header_bytes, fragment): ([IpAddr; 2], _, _, _) = match bytes.first()? >> 4
+        {
             4 => {
-                let is_fragment = u16::from_be_bytes(field(&bytes, 6)?) & 0x3fff != 0;
-                let is_tcp = *bytes.get(9)? == PROTOCOL_TCP && !is_fragment;
-                let header_bytes = usize::from(bytes[0] & 0x0f) * 4;
-                (
-                    field::<4>(&bytes, 12)?.into(),
-                    field::<4>(&bytes, 16)?.into(),
-                    is_tcp.then_some(header_bytes),
-                )
+                let addresses = [field::<4>(&bytes, 12)?.into(), field::<4>(&bytes, 16)?.into()];
+                (addresses, bytes[9], usize::from(bytes[0] & 0x0f) * 4, u16::from_be_bytes(field(&bytes, 6)?))
             }
-            6 => {
-                let is_tcp = *bytes.get(6)? == PROTOCOL_TCP;
-                (field::<16>(&bytes, 8)?.into(), field::<16>(&bytes, 24)?.into(), is_tcp.then_some(40))
-            }
+            6 => ([field::<16>(&bytes, 8)?.into(), field::<16>(&bytes, 24)?.into()], bytes[6], 40, 0),
             _ => return None,
         };
-        let tcp = tcp_offset.and_then(|offset| Segment::parse(source, destination, bytes.get(offset..)?));
-        Some(Self { destination, bytes, tcp })
+        // The lowest 13 bits are the offset of a fragment, and the next one says that more follow.
+        let has_ports = [PROTOCOL_TCP, PROTOCOL_UDP].contains(&protocol) && fragment & 0x1fff == 0;
+        let payload = bytes.get(header_bytes..).filter(|_| has_ports).unwrap_or_default();
+        let [source, destination] =
+            [0, 1].map(|end| (addresses[end], field(payload, 2 * end).map_or(0, u16::from_be_bytes)).into());
+        let tcp = Segment::parse(payload).filter(|_| protocol == PROTOCOL_TCP && fragment & 0x2000 == 0);
+        Some(Self { source, destination, bytes, tcp })
     }
 
     /// A TCP segment without data. Both addresses must be of one family.
@@ -76,17 +74,15 @@ impl Packet {
             bytes[10..12].copy_from_slice(&sum);
         }
         bytes.extend(tcp);
-        let segment = Segment { source, destination, sequence, acknowledgment: 0, flags, has_data: false };
-        Self { destination: destination.ip(), bytes, tcp: Some(segment) }
+        let segment = Segment { sequence, acknowledgment: 0, flags, has_data: false };
+        Self { source, destination, bytes, tcp: Some(segment) }
     }
 }
 
 impl Segment {
-    fn parse(source: IpAddr, destination: IpAddr, bytes: &[u8]) -> Option<Self> {
+    fn parse(bytes: &[u8]) -> Option<Self> {
         let [offset, flags] = field(bytes, 12)?;
         Some(Self {
-            source: SocketAddr::new(source, u16::from_be_bytes(field(bytes, 0)?)),
-            destination: SocketAddr::new(destination, u16::from_be_bytes(field(bytes, 2)?)),
             sequence: u32::from_be_bytes(field(bytes, 4)?),
             acknowledgment: u32::from_be_bytes(field(bytes, 8)?),
             flags,

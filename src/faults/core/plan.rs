@@ -4,7 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use mesita_api::discovery::ProjectService;
-use mesita_api::faults::LinkFault;
+use mesita_api::faults::{LinkEnd, LinkFault, LinkPeer};
+
+use super::rule::{Rule, RuleEnd};
+
+/// A fault of a link whose ends are valid.
+#[derive(Clone, Debug)]
+pub(crate) struct BrokenLink {
+    pub(crate) id: u64,
+    pub(crate) fault: LinkFault,
+    /// The addresses of its outside host, if it has one.
+    pub(crate) host: Vec<IpAddr>,
+}
 
 /// A container of the engine.
 #[derive(Clone, Debug, Default)]
@@ -13,6 +24,8 @@ pub(crate) struct Container {
     pub(crate) names: Vec<String>,
     /// `None` if it belongs to no compose project.
     pub(crate) service: Option<ProjectService>,
+    /// Its number among the replicas of the service.
+    pub(crate) number: Option<u32>,
     pub(crate) is_running: bool,
     /// Whether it was created, and waits for its first start.
     pub(crate) is_new: bool,
@@ -20,6 +33,8 @@ pub(crate) struct Container {
     pub(crate) network_mode: String,
     /// Its addresses, by the names of its networks. If it does not run, those that it will have, where known.
     pub(crate) networks: BTreeMap<String, Vec<IpAddr>>,
+    /// The gateways of these networks, each with the container's own address there.
+    pub(crate) gateways: Vec<(IpAddr, IpAddr)>,
     /// The ids of its endpoints in these networks.
     pub(crate) endpoints: BTreeSet<String>,
 }
@@ -37,6 +52,8 @@ pub(crate) struct Route {
     pub(crate) peer: IpAddr,
     /// The container's own address in the network of the peer. Without it, the kernel could choose that of another.
     pub(crate) source: IpAddr,
+    /// Whether the peer has no relay, so that this one must also take the packets from the peer.
+    pub(crate) is_outside: bool,
 }
 
 /// Why a link cannot have faults.
@@ -54,6 +71,8 @@ pub(crate) enum UnsuitableLink {
     NetworkOfContainer { service: String, owner: String },
     #[error("the services {0} and {1} share no network; name two services with a common entry in `networks`")]
     NoSharedNetwork(String, String),
+    #[error("{0} is not outside the project; name a service, or @test for this machine")]
+    NotOutside(IpAddr),
 }
 
 impl Container {
@@ -65,24 +84,62 @@ impl Container {
         self.networks.values().flatten().copied()
     }
 
-    fn is_of(&self, service: &ProjectService) -> bool {
-        self.service.as_ref() == Some(service)
+    fn is_at(&self, project: &str, peer: LinkPeer<'_>) -> bool {
+        let Some(own) = self.service.as_ref().filter(|own| own.project == project) else { return false };
+        match peer {
+            LinkPeer::Service(name, number) => {
+                own.service == name && (number.is_none() || number == self.number)
+            }
+            other => other == LinkPeer::All,
+        }
     }
 
-    /// Whether one of the faults is about its service.
-    pub(crate) fn has_fault(&self, faults: &[LinkFault]) -> bool {
-        faults.iter().flat_map(ends_of).any(|service| self.is_of(&service))
+    /// Whether it is at an end of one of the links.
+    pub(crate) fn has_fault(&self, links: &[BrokenLink]) -> bool {
+        links.iter().any(|link| link.peers().any(|peer| self.is_at(&link.fault.project, peer)))
     }
 
-    pub(crate) fn needs_relay(&self, faults: &[LinkFault]) -> bool {
-        self.is_running && self.addresses().next().is_some() && self.has_fault(faults)
+    pub(crate) fn needs_relay(&self, links: &[BrokenLink]) -> bool {
+        self.is_running && self.addresses().next().is_some() && self.has_fault(links)
+    }
+
+    /// The address from which it reaches an outside host: that in the network of this gateway, or else of its first one.
+    fn source_towards(&self, peer: IpAddr) -> Option<IpAddr> {
+        let gateways = self.gateways.iter().filter(|(gateway, _)| gateway.is_ipv4() == peer.is_ipv4());
+        gateways.min_by_key(|(gateway, _)| *gateway != peer).map(|(_, own)| *own)
     }
 }
 
-/// The two services of a fault.
-pub(super) fn ends_of(fault: &LinkFault) -> [ProjectService; 2] {
-    [&fault.from, &fault.to]
-        .map(|service| ProjectService { project: fault.project.clone(), service: service.clone() })
+impl BrokenLink {
+    fn peers(&self) -> impl Iterator<Item = LinkPeer<'_>> {
+        self.fault.ends().into_iter().flatten().map(|end| end.peer)
+    }
+
+    /// The fault with the present addresses of its ends.
+    pub(crate) fn rule(&self, owners: &BTreeMap<IpAddr, &Container>) -> Option<Rule> {
+        let (fault, [from, to]) = (&self.fault, self.fault.ends().ok()?);
+        let at = |peer| owners.iter().filter(move |(_, owner)| owner.is_at(&fault.project, peer));
+        let ends = [(from, to.peer), (to, from.peer)].map(|(end @ LinkEnd { peer, port }, other)| {
+            let names = match peer {
+                LinkPeer::Host(name) => {
+                    self.host.iter().map(|address| (*address, format!("@{name}"))).collect()
+                }
+                LinkPeer::Test => {
+                    let gateways = at(other).flat_map(|(_, owner)| &owner.gateways);
+                    gateways.map(|(gateway, _)| (*gateway, "@test".to_owned())).collect()
+                }
+                // The replicas of an isolated service still reach each other.
+                _ => at(peer)
+                    .filter(|(_, owner)| {
+                        peer != LinkPeer::All || peer == other || !owner.is_at(&fault.project, other)
+                    })
+                    .filter_map(|(address, owner)| Some((*address, owner.service.clone()?.service)))
+                    .collect(),
+            };
+            RuleEnd { names, port, is_outside: end.is_outside() }
+        });
+        Some(Rule { id: self.id, ends, one_way: fault.one_way, effect: fault.effect })
+    }
 }
 
 /// The container that has each address, or will have it at its next start.
@@ -102,43 +159,58 @@ pub(crate) fn address_owners(containers: &[Container]) -> BTreeMap<IpAddr, &Cont
 /// its first connection cannot slip through the fault.
 pub(crate) fn routes(
     own: &Container,
-    faults: &[LinkFault],
+    rules: &[Rule],
     owners: &BTreeMap<IpAddr, &Container>,
 ) -> BTreeSet<Route> {
-    let links: Vec<_> = faults.iter().map(ends_of).collect();
-    let is_peer = |other: &Container| {
-        let connects = |one, two| own.is_of(one) && other.is_of(two);
-        other.id != own.id && links.iter().any(|[from, to]| connects(from, to) || connects(to, from))
-    };
-    let route = |(&peer, other): (&IpAddr, &&Container)| {
+    let source_beside = |peer: IpAddr| {
+        let other = owners.get(&peer).filter(|other| other.id != own.id)?;
         let (network, _) = other.networks.iter().find(|(_, addresses)| addresses.contains(&peer))?;
-        let source = *own.networks.get(network)?.iter().find(|source| source.is_ipv4() == peer.is_ipv4())?;
-        Some(Route { peer, source })
+        own.networks.get(network)?.iter().copied().find(|source| source.is_ipv4() == peer.is_ipv4())
     };
-    owners.iter().filter(|(_, other)| is_peer(other)).filter_map(route).collect()
+    let ways = rules.iter().flat_map(|Rule { ends: [from, to], .. }| [(from, to), (to, from)]);
+    let own_ways =
+        ways.filter(|(near, _)| !near.is_outside && own.addresses().any(|one| near.names.contains_key(&one)));
+    let peers = own_ways.flat_map(|(_, far)| far.names.keys().map(|peer| (*peer, far.is_outside)));
+    let route = |(peer, is_outside)| {
+        let source = source_beside(peer).or_else(|| own.source_towards(peer).filter(|_| is_outside))?;
+        Some(Route { peer, source, is_outside })
+    };
+    peers.filter_map(route).collect()
 }
 
-/// Checks that the services of a fault have a link. A service without containers passes.
-pub(crate) fn check(fault: &LinkFault, containers: &[Container]) -> Result<(), UnsuitableLink> {
-    let [from, to] = ends_of(fault).map(|service| networks_of(&service, containers));
-    let (from, to) = (from?, to?);
-    if !from.is_empty() && !to.is_empty() && from.is_disjoint(&to) {
-        return Err(UnsuitableLink::NoSharedNetwork(fault.from.clone(), fault.to.clone()));
+/// Checks that the ends of a fault have a link. A service without containers passes.
+pub(crate) fn check(link: &BrokenLink, containers: &[Container]) -> Result<(), UnsuitableLink> {
+    let LinkFault { project, from, to, .. } = &link.fault;
+    let at = |peer| containers.iter().filter(move |container| container.is_at(project, peer));
+    let is_inside = |host: &&IpAddr| {
+        host.is_loopback() || at(LinkPeer::All).flat_map(Container::addresses).any(|own| own == **host)
+    };
+    if let Some(address) = link.host.iter().find(is_inside) {
+        return Err(UnsuitableLink::NotOutside(*address));
+    }
+    let mut networks = Vec::new();
+    for peer in link.peers() {
+        if let LinkPeer::Service(name, _) = peer {
+            networks.push(networks_of(name, at(peer).collect(), containers)?);
+        }
+    }
+    if matches!(&networks[..], [one, two] if !one.is_empty() && !two.is_empty() && one.is_disjoint(two)) {
+        return Err(UnsuitableLink::NoSharedNetwork(from.clone(), to.clone()));
     }
     Ok(())
 }
 
 fn networks_of<'a>(
-    service: &ProjectService,
-    containers: &'a [Container],
+    service: &str,
+    mut own: Vec<&'a Container>,
+    containers: &[Container],
 ) -> Result<BTreeSet<&'a String>, UnsuitableLink> {
-    let mut own: Vec<_> = containers.iter().filter(|container| container.is_of(service)).collect();
     // Stopped containers may be of an earlier definition.
     if own.iter().any(|container| container.is_running) {
         own.retain(|container| container.is_running);
     }
     let unsuitable = |container: &&Container| {
-        let service = service.service.clone();
+        let service = service.to_owned();
         let owner = match container.network_mode.as_str() {
             "host" => return Some(UnsuitableLink::HostNetwork(service)),
             "none" => return Some(UnsuitableLink::NoNetwork(service)),
@@ -173,9 +245,50 @@ mod tests {
         }
     }
 
-    fn cut(from: &str, to: &str) -> LinkFault {
+    fn cut(from: &str, to: &str) -> BrokenLink {
+        let host = to.strip_prefix('@').and_then(|host| host.parse().ok()).into_iter().collect();
         let (project, from, to) = ("shop".to_owned(), from.to_owned(), to.to_owned());
-        LinkFault { project, from, to, one_way: true, effect: LinkEffect::Cut }
+        BrokenLink {
+            id: 1,
+            fault: LinkFault { project, from, to, one_way: true, effect: LinkEffect::Cut },
+            host,
+        }
+    }
+
+    fn routes_of(containers: &[Container], index: usize, link: &BrokenLink) -> Vec<String> {
+        let owners = address_owners(containers);
+        let routes = routes(&containers[index], &[link.rule(&owners).unwrap()], &owners);
+        routes.iter().map(|route| format!("{} from {}", route.peer, route.source)).collect()
+    }
+
+    #[test]
+    fn an_isolated_replica_loses_its_siblings_and_an_isolated_service_keeps_them() {
+        let replica = |id, number, address| Container {
+            number: Some(number),
+            ..container(id, "db", &[("net", address)])
+        };
+        let containers = [
+            replica("db-1", 1, "10.0.0.1"),
+            replica("db-2", 2, "10.0.0.2"),
+            container("web", "web", &[("net", "10.0.0.3")]),
+            Container { service: None, ..container("stranger", "", &[("net", "10.0.0.4")]) },
+        ];
+        let counts = |from, to| [0, 1, 2, 3].map(|index| routes_of(&containers, index, &cut(from, to)).len());
+        assert_eq!(counts("db#2", "@all"), [1, 2, 1, 0]);
+        assert_eq!(counts("db", "@all"), [1, 1, 2, 0]);
+        assert_eq!(counts("@all", "@all"), [2, 2, 2, 0]);
+        assert_eq!(counts("web", "db#1:5432"), [1, 0, 1, 0]);
+        assert!(!containers[1].needs_relay(&[cut("web", "db#1")]));
+    }
+
+    #[test]
+    fn outside_ends_are_reached_from_the_network_of_their_gateway() {
+        let mut web = container("web", "web", &[("back", "10.0.1.2"), ("front", "10.0.0.2")]);
+        web.gateways = [1, 0].map(|net| ([10, 0, net, 1].into(), [10, 0, net, 2].into())).into();
+        let containers = [web];
+        let routes = |to| routes_of(&containers, 0, &cut("web", to));
+        assert_eq!(routes("@test"), ["10.0.0.1 from 10.0.0.2", "10.0.1.1 from 10.0.1.2"]);
+        assert_eq!(routes("@192.0.2.1"), ["192.0.2.1 from 10.0.1.2"]);
     }
 
     #[test]
@@ -189,15 +302,14 @@ mod tests {
             container("cache", "cache", &[("back", "10.0.1.5")]),
             stopped("db-whose-address-is-taken", "10.0.1.5"),
         ];
-        let routes = |index: usize, fault| {
-            let routes = routes(&containers[index], &[fault], &address_owners(&containers));
-            routes.iter().map(|route| format!("{} from {}", route.peer, route.source)).collect::<Vec<_>>()
-        };
+        let routes = |index, link| routes_of(&containers, index, &link);
         let of_web = ["10.0.1.3 from 10.0.1.2", "10.0.1.4 from 10.0.1.2", "fd00::3 from fd00::2"];
         assert_eq!(routes(0, cut("web", "db")), of_web);
         assert_eq!(routes(1, cut("web", "db")), ["10.0.1.2 from 10.0.1.3", "fd00::2 from fd00::3"]);
         assert_eq!(routes(1, cut("db", "db")), ["10.0.1.4 from 10.0.1.3"]);
-        assert!(routes(0, LinkFault { project: "other".to_owned(), ..cut("web", "db") }).is_empty());
+        let mut elsewhere = cut("web", "db");
+        elsewhere.fault.project = "other".to_owned();
+        assert!(routes(0, elsewhere).is_empty());
         let needs = containers.each_ref().map(|container| container.needs_relay(&[cut("web", "db")]));
         assert_eq!(needs, [true, true, false, false, false]);
     }
@@ -223,6 +335,8 @@ mod tests {
             ("batch", "`network_mode: none`"),
             ("sidecar", "name web instead"),
             ("guest", "the container vpn"),
+            ("@10.0.1.3", "10.0.1.3 is not outside"),
+            ("@127.0.0.1", "@test for this machine"),
         ] {
             assert!(refusal(to).unwrap().contains(text), "{to}");
         }

@@ -8,30 +8,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use mesita_api::discovery::ProjectService;
-use mesita_api::faults::LinkFault;
+use mesita_api::faults::LinkPackets;
 use mesita_base::rng::Rng;
 use mesita_base::time::Mono;
 
 use super::lane::{Lane, LaneEffects};
 use super::netlink::Connection;
 use super::packet::{Packet, RST, SYN};
-use super::plan::ends_of;
+use super::rule::{Direction, Rule};
 
-/// The container that has an address.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AddressOwner {
-    pub(crate) service: ProjectService,
-    /// Whether packets can be given to it.
-    pub(crate) has_relay: bool,
-}
+/// The ids of the rules that apply to a packet, the oldest first.
+type LaneKey = Vec<(u64, Direction)>;
 
 /// The packets between all relays.
 #[derive(Debug)]
 pub(crate) struct Switch {
-    owners: BTreeMap<IpAddr, AddressOwner>,
-    /// Both directions of each link with a fault, by sender and receiver.
-    lanes: BTreeMap<ProjectService, BTreeMap<ProjectService, Lane>>,
+    rules: Vec<Rule>,
+    /// The addresses to which packets can be delivered.
+    reachable: BTreeSet<IpAddr>,
+    lanes: BTreeMap<LaneKey, Lane>,
+    /// The packets that each rule has hit, by client and server.
+    hits: BTreeMap<u64, BTreeMap<[String; 2], u64>>,
     /// Packets that arrive at once.
     arrived: Vec<Packet>,
     rng: Rng,
@@ -39,73 +36,73 @@ pub(crate) struct Switch {
 
 impl Switch {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { owners: BTreeMap::new(), lanes: BTreeMap::new(), arrived: Vec::new(), rng: Rng::new(seed) }
+        let (rules, reachable, lanes, hits, arrived) = Default::default();
+        Self { rules, reachable, lanes, hits, arrived, rng: Rng::new(seed) }
     }
 
-    /// Replaces the faults, the oldest first, and the addresses. Packets that wait are treated as the new faults demand.
-    pub(crate) fn configure(
-        &mut self,
-        now: Mono,
-        faults: &[LinkFault],
-        owners: BTreeMap<IpAddr, AddressOwner>,
-    ) {
-        self.owners = owners;
-        let mut wanted: BTreeMap<_, LaneEffects> = BTreeMap::new();
-        for fault in faults {
-            let [from, to] = ends_of(fault);
-            if from != to {
-                wanted.entry((to.clone(), from.clone())).or_default().add(fault, false);
-            }
-            wanted.entry((from, to)).or_default().add(fault, true);
-        }
-        let mut old = std::mem::take(&mut self.lanes);
+    /// Replaces the rules, the oldest first, and the addresses. Packets that wait are treated as the new rules demand.
+    pub(crate) fn configure(&mut self, now: Mono, rules: Vec<Rule>, reachable: BTreeSet<IpAddr>) {
         let mut waiting = Vec::new();
-        for ((sender, receiver), effects) in wanted {
-            let mut lane = old.get_mut(&sender).and_then(|lanes| lanes.remove(&receiver)).unwrap_or_default();
-            waiting.push((sender.clone(), lane.change(effects)));
-            self.lanes.entry(sender).or_default().insert(receiver, lane);
+        self.lanes.retain(|key, lane| {
+            waiting.extend(lane.release(|packet| classify(&rules, packet).0 == *key));
+            lane.next_arrival().is_some()
+        });
+        self.hits.retain(|id, _| rules.iter().any(|rule| rule.id == *id));
+        (self.rules, self.reachable) = (rules, reachable);
+        for packet in waiting {
+            self.route(now, classify(&self.rules, &packet), packet);
         }
-        for (sender, lanes) in old {
-            waiting.extend(lanes.into_values().map(|lane| (sender.clone(), lane.into_packets())));
-        }
-        for (sender, packets) in waiting {
-            packets.into_iter().for_each(|packet| self.route(now, &sender, packet));
-        }
+    }
+
+    /// The packets that a rule has hit.
+    pub(crate) fn hits(&self, id: u64) -> Vec<LinkPackets> {
+        let pairs = self.hits.get(&id).cloned().unwrap_or_default().into_iter();
+        pairs.map(|([client, server], packets)| LinkPackets { client, server, packets }).collect()
     }
 
     /// Whether segments wait for a heal.
     pub(crate) fn holds_segments(&self) -> bool {
-        self.lanes.values().flat_map(BTreeMap::values).any(Lane::holds_segments)
+        self.lanes.values().any(Lane::holds_segments)
     }
 
     /// Drops those of them whose senders have none of these connections.
     pub(crate) fn keep_only(&mut self, open: &BTreeSet<Connection>) {
-        let lanes = self.lanes.values_mut().flat_map(BTreeMap::values_mut);
-        lanes.filter(|lane| lane.holds_segments()).for_each(|lane| lane.keep_only(open));
+        self.lanes.values_mut().filter(|lane| lane.holds_segments()).for_each(|lane| lane.keep_only(open));
     }
 
-    /// Takes a packet that a container of `sender` has sent.
-    pub(crate) fn receive(&mut self, now: Mono, sender: &ProjectService, bytes: Vec<u8>) {
-        let Some(packet) = Packet::parse(bytes) else { return };
-        if !self.lane(sender, packet.destination).is_some_and(|lane| lane.is_full(now)) {
-            self.route(now, sender, packet);
+    /// Takes a packet from the relay of the container that has the address `sender`.
+    pub(crate) fn receive(&mut self, now: Mono, sender: IpAddr, bytes: Vec<u8>) {
+        let Some(mut packet) = Packet::parse(bytes) else { return };
+        // A container may also send from addresses that the engine does not know.
+        if !self.reachable.contains(&packet.source.ip()) {
+            packet.source.set_ip(sender);
+        }
+        let (key, effects) = classify(&self.rules, &packet);
+        let is_lost = self.rng.below(100) < effects.loss_percent.into();
+        let mut sockets = [packet.source, packet.destination];
+        sockets.sort_by_key(|socket| std::cmp::Reverse(socket.port()));
+        let is_hit = |rule: &&Rule| key.iter().any(|(id, _)| *id == rule.id) && rule.hits(&packet, is_lost);
+        for rule in self.rules.iter().filter(is_hit) {
+            let names = sockets.map(|socket| rule.name_of(socket).cloned().unwrap_or_default());
+            *self.hits.entry(rule.id).or_default().entry(names).or_default() += 1;
+        }
+        if !is_lost && !self.lanes.get(&key).is_some_and(|lane| lane.is_full(now)) {
+            self.route(now, (key, effects), packet);
         }
     }
 
-    /// Makes a container of `service` send a segment of an open connection, if that connection is to be reset.
-    pub(crate) fn probe(&mut self, service: &ProjectService, connection: Connection) {
-        let Connection { local, remote } = connection;
+    /// Makes a container send a segment of an open connection, if that connection is to be reset.
+    pub(crate) fn probe(&mut self, Connection { local, remote }: Connection) {
+        let probe = Packet::forge(remote, local, SYN, 0);
         // Replicas of a service reset each other, but not the connections within one container.
-        if local.ip() != remote.ip()
-            && self.lane(service, remote.ip()).is_some_and(|lane| lane.effects().resets)
-        {
-            self.arrived.push(Packet::forge(remote, local, SYN, 0));
+        if local.ip() != remote.ip() && classify(&self.rules, &probe).1.resets {
+            self.arrived.push(probe);
         }
     }
 
     /// Takes out the packets whose time has come, in the order in which they are to be delivered.
     pub(crate) fn take_arrived(&mut self, now: Mono) -> Vec<Packet> {
-        for lane in self.lanes.values_mut().flat_map(BTreeMap::values_mut) {
+        for lane in self.lanes.values_mut() {
             self.arrived.extend(std::iter::from_fn(|| lane.pop_arrived(now)));
         }
         std::mem::take(&mut self.arrived)
@@ -113,28 +110,35 @@ impl Switch {
 
     /// When [`Switch::take_arrived`] has more.
     pub(crate) fn next_arrival(&self) -> Option<Mono> {
-        self.lanes.values().flat_map(BTreeMap::values).filter_map(Lane::next_arrival).min()
+        self.lanes.values().filter_map(Lane::next_arrival).min()
     }
 
-    fn lane(&self, sender: &ProjectService, destination: IpAddr) -> Option<&Lane> {
-        self.lanes.get(sender)?.get(&self.owners.get(&destination)?.service)
-    }
-
-    fn route(&mut self, now: Mono, sender: &ProjectService, packet: Packet) {
+    fn route(&mut self, now: Mono, (key, effects): (LaneKey, LaneEffects), packet: Packet) {
+        let Packet { source, destination, .. } = packet;
+        let is_reachable = self.reachable.contains(&destination.ip());
         // Such as the multicast with which the kernel greets a new device.
-        let Some(owner) = self.owners.get(&packet.destination) else { return };
-        let Some(lane) = self.lanes.get_mut(sender).and_then(|lanes| lanes.get_mut(&owner.service)) else {
-            return self.arrived.push(packet);
-        };
-        let Some(segment) = packet.tcp.filter(|segment| lane.effects().resets && !segment.has(SYN | RST))
-        else {
-            return lane.admit(now, packet, owner.has_relay, &mut self.rng);
+        if !is_reachable && self.rules.iter().all(|rule| rule.name_of(destination).is_none()) {
+            return;
+        }
+        let Some(segment) = packet.tcp.filter(|segment| effects.resets && !segment.has(SYN | RST)) else {
+            let lane = self.lanes.entry(key).or_insert_with(|| Lane::new(effects));
+            return lane.admit(now, packet, is_reachable, &mut self.rng);
         };
         // This may be the ACK that completes a handshake.
         if !segment.has_content() {
             self.arrived.push(packet);
         }
-        self.arrived.push(Packet::forge(segment.source, segment.destination, RST, segment.sequence));
-        self.arrived.push(Packet::forge(segment.destination, segment.source, RST, segment.acknowledgment));
+        self.arrived.push(Packet::forge(source, destination, RST, segment.sequence));
+        self.arrived.push(Packet::forge(destination, source, RST, segment.acknowledgment));
     }
+}
+
+/// The rules that apply to a packet, and their sum.
+fn classify(rules: &[Rule], packet: &Packet) -> (LaneKey, LaneEffects) {
+    let (mut key, mut effects) = (Vec::new(), LaneEffects::default());
+    for (rule, direction) in rules.iter().filter_map(|rule| Some((rule, rule.direction(packet)?))) {
+        key.push((rule.id, direction));
+        effects.add(rule, direction);
+    }
+    (key, effects)
 }

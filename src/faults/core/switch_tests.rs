@@ -3,15 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use mesita_api::discovery::ProjectService;
-use mesita_api::faults::LinkEffect::{self, Cut, Delay, Hang, Limit, Reset};
-use mesita_api::faults::LinkFault;
+use mesita_api::faults::LinkEffect::{self, Count, Cut, Delay, Hang, Limit, Loss, Reset};
 use mesita_base::time::Mono;
 
 use super::lane::MAX_HELD_BYTES;
 use super::netlink::Connection;
 use super::packet::{FIN, Packet, RST, SYN};
-use super::switch::{AddressOwner, Switch};
+use super::rule::{Rule, RuleEnd};
+use super::switch::Switch;
 
 const SERVICES: [&str; 3] = ["web", "db", "cache"];
 const WEB: u8 = 0;
@@ -21,20 +20,23 @@ const ACK: u8 = 0x10;
 /// The acknowledgment number of all segments.
 const ACKNOWLEDGED: u8 = 99;
 
-fn service(index: u8) -> ProjectService {
-    ProjectService { project: "shop".to_owned(), service: SERVICES[usize::from(index)].to_owned() }
+fn end(index: u8) -> RuleEnd {
+    RuleEnd {
+        names: [(socket(index).ip(), SERVICES[usize::from(index)].to_owned())].into(),
+        ..RuleEnd::default()
+    }
 }
 
 fn socket(index: u8) -> SocketAddr {
-    SocketAddr::new(IpAddr::from([10, 0, 0, index]), 80)
+    SocketAddr::new(IpAddr::from([10, 0, 0, index]), if index == WEB { 40_000 } else { 80 })
 }
 
-fn between(effect: LinkEffect) -> LinkFault {
-    LinkFault { project: "shop".into(), from: "web".into(), to: "db".into(), one_way: false, effect }
+fn between(effect: LinkEffect) -> Rule {
+    Rule { id: 0, ends: [end(WEB), end(DB)], one_way: false, effect }
 }
 
-fn one_way(effect: LinkEffect) -> LinkFault {
-    LinkFault { one_way: true, ..between(effect) }
+fn one_way(effect: LinkEffect) -> Rule {
+    Rule { one_way: true, ..between(effect) }
 }
 
 struct Script {
@@ -44,30 +46,33 @@ struct Script {
 }
 
 impl Script {
-    fn with(faults: &[LinkFault]) -> Self {
+    fn with(faults: &[Rule]) -> Self {
         let mut script = Self { switch: Switch::new(1), now: Mono::default(), without_relay: None };
         script.configure(faults);
         script
     }
 
-    fn configure(&mut self, faults: &[LinkFault]) {
-        let owner =
-            |index| AddressOwner { service: service(index), has_relay: self.without_relay != Some(index) };
-        let owners = [WEB, DB, CACHE].map(|index| (socket(index).ip(), owner(index)));
-        self.switch.configure(self.now, faults, owners.into());
+    fn configure(&mut self, faults: &[Rule]) {
+        let reachable = [WEB, DB, CACHE].into_iter().filter(|index| self.without_relay != Some(*index));
+        let rules = faults.iter().zip(0..).map(|(rule, id)| Rule { id, ..rule.clone() });
+        self.switch.configure(self.now, rules.collect(), reachable.map(|index| socket(index).ip()).collect());
+    }
+
+    fn hits(&self, id: u64) -> u64 {
+        self.switch.hits(id).iter().map(|link| link.packets).sum()
     }
 
     fn tcp(&mut self, from: u8, to: u8, flags: u8, sequence: u32, data_bytes: usize) {
         let mut bytes = Packet::forge(socket(from), socket(to), flags, sequence).bytes;
         bytes[31] = ACKNOWLEDGED;
         bytes.resize(bytes.len() + data_bytes, 0);
-        self.switch.receive(self.now, &service(from), bytes);
+        self.switch.receive(self.now, socket(from).ip(), bytes);
     }
 
     fn udp(&mut self, from: u8, to: u8) {
         let mut bytes = Packet::forge(socket(from), socket(to), 0, 0).bytes;
         bytes[9] = 17;
-        self.switch.receive(self.now, &service(from), bytes);
+        self.switch.receive(self.now, socket(from).ip(), bytes);
     }
 
     /// Runs until nothing is under way. Returns each packet with the millisecond of its arrival.
@@ -99,7 +104,7 @@ fn a_cut_holds_segments_until_the_heal_and_drops_datagrams() {
     script.tcp(WEB, DB, ACK, 2, 10);
     script.tcp(DB, WEB, ACK, 3, 10);
     script.tcp(WEB, CACHE, ACK, 4, 10);
-    assert_eq!(script.sequences(), [4, 3]);
+    assert_eq!(script.sequences(), [3, 4]);
     script.configure(&[one_way(Cut), between(Hang)]);
     assert_eq!(script.sequences(), [0; 0]);
     script.configure(&[]);
@@ -145,8 +150,11 @@ fn a_hang_passes_only_what_no_program_reads() {
 fn a_reset_lets_the_handshake_end_and_then_resets_both_ends() {
     let mut script = Script::with(&[between(Reset)]);
     let arrivals = |script: &mut Script| {
-        let segments = script.run().into_iter().filter_map(|(_, packet)| packet.tcp);
-        segments.map(|segment| (segment.destination, segment.flags, segment.sequence)).collect::<Vec<_>>()
+        let segments =
+            script.run().into_iter().filter_map(|(_, packet)| Some((packet.destination, packet.tcp?)));
+        segments
+            .map(|(destination, segment)| (destination, segment.flags, segment.sequence))
+            .collect::<Vec<_>>()
     };
     let (web, db) = (socket(WEB), socket(DB));
     script.tcp(DB, WEB, SYN | ACK, 1, 0);
@@ -156,7 +164,7 @@ fn a_reset_lets_the_handshake_end_and_then_resets_both_ends() {
     script.tcp(WEB, DB, ACK, 2, 10);
     assert_eq!(arrivals(&mut script), [(db, RST, 2), (web, RST, ACKNOWLEDGED.into())]);
     for remote in [db, socket(CACHE)] {
-        script.switch.probe(&service(WEB), Connection { local: web, remote });
+        script.switch.probe(Connection { local: web, remote });
     }
     assert_eq!(arrivals(&mut script), [(web, SYN, 0)]);
 }
@@ -164,7 +172,7 @@ fn a_reset_lets_the_handshake_end_and_then_resets_both_ends() {
 #[test]
 fn a_delay_is_that_of_a_round_trip() {
     let delay = Delay { ms: 100, jitter_ms: 0 };
-    let among_replicas = LinkFault { to: "web".into(), ..one_way(delay) };
+    let among_replicas = Rule { ends: [end(WEB), end(WEB)], ..one_way(delay) };
     for (faults, peer, expected) in [
         (vec![between(delay)], DB, [50, 100]),
         (vec![one_way(delay)], DB, [100, 100]),
@@ -224,4 +232,55 @@ fn segments_wait_for_the_relay_of_a_container_that_starts() {
     script.without_relay = None;
     script.configure(&faults);
     assert_eq!(script.sequences(), [1]);
+}
+
+#[test]
+fn a_fault_of_one_port_takes_both_directions_of_that_port_and_no_other() {
+    for (port, arrived) in [(80, 0), (81, 3), (40_000, 3)] {
+        let ends = [end(WEB), RuleEnd { port: Some(port), ..end(DB) }];
+        let mut script = Script::with(&[Rule { ends, ..between(Cut) }]);
+        script.tcp(WEB, DB, ACK, 1, 1);
+        script.tcp(DB, WEB, ACK, 2, 1);
+        script.udp(WEB, DB);
+        assert_eq!((script.run().len() as u64, script.hits(0)), (arrived, 3 - arrived), "{port}");
+    }
+}
+
+#[test]
+fn a_loss_drops_its_share_for_good_and_counts_it() {
+    let mut script = Script::with(&[one_way(Loss { percent: 30 })]);
+    (0..1_000).for_each(|sequence| script.tcp(WEB, DB, ACK, sequence, 1));
+    let lost = 1_000 - script.run().len() as u64;
+    assert!((250..350).contains(&lost) && script.hits(0) == lost, "{lost}");
+    (0..100).for_each(|_| script.udp(DB, WEB));
+    assert_eq!(script.run().len(), 100);
+    script.configure(&[]);
+    assert_eq!(script.sequences(), [0; 0]);
+}
+
+#[test]
+fn a_fault_counts_once_each_packet_that_it_has_changed() {
+    for (fault, expected) in
+        [(between(Cut), 5), (one_way(Cut), 4), (between(Hang), 3), (between(Reset), 3), (between(Count), 2)]
+    {
+        let faults = [fault];
+        let mut script = Script::with(&faults);
+        script.tcp(WEB, CACHE, ACK, 1, 1);
+        assert_eq!(script.switch.hits(0), []);
+        for flags in [SYN, ACK, FIN] {
+            script.tcp(WEB, DB, flags, 1, 0);
+        }
+        script.udp(WEB, DB);
+        script.tcp(DB, WEB, ACK, 1, 1);
+        script.configure(&faults);
+        let [link] = &script.switch.hits(0)[..] else { panic!("not one link") };
+        assert_eq!((&*link.client, &*link.server, link.packets), ("web", "db", expected), "{faults:?}");
+    }
+}
+
+#[test]
+fn a_container_does_not_escape_a_cut_with_a_second_address() {
+    let mut script = Script::with(&[between(Cut)]);
+    script.switch.receive(script.now, socket(WEB).ip(), Packet::forge(socket(99), socket(DB), ACK, 1).bytes);
+    assert_eq!((script.run().len(), script.hits(0)), (0, 1));
 }

@@ -57,13 +57,49 @@ impl RelayLauncher {
         target: &Container,
         on_packets: impl FnMut(Vec<Vec<u8>>) + Send + 'static,
     ) -> Result<Relay, RelayError> {
-        let name = target.names.first().unwrap_or(&target.id);
-        let refused = |error| RelayError::Start { container: name.clone(), reason: EngineError::from(error) };
+        // The packets of outside hosts are forwarded to the device, which the kernel refuses once it has found their socket.
+        let mut sysctls = vec![("net.ipv4.ip_forward", "1"), ("net.ipv4.ip_early_demux", "0")];
+        if target.addresses().any(|address| address.is_ipv6()) {
+            // Docker 20 disables IPv6 for all devices but those that it adds itself.
+            sysctls
+                .extend([("net.ipv6.conf.default.disable_ipv6", "0"), ("net.ipv6.conf.all.forwarding", "1")]);
+        }
+        let host = HostConfig {
+            network_mode: Some(format!("container:{}", target.id)),
+            cap_add: list("NET_ADMIN"),
+            devices: Some(vec![DeviceMapping {
+                path_on_host: text(TUN_PATH),
+                path_in_container: text(TUN_PATH),
+                cgroup_permissions: text("rw"),
+            }]),
+            sysctls: Some(
+                sysctls.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+            ),
+            ..HostConfig::default()
+        };
+        self.launch(target.names.first().unwrap_or(&target.id), host, on_packets).await
+    }
+
+    /// Starts a relay that takes all free space of a volume, until it ends.
+    pub(crate) async fn fill(&self, volume: &str) -> Result<Relay, RelayError> {
+        let (binds, cap_add) = (list(&format!("{volume}:/volume")), list("DAC_OVERRIDE"));
+        let host = HostConfig { network_mode: text("none"), binds, cap_add, ..HostConfig::default() };
+        self.launch(volume, host, drop).await
+    }
+
+    async fn launch(
+        &self,
+        name: &str,
+        host: HostConfig,
+        on_packets: impl FnMut(Vec<Vec<u8>>) + Send + 'static,
+    ) -> Result<Relay, RelayError> {
+        let refused =
+            |error| RelayError::Start { container: name.to_owned(), reason: EngineError::from(error) };
         let options = CreateContainerOptionsBuilder::new()
             .name(&format!("mesita-relay-{:08x}", rand::random::<u32>()))
             .build();
         let id =
-            self.client.create_container(Some(options), self.plan(target, name)).await.map_err(refused)?.id;
+            self.client.create_container(Some(options), self.plan(name, host)).await.map_err(refused)?.id;
         let started = async {
             // The relay answers at its start, so the stream must be there before.
             let options = AttachContainerOptionsBuilder::new().stream(true).stdin(true).stdout(true).build();
@@ -89,26 +125,14 @@ impl RelayLauncher {
         while self.removals.join_next().await.is_some() {}
     }
 
-    fn plan(&self, target: &Container, name: &str) -> ContainerCreateBody {
-        let text = |text: &str| Some(text.to_owned());
-        let list = |text: &str| Some(vec![text.to_owned()]);
-        // Docker 20 disables IPv6 for all devices but those that it adds itself.
-        let sysctls = [("net.ipv6.conf.default.disable_ipv6".to_owned(), "0".to_owned())];
+    fn plan(&self, name: &str, host: HostConfig) -> ContainerCreateBody {
         let host = HostConfig {
-            network_mode: Some(format!("container:{}", target.id)),
             cap_drop: list("ALL"),
-            cap_add: list("NET_ADMIN"),
             security_opt: list("no-new-privileges"),
-            devices: Some(vec![DeviceMapping {
-                path_on_host: text(TUN_PATH),
-                path_in_container: text(TUN_PATH),
-                cgroup_permissions: text("rw"),
-            }]),
-            sysctls: target.addresses().any(|address| address.is_ipv6()).then(|| sysctls.into()),
             readonly_rootfs: Some(true),
             auto_remove: Some(true),
             log_config: Some(HostConfigLogConfig { typ: text("none"), config: None }),
-            ..HostConfig::default()
+            ..host
         };
         let mut labels = self.labels.clone();
         labels.insert(RELAY_LABEL.to_owned(), name.to_owned());
@@ -124,6 +148,14 @@ impl RelayLauncher {
             ..ContainerCreateBody::default()
         }
     }
+}
+
+fn text(text: &str) -> Option<String> {
+    Some(text.to_owned())
+}
+
+fn list(text: &str) -> Option<Vec<String>> {
+    Some(vec![text.to_owned()])
 }
 
 pub(super) async fn remove(client: Docker, id: String) {

@@ -3,7 +3,8 @@
 //! It creates a TUN device, and passes frames (`protocol`) between its standard input and output on one side, and that
 //! device and two netlink sockets on the other. It exits when its input ends.
 //!
-//! If its container has the socket `/proxy`, it only sends sockets of its network namespace there (`address`).
+//! If its container has the socket `/proxy`, it only sends sockets of its network namespace there (`address`). If it has
+//! the folder `/volume`, it only fills that.
 
 #![no_std]
 #![no_main]
@@ -92,9 +93,11 @@ extern "C" fn run() -> ! {
     const NETLINK_ROUTE: usize = 0;
     const NETLINK_SOCK_DIAG: usize = 4;
     lend_sockets();
+    fill_volume();
     let (route, sock_diag) = (netlink_socket(NETLINK_ROUTE), netlink_socket(NETLINK_SOCK_DIAG));
-    let (tun, index) = create_tun(route);
-    send(ANSWER, &index.to_le_bytes());
+    let (tun, device) = create_tun(route);
+    send(ANSWER, &device.value.to_le_bytes());
+    send(ANSWER, &device.name);
     send(DONE, &[]);
     let mut relay = Relay { tun, route, sock_diag, output: [0; _] };
     let mut input: Buffer = [0; _];
@@ -133,6 +136,30 @@ fn lend_sockets() {
         }
     }
     exit(0)
+}
+
+/// Returns if there is no volume. The file has no name, so services do not see it, and its space is free when this program ends.
+fn fill_volume() {
+    const ENOENT: usize = 2;
+    const ENOSPC: usize = 28;
+    /// `O_TMPFILE | O_WRONLY`.
+    const FLAGS: usize = if cfg!(target_arch = "aarch64") { 0o2004_0001 } else { 0o2020_0001 };
+    // SAFETY: The path ends with a zero.
+    let file = match unsafe { system_call(number::OPENAT, [0, c"/volume".as_ptr() as usize, FLAGS, 0]) } {
+        Err(ENOENT) => return,
+        other => require("create a file in the volume", other),
+    };
+    let mut zeros: Buffer = [0; _];
+    loop {
+        match write(file, &zeros) {
+            Err(ENOSPC) => break,
+            other => require("fill the volume", other),
+        };
+    }
+    send(DONE, &[]);
+    loop {
+        read_input(&mut zeros);
+    }
 }
 
 impl Relay {
@@ -204,8 +231,8 @@ fn netlink_socket(protocol: usize) -> usize {
     require("open a netlink socket", socket)
 }
 
-/// Returns the file and the index of a new TUN device. The device exists until the file is closed.
-fn create_tun(socket: usize) -> (usize, u32) {
+/// Returns the file, the name and the index of a new TUN device. The device exists until the file is closed.
+fn create_tun(socket: usize) -> (usize, InterfaceRequest) {
     const O_RDWR: usize = 2;
     const TUNSETIFF: usize = 0x4004_54ca;
     const SIOCGIFINDEX: usize = 0x8933;
@@ -221,7 +248,7 @@ fn create_tun(socket: usize) -> (usize, u32) {
             require("open /dev/net/tun", system_call(number::OPENAT, [0, path, O_RDWR | O_NONBLOCK, 0]));
         require("create a TUN device", system_call(number::IOCTL, [tun, TUNSETIFF, pointer, 0]));
         require("find its TUN device", system_call(number::IOCTL, [socket, SIOCGIFINDEX, pointer, 0]));
-        (tun, request.value)
+        (tun, request)
     }
 }
 

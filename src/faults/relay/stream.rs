@@ -25,6 +25,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 const MAX_BACKLOG_BYTES: usize = 64 << 20;
 /// Frames that are written at once.
 const BATCH_FRAMES: usize = 64;
+const PREPARE_OUTSIDE: &str = "add policy rules";
+const ENOENT: i32 = 2;
 
 type Answer = Result<Vec<u8>, RelayError>;
 
@@ -33,7 +35,11 @@ pub(crate) struct Relay {
     container: String,
     /// The index of its TUN device.
     device: u32,
+    /// The name of that device, filled up with zeros.
+    device_name: Vec<u8>,
     routes: BTreeSet<Route>,
+    /// The families that are prepared for outside hosts: `true` is IPv4.
+    outside_families: BTreeSet<bool>,
     sink: PacketSink,
     answers: mpsc::UnboundedReceiver<Answer>,
     /// The purposes of the requests whose answers [`Relay::confirm`] has yet to check.
@@ -64,7 +70,7 @@ impl PacketSink {
 }
 
 impl Relay {
-    /// Waits for the program to create its device, and brings that up.
+    /// Waits for the program to fill its volume or to create its device, and brings that up.
     pub(super) async fn connect(
         container: String,
         streams: AttachContainerResults,
@@ -76,13 +82,26 @@ impl Relay {
         let mut tasks = JoinSet::new();
         tasks.spawn(write_frames(streams.input, unwritten, Arc::clone(&sink.backlog_bytes)));
         tasks.spawn(read_frames(streams.output, answering, on_packets));
-        let (routes, unconfirmed) = (BTreeSet::new(), Vec::new());
-        let mut relay = Self { container, device: 0, routes, sink, answers, unconfirmed, _tasks: tasks };
-        relay.device = u32::from_le_bytes(*relay.answer().await?.first_chunk().ok_or(RelayError::Ended)?);
+        let (device, device_name, routes, outside_families, unconfirmed) = Default::default();
+        let mut relay = Self {
+            container,
+            device,
+            device_name,
+            routes,
+            outside_families,
+            sink,
+            answers,
+            unconfirmed,
+            _tasks: tasks,
+        };
+        let greeting = relay.answer().await?;
+        // The relay of a volume has no device.
+        let Some((index, name)) = greeting.split_first_chunk() else { return Ok(relay) };
+        (relay.device, relay.device_name) = (u32::from_le_bytes(*index), name.to_vec());
         relay.sink.send(ROUTE, &netlink::forbid_own_address(relay.device));
         // A kernel without IPv6 refuses that, and has no need for it.
         relay.answer().await?;
-        relay.request("bring its device up", ROUTE, &netlink::bring_up(relay.device));
+        relay.request("bring its device up", ROUTE, &[netlink::bring_up(relay.device)]);
         relay.confirm().await?;
         Ok(relay)
     }
@@ -100,6 +119,11 @@ impl Relay {
         self.answers.is_closed()
     }
 
+    /// The outside hosts whose packets it takes.
+    pub(crate) fn outside_peers(&self) -> impl Iterator<Item = std::net::IpAddr> {
+        self.routes.iter().filter(|route| route.is_outside).map(|route| route.peer)
+    }
+
     /// Whether it has other routes than these.
     pub(crate) fn has_routes_beyond(&self, wanted: &BTreeSet<Route>) -> bool {
         !self.routes.is_subset(wanted)
@@ -108,8 +132,15 @@ impl Relay {
     /// Requests the routes that are missing. They are in effect for all packets that are delivered after this call.
     pub(crate) fn add_routes(&mut self, wanted: &BTreeSet<Route>) {
         for &route in wanted {
+            if route.is_outside && self.outside_families.insert(route.peer.is_ipv4()) {
+                self.request(
+                    PREPARE_OUTSIDE,
+                    ROUTE,
+                    &netlink::prepare_outside(self.device, &self.device_name, route),
+                );
+            }
             if self.routes.insert(route) {
-                self.request("add a route", ROUTE, &netlink::add_route(self.device, route));
+                self.request("add a route", ROUTE, &netlink::detour(self.device, route, true));
             }
         }
     }
@@ -118,13 +149,13 @@ impl Relay {
     pub(crate) fn retain_routes(&mut self, wanted: &BTreeSet<Route>) {
         for route in &self.routes - wanted {
             self.routes.remove(&route);
-            self.request("remove a route", ROUTE, &netlink::delete_route(self.device, route));
+            self.request("remove a route", ROUTE, &netlink::detour(self.device, route, false));
         }
     }
 
     /// Requests the packets that the container has sent, including its kernel's answers to all delivered ones.
     pub(crate) fn sync(&mut self) {
-        self.request("pass on packets", SYNC, &[]);
+        self.request("pass on packets", SYNC, &[Vec::new()]);
     }
 
     /// Waits until all requests are carried out.
@@ -147,14 +178,18 @@ impl Relay {
         Ok(found)
     }
 
-    fn request(&mut self, action: &'static str, kind: u8, body: &[u8]) {
-        self.sink.send(kind, body);
-        self.unconfirmed.push(action);
+    fn request(&mut self, action: &'static str, kind: u8, bodies: &[Vec<u8>]) {
+        for body in bodies {
+            self.sink.send(kind, body);
+            self.unconfirmed.push(action);
+        }
     }
 
     async fn netlink_answer(&mut self, action: &str) -> Answer {
         let answer = self.answer().await?;
         match netlink::refusal(&answer) {
+            // An earlier relay has moved the rule for local addresses.
+            Some(ENOENT) if action == PREPARE_OUTSIDE => Ok(answer),
             Some(errno) => Err(RelayError::Kernel { action: action.to_owned(), errno }),
             None => Ok(answer),
         }

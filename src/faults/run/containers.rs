@@ -1,6 +1,6 @@
 //! Asks the engine for its containers, and follows their changes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::future::ready;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use bollard::models::{
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
-use mesita_api::faults::LinkFault;
+use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 use mesita_docker::containerizer::service_of_container;
 use mesita_docker::engine::{EngineError, is_absent};
 
 use crate::core::address_pool::AddressPool;
-use crate::core::plan::Container;
+use crate::core::plan::{BrokenLink, Container};
 use crate::relay::{RELAY_LABEL, RelayError};
 
 /// The events of containers and networks that can give an address to another container.
@@ -28,7 +28,7 @@ const MAX_MERGED_EVENTS: usize = 1024;
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
 /// All containers, because one of another project can take the address of a stopped service in a shared network.
-pub(super) async fn list(client: &Docker, faults: &[LinkFault]) -> Result<Vec<Container>, RelayError> {
+pub(super) async fn list(client: &Docker, faults: &[BrokenLink]) -> Result<Vec<Container>, RelayError> {
     let options = ListContainersOptionsBuilder::new().all(true).build();
     let listed = client.list_containers(Some(options)).await.map_err(EngineError::from)?;
     let mut containers: Vec<_> = listed.into_iter().filter_map(read).collect();
@@ -95,12 +95,15 @@ pub(super) fn changes(client: &Docker) -> BoxStream<'static, ()> {
 fn read(listed: ContainerSummary) -> Option<Container> {
     let is_running = matches!(listed.state, Some(State::RUNNING | State::PAUSED));
     let networks = listed.network_settings.and_then(|settings| settings.networks).unwrap_or_default();
+    let networks = BTreeMap::from_iter(networks);
     // The engine also lists the names by which links lead to a container, such as `/web/db`.
     let names = listed.names.iter().flatten().map(|name| name.trim_start_matches('/').to_owned());
     Some(Container {
         id: listed.id?,
         names: names.filter(|name| !name.contains('/')).collect(),
         service: listed.labels.as_ref().and_then(service_of_container),
+        number: listed.labels.as_ref().and_then(|labels| labels.get(CONTAINER_NUMBER)?.parse().ok()),
+        gateways: networks.values().cloned().flat_map(gateways).collect(),
         is_running,
         is_new: listed.state == Some(State::CREATED),
         network_mode: listed.host_config.and_then(|host| host.network_mode).unwrap_or_default(),
@@ -110,6 +113,12 @@ fn read(listed: ContainerSummary) -> Option<Container> {
             .map(|(name, endpoint)| (name, addresses(endpoint, is_running)))
             .collect(),
     })
+}
+
+fn gateways(endpoint: EndpointSettings) -> impl Iterator<Item = (IpAddr, IpAddr)> {
+    let pairs =
+        [[endpoint.gateway, endpoint.ip_address], [endpoint.ipv6_gateway, endpoint.global_ipv6_address]];
+    pairs.into_iter().filter_map(|pair| Some(<[IpAddr; 2]>::try_from(parse(pair)).ok()?.into()))
 }
 
 fn addresses(endpoint: EndpointSettings, is_running: bool) -> Vec<IpAddr> {

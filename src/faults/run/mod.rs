@@ -2,24 +2,26 @@
 
 mod containers;
 mod relays;
+mod targets;
 mod traffic;
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::Docker;
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use mesita_api::ApiError;
-use mesita_api::faults::LinkFault;
+use mesita_api::faults::Fault;
 use mesita_docker::containerizer::owner_labels;
 use mesita_docker::engine::Engine;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::LinkFaultsConfig;
-use crate::core::plan::{self, Container};
+use crate::core::plan::{self, BrokenLink, Container};
 use crate::relay::{RelayError, RelayLauncher};
 use relays::Relays;
+pub(crate) use traffic::Traffic;
 
 /// Interval between looks at the containers without an event. They replace relays that have ended or did not start.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,14 +33,18 @@ pub(crate) type Reply = oneshot::Sender<Result<(), ApiError>>;
 
 #[derive(Debug)]
 pub(crate) enum Command {
-    Add(u64, LinkFault, Reply),
+    Add(u64, Fault, Reply),
     Remove(u64, Reply),
     Stop,
 }
 
 /// Carries out commands, one at a time, until [`Command::Stop`] or until all senders are gone. The channel closes when
 /// the containers of all relays are gone.
-pub(crate) async fn run(config: LinkFaultsConfig, mut commands: mpsc::UnboundedReceiver<Command>) {
+pub(crate) async fn run(
+    config: LinkFaultsConfig,
+    traffic: Arc<Traffic>,
+    mut commands: mpsc::UnboundedReceiver<Command>,
+) {
     let engine = Engine::default();
     let mut supervisor: Option<Supervisor> = None;
     loop {
@@ -49,7 +55,8 @@ pub(crate) async fn run(config: LinkFaultsConfig, mut commands: mpsc::UnboundedR
         match command {
             Some(Command::Add(id, fault, reply)) => match engine.client().await {
                 Ok(client) => {
-                    let supervisor = supervisor.get_or_insert_with(|| Supervisor::new(client, &config));
+                    let supervisor =
+                        supervisor.get_or_insert_with(|| Supervisor::new(client, &config, &traffic));
                     // A caller that has gone away does not know of the fault, and would never heal it.
                     if let Err(Ok(())) = reply.send(supervisor.add(id, fault).await) {
                         supervisor.remove(id).await;
@@ -78,7 +85,7 @@ pub(crate) async fn run(config: LinkFaultsConfig, mut commands: mpsc::UnboundedR
 
 struct Supervisor {
     client: Docker,
-    faults: BTreeMap<u64, LinkFault>,
+    faults: Vec<BrokenLink>,
     /// The containers of the engine at the last look.
     containers: Vec<Container>,
     relays: Relays,
@@ -88,30 +95,31 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    fn new(client: &Docker, config: &LinkFaultsConfig) -> Self {
+    fn new(client: &Docker, config: &LinkFaultsConfig, traffic: &Arc<Traffic>) -> Self {
         let labels = owner_labels(&config.owner, config.run_id.as_deref());
         Self {
             client: client.clone(),
-            faults: BTreeMap::new(),
+            faults: Vec::new(),
             containers: Vec::new(),
-            relays: Relays::new(RelayLauncher::new(client.clone(), labels), config.seed),
+            relays: Relays::new(RelayLauncher::new(client.clone(), labels), Arc::clone(traffic)),
             changes: None,
             failed_refreshes: 0,
         }
     }
 
-    fn active(&self) -> Vec<LinkFault> {
-        self.faults.values().cloned().collect()
-    }
-
-    async fn add(&mut self, id: u64, fault: LinkFault) -> Result<(), ApiError> {
-        if self.faults.contains_key(&id) {
-            return Err(ApiError::Conflict(format!("there is a fault {id} already")));
-        }
+    async fn add(&mut self, id: u64, fault: Fault) -> Result<(), ApiError> {
         self.relays.ensure_image().await?;
-        self.containers = containers::list(&self.client, &self.active()).await?;
-        plan::check(&fault, &self.containers).map_err(|reason| ApiError::Invalid(reason.to_string()))?;
-        self.faults.insert(id, fault);
+        let link = match fault {
+            Fault::Link(fault) => BrokenLink { id, host: targets::host_addresses(&fault).await?, fault },
+            Fault::FullVolume { project, volume } => {
+                let name = targets::small_volume(&self.client, &project, &volume).await?;
+                return Ok(self.relays.fill(id, &name).await?);
+            }
+            Fault::LostAgent(_) => return Err(ApiError::Internal("no relay can lose an agent".to_owned())),
+        };
+        self.containers = containers::list(&self.client, &self.faults).await?;
+        plan::check(&link, &self.containers).map_err(|reason| ApiError::Invalid(reason.to_string()))?;
+        self.faults.push(link);
         let mut result = self.start_and_apply().await;
         for _ in 1..MAX_ATTEMPTS {
             if result.is_err() {
@@ -127,29 +135,28 @@ impl Supervisor {
     /// Returns whether there was such a fault. This cannot fail: a relay that does not obey is ended, with its routes.
     async fn remove(&mut self, id: u64) -> bool {
         // The engine may not have reported the end of a container yet, whose packets must not arrive.
-        match containers::list(&self.client, &self.active()).await {
+        match containers::list(&self.client, &self.faults).await {
             Ok(containers) => self.containers = containers,
             Err(problem) => tracing::debug!(%problem, "a heal goes by the last list of containers"),
         }
-        let was_active = self.faults.remove(&id).is_some();
-        if let Err(problem) = self.relays.apply(&self.active(), &self.containers).await {
+        let was_active = self.faults.extract_if(.., |link| link.id == id).count() > 0;
+        if let Err(problem) = self.relays.apply(&self.faults, &self.containers).await {
             tracing::debug!(%problem, "a relay was ended to heal its link");
             self.relays.wait_for_removals().await;
         }
-        was_active
+        was_active || self.relays.free(id).await
     }
 
     async fn start_and_apply(&mut self) -> Result<(), RelayError> {
-        let faults = self.active();
-        let started = self.relays.start_missing(&faults, &self.containers).await;
-        let applied = self.relays.apply(&faults, &self.containers).await;
+        let started = self.relays.start_missing(&self.faults, &self.containers).await;
+        let applied = self.relays.apply(&self.faults, &self.containers).await;
         started.and(applied)
     }
 
     async fn refresh(&mut self) -> Result<(), RelayError> {
-        self.containers = containers::list(&self.client, &self.active()).await?;
+        self.containers = containers::list(&self.client, &self.faults).await?;
         // The peers of a new container get their routes first, because its relay takes a while to start.
-        let applied = self.relays.apply(&self.active(), &self.containers).await;
+        let applied = self.relays.apply(&self.faults, &self.containers).await;
         applied.and(self.start_and_apply().await)
     }
 

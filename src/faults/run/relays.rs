@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use mesita_api::faults::{LinkEffect, LinkFault};
+use mesita_api::faults::LinkEffect;
 use tokio::task::JoinSet;
 
 use super::traffic::Traffic;
-use crate::core::plan::{self, Container, NamespaceId, Route};
+use crate::core::plan::{self, BrokenLink, Container, NamespaceId, Route};
 use crate::relay::{Relay, RelayError, RelayLauncher};
 
 /// Rounds of [`Relays::settle`]: a delivered packet, the kernel's answer, and the answer to that.
@@ -20,17 +20,18 @@ const SETTLE_ROUNDS: usize = 3;
 pub(super) struct Relays {
     launcher: RelayLauncher,
     running: BTreeMap<NamespaceId, Relay>,
+    /// The relays that fill volumes, by the ids of their faults.
+    filling: BTreeMap<u64, Relay>,
     traffic: Arc<Traffic>,
     /// Runs [`Traffic::deliver_on_time`].
     _timer: JoinSet<()>,
 }
 
 impl Relays {
-    pub(super) fn new(launcher: RelayLauncher, seed: u64) -> Self {
-        let traffic = Arc::new(Traffic::new(seed));
+    pub(super) fn new(launcher: RelayLauncher, traffic: Arc<Traffic>) -> Self {
         let mut timer = JoinSet::new();
         timer.spawn(Arc::clone(&traffic).deliver_on_time());
-        Self { launcher, running: BTreeMap::new(), traffic, _timer: timer }
+        Self { launcher, running: BTreeMap::new(), filling: BTreeMap::new(), traffic, _timer: timer }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -45,10 +46,23 @@ impl Relays {
         self.launcher.wait_for_removals().await;
     }
 
+    pub(super) async fn fill(&mut self, id: u64, volume: &str) -> Result<(), RelayError> {
+        self.filling.insert(id, self.launcher.fill(volume).await?);
+        Ok(())
+    }
+
+    /// Frees the space that a fault has taken in a volume. Returns whether there was such a fault.
+    pub(super) async fn free(&mut self, id: u64) -> bool {
+        let Some(relay) = self.filling.remove(&id) else { return false };
+        self.launcher.end(relay);
+        self.wait_for_removals().await;
+        true
+    }
+
     /// Starts the relays that the faults need, all at once. They have no routes until [`Relays::apply`].
     pub(super) async fn start_missing(
         &mut self,
-        faults: &[LinkFault],
+        faults: &[BrokenLink],
         containers: &[Container],
     ) -> Result<(), RelayError> {
         self.end_useless(containers);
@@ -57,8 +71,8 @@ impl Relays {
         };
         let launcher = &self.launcher;
         let starts = containers.iter().filter(is_missing).filter_map(|container| {
-            let (service, traffic) = (container.service.clone()?, Arc::clone(&self.traffic));
-            let start = launcher.start(container, move |packets| traffic.receive(&service, packets));
+            let (sender, traffic) = (container.addresses().next()?, Arc::clone(&self.traffic));
+            let start = launcher.start(container, move |packets| traffic.receive(sender, packets));
             Some(async move { (container.namespace(), start.await) })
         });
         let starts: Vec<_> = starts.collect();
@@ -75,30 +89,32 @@ impl Relays {
     /// Brings the faults into effect among the containers that have a relay, and ends all other faults.
     pub(super) async fn apply(
         &mut self,
-        faults: &[LinkFault],
+        faults: &[BrokenLink],
         containers: &[Container],
     ) -> Result<(), RelayError> {
         self.end_useless(containers);
         let dropped =
             if self.traffic.holds_segments() { self.drop_abandoned_segments().await } else { Ok(()) };
         let owners = plan::address_owners(containers);
+        let rules = Vec::from_iter(faults.iter().filter_map(|link| link.rule(&owners)));
         let mut wanted: Vec<(NamespaceId, BTreeSet<Route>)> = Vec::new();
         let mut has_surplus_routes = false;
         // New routes go first, so that the answers to released packets take them.
         for container in containers {
             let Some(relay) = self.running.get_mut(&container.namespace()) else { continue };
-            let routes = plan::routes(container, faults, &owners);
+            let routes = plan::routes(container, &rules, &owners);
             relay.add_routes(&routes);
             has_surplus_routes |= relay.has_routes_beyond(&routes);
             wanted.push((container.namespace(), routes));
         }
-        let addresses = owners.iter().filter_map(|(address, owner)| {
-            Some((*address, owner.service.clone()?, self.running.get(&owner.namespace()).map(Relay::sink)))
-        });
-        self.traffic.configure(faults, addresses.collect());
+        let sinks = owners
+            .iter()
+            .filter_map(|(address, owner)| Some((*address, self.running.get(&owner.namespace())?.sink())));
+        let outside = self.running.values().flat_map(Relay::outside_peers);
+        self.traffic.configure(rules, sinks.collect(), outside.collect());
         let mut result = dropped.and(self.confirm().await);
-        if faults.iter().any(|fault| fault.effect == LinkEffect::Reset) {
-            result = result.and(self.reset_idle_connections(containers).await);
+        if faults.iter().any(|link| link.fault.effect == LinkEffect::Reset) {
+            result = result.and(self.reset_idle_connections().await);
         }
         // Old routes go last, so that no packet on the plain network overtakes a released one.
         if has_surplus_routes {
@@ -117,6 +133,7 @@ impl Relays {
             tracing::debug!(%problem, "a relay has failed before its end");
         }
         self.end_useless(&[]);
+        std::mem::take(&mut self.filling).into_values().for_each(|relay| self.launcher.end(relay));
         self.wait_for_removals().await;
     }
 
@@ -149,15 +166,12 @@ impl Relays {
         result
     }
 
-    async fn reset_idle_connections(&mut self, containers: &[Container]) -> Result<(), RelayError> {
+    async fn reset_idle_connections(&mut self) -> Result<(), RelayError> {
         let mut result = Ok(());
-        for container in containers {
-            let namespace = container.namespace();
-            let (Some(service), Some(relay)) = (&container.service, self.running.get_mut(&namespace)) else {
-                continue;
-            };
+        for namespace in self.running.keys().cloned().collect::<Vec<_>>() {
+            let Some(relay) = self.running.get_mut(&namespace) else { continue };
             match relay.connections().await {
-                Ok(connections) => self.traffic.probe(service, connections),
+                Ok(connections) => self.traffic.probe(connections),
                 Err(problem) => result = self.end_failed(&namespace, problem),
             }
         }

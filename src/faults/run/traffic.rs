@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use mesita_api::discovery::ProjectService;
-use mesita_api::faults::LinkFault;
+use mesita_api::faults::LinkPackets;
 use mesita_base::clock::{SystemClock, sleep_until};
 use mesita_base::time::{Clock as _, Mono};
 use tokio::sync::Notify;
 
 use crate::core::netlink::Connection;
-use crate::core::switch::{AddressOwner, Switch};
+use crate::core::rule::Rule;
+use crate::core::switch::Switch;
 use crate::relay::PacketSink;
 
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     state: Mutex<TrafficState>,
     clock: SystemClock,
     /// Tells [`Traffic::deliver_on_time`] that the next arrival has changed.
@@ -27,29 +27,30 @@ pub(super) struct Traffic {
 struct TrafficState {
     switch: Switch,
     sinks: BTreeMap<IpAddr, PacketSink>,
+    outside: Vec<IpAddr>,
 }
 
 impl Traffic {
-    pub(super) fn new(seed: u64) -> Self {
-        let state = Mutex::new(TrafficState { switch: Switch::new(seed), sinks: BTreeMap::new() });
-        Self { state, clock: SystemClock::new(), rescheduled: Notify::new() }
+    pub(crate) fn new(seed: u64) -> Self {
+        let state = TrafficState { switch: Switch::new(seed), sinks: BTreeMap::new(), outside: Vec::new() };
+        Self { state: Mutex::new(state), clock: SystemClock::new(), rescheduled: Notify::new() }
     }
 
-    /// Replaces the faults, and the service and the relay behind each address.
+    /// Replaces the rules, and the relay behind each address. `outside` has the hosts whose packets pass through relays.
     pub(super) fn configure(
         &self,
-        faults: &[LinkFault],
-        addresses: Vec<(IpAddr, ProjectService, Option<PacketSink>)>,
+        rules: Vec<Rule>,
+        sinks: BTreeMap<IpAddr, PacketSink>,
+        outside: Vec<IpAddr>,
     ) {
-        let (mut owners, mut sinks) = (BTreeMap::new(), BTreeMap::new());
-        for (address, service, sink) in addresses {
-            owners.insert(address, AddressOwner { service, has_relay: sink.is_some() });
-            sinks.extend(sink.map(|sink| (address, sink)));
-        }
         self.step(|state, now| {
-            state.sinks = sinks;
-            state.switch.configure(now, faults, owners);
+            state.switch.configure(now, rules, sinks.keys().chain(&outside).copied().collect());
+            (state.sinks, state.outside) = (sinks, outside);
         });
+    }
+
+    pub(crate) fn hits(&self, id: u64) -> Vec<LinkPackets> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).switch.hits(id)
     }
 
     pub(super) fn holds_segments(&self) -> bool {
@@ -60,14 +61,14 @@ impl Traffic {
         self.step(|state, _| state.switch.keep_only(open));
     }
 
-    pub(super) fn receive(&self, sender: &ProjectService, packets: Vec<Vec<u8>>) {
+    pub(super) fn receive(&self, sender: IpAddr, packets: Vec<Vec<u8>>) {
         self.step(|state, now| {
             packets.into_iter().for_each(|bytes| state.switch.receive(now, sender, bytes))
         });
     }
 
-    pub(super) fn probe(&self, service: &ProjectService, connections: Vec<Connection>) {
-        self.step(|state, _| connections.into_iter().for_each(|one| state.switch.probe(service, one)));
+    pub(super) fn probe(&self, connections: Vec<Connection>) {
+        self.step(|state, _| connections.into_iter().for_each(|one| state.switch.probe(one)));
     }
 
     /// Delivers delayed packets. It never returns.
@@ -87,7 +88,10 @@ impl Traffic {
         let (now, before) = (self.clock.now().mono, state.switch.next_arrival());
         change(&mut state, now);
         for packet in state.switch.take_arrived(now) {
-            if let Some(sink) = state.sinks.get(&packet.destination) {
+            // The sender's own kernel passes a packet on to an outside host.
+            let (source, destination) = (packet.source.ip(), packet.destination.ip());
+            let of_sender = || state.sinks.get(&source).filter(|_| state.outside.contains(&destination));
+            if let Some(sink) = state.sinks.get(&destination).or_else(of_sender) {
                 sink.deliver(&packet.bytes);
             }
         }

@@ -209,7 +209,7 @@ async fn stop_in(
         return stop_in_shared_cluster(&services, subject, options, consent, reporter).await;
     }
     consent.for_services(&services, &list).await?;
-    Box::pin(faults::heal_agents(&cluster.target)).await;
+    Box::pin(faults::heal_before_removal(&cluster.target, own.project.name.as_deref())).await;
     let stopped = shown(&list, own.project.name.as_deref());
     let ended =
         stop::delete_project(&services, own.project.name.as_deref(), &list, options.timeout, reporter).await;

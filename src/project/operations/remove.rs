@@ -83,7 +83,7 @@ pub async fn remove(
     }
     let own = existing.found.as_ref().filter(|found| found.cluster.own.is_some());
     if let Some(found) = own.filter(|_| options.services.is_empty() && !session.is_dry_run) {
-        Box::pin(faults::heal_agents(&found.cluster.target)).await;
+        Box::pin(faults::heal_before_removal(&found.cluster.target, existing.project.name.as_deref())).await;
     }
     Box::pin(remove_containers(&existing, &services, options)).await?;
     let lock = existing.lock.take();

@@ -19,7 +19,7 @@ from ._errors import KINDS, Error
 __tracebackhide__ = True
 
 # The same number as in the program. A change of a request or a reply increases it.
-PROTOCOL = 1
+PROTOCOL = 2
 _ENDED = "the cluster has ended; if it was not closed, its standard error says why"
 
 

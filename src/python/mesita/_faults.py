@@ -25,6 +25,15 @@ class Outage:
         """Ends the fault. It is no error if it has ended already."""
         self._driver.call("heal", fault=self.id)
 
+    def heal_after(self, seconds: float) -> Self:
+        """Returns at once, and has the cluster end the fault after this time."""
+        self._driver.call("healAfter", fault=self.id, time=seconds)
+        return self
+
+    def packets(self) -> int:
+        """How many packets the fault has held, dropped, reset or slowed. The number stays after its end."""
+        return int(self._driver.call("packets", fault=self.id))
+
     def __enter__(self) -> Self:
         return self
 
@@ -37,7 +46,7 @@ class Outage:
 
 @dataclass(frozen=True)
 class Link:
-    """The network between two services. Its faults apply to open connections and to new ones, and to all replicas."""
+    """The network between two services, replicas or hosts. Its faults apply to open connections and to new ones."""
 
     _driver: Driver = field(repr=False)
     project: str
@@ -68,6 +77,10 @@ class Link:
     def limit(self, bytes_per_second: float) -> Outage:
         """All connections share this bandwidth, in each direction."""
         return self._inject({"limit": {"bytesPerSecond": round(bytes_per_second)}})
+
+    def loss(self, percent: int) -> Outage:
+        """This many packets in a hundred are lost, in each direction."""
+        return self._inject({"loss": {"percent": percent}})
 
     def _inject(self, effect: object) -> Outage:
         call = {"method": "inject", "from": self.source, "to": self.destination, "one_way": self.is_one_way}

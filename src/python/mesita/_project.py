@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from ._driver import Driver
-from ._faults import Link
+from ._faults import Link, Outage
 from ._service import DEFAULT_WAIT_SECONDS, Service
 
 if TYPE_CHECKING:
@@ -43,8 +43,21 @@ class Project:
         return Service(self._driver, self.name, name)
 
     def link(self, source: str, destination: str) -> Link:
-        """The network between two services. With the same name twice, it is the one among the replicas of a service."""
-        return Link(self._driver, self.name, self.service(source).name, self.service(destination).name)
+        """The network between two services. With the same name twice, it is the one among the replicas of a service.
+
+        An end can also be a replica (`db#2`), all other containers (`@all`), the test itself (`@test`) or an outside host
+        (`@example.com`). With a port, as in `db:5432`, the other ports keep working.
+        """
+        self._call("findLink", source=source, destination=destination)
+        return Link(self._driver, self.name, source, destination)
+
+    def isolate(self, service: str) -> Outage:
+        """Cuts a service, or a replica such as `db#2`, off from all other containers. The test still reaches it."""
+        return self.link(service, "@all").cut()
+
+    def fill(self, volume: str) -> Outage:
+        """Takes all free space of a volume, which must be a `tmpfs` of at most 1 GiB."""
+        return Outage(self._driver, **self._call("fill", volume=volume))
 
     def heal(self) -> None:
         """Ends the faults of the project's links, and brings back the lost agents of its cluster."""

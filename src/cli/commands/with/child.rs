@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mesita_client::{ClientError, Exit};
 use mesita_os::ended::exit_code;
+use mesita_testkit::address_variable;
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
@@ -44,11 +45,8 @@ fn variables_of_project(line: &Value) -> Vec<(String, String)> {
     let name = line["project"].as_str().map(|name| ("COMPOSE_PROJECT_NAME".to_owned(), name.to_owned()));
     let mut variables = Vec::from_iter(name);
     for (service, ports) in line["services"].as_object().into_iter().flatten() {
-        let service = service.to_ascii_uppercase().replace(['-', '.'], "_");
         for (port, address) in ports.as_object().into_iter().flatten() {
-            variables.extend(
-                address.as_str().map(|text| (format!("MESITA_SERVICE_{service}_{port}"), text.to_owned())),
-            );
+            variables.extend(address.as_str().map(|text| (address_variable(service, port), text.to_owned())));
         }
     }
     variables

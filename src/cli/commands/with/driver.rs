@@ -22,7 +22,7 @@ use super::requests::{ProjectCall, Request, ServiceCall};
 use crate::output::Printer;
 
 /// The same number as in `_driver.py`. A change of a request or a reply increases it.
-const PROTOCOL: u32 = 1;
+const PROTOCOL: u32 = 2;
 
 /// What the client has created. It names a checkpoint or a mark by its position.
 struct Driver {
@@ -107,10 +107,9 @@ impl Driver {
             Request::LoseAgent { number } => {
                 self.keep(mesita_testkit::lose_agent(&self.cluster.target, number).await?)
             }
-            Request::Heal { fault } => {
-                let outage = self.outages.borrow().get(&fault).cloned();
-                outage.ok_or_else(|| unknown("fault"))?.heal().await?.into()
-            }
+            Request::Heal { fault } => self.outage(fault)?.heal().await?.into(),
+            Request::HealAfter { fault, time } => self.keep(self.outage(fault)?.heal_after(time.0).await?),
+            Request::Packets { fault } => self.outage(fault)?.packets().await?.into(),
             Request::Project { name, call } => {
                 Box::pin(self.call_project(&*self.project(&name)?, call)).await?
             }
@@ -129,6 +128,10 @@ impl Driver {
                 let link = project.link(&from, &to)?;
                 self.keep(if one_way { link.one_way() } else { link }.inject(effect).await?)
             }
+            ProjectCall::FindLink { source, destination } => {
+                project.link(&source, &destination).map(drop)?.into()
+            }
+            ProjectCall::Fill { volume } => self.keep(project.fill(&volume).await?),
             ProjectCall::Heal => project.heal().await?.into(),
             ProjectCall::WaitHealthy { timeout } => project.wait_healthy(timeout.0).await?.into(),
             ProjectCall::Status => json!(project.status().await?),
@@ -177,6 +180,10 @@ impl Driver {
 
     fn project(&self, name: &str) -> Result<Rc<Project>, ProjectError> {
         self.projects.borrow().get(name).cloned().ok_or(ProjectError::Removed)
+    }
+
+    fn outage(&self, id: u64) -> Result<Outage, ProjectError> {
+        self.outages.borrow().get(&id).cloned().ok_or_else(|| unknown("fault"))
     }
 
     fn checkpoint(&self, position: usize) -> Result<Checkpoint, ProjectError> {

@@ -241,7 +241,16 @@ async fn run_with_cluster(
     }
 }
 
-fn test_cluster(node: &Node, printer: Printer) -> TestCluster {
+pub(super) async fn wait_for_agents(node: &Node) -> Result<(), ClientError> {
+    node.wait_for_agents(AGENTS_TIMEOUT).await.map_err(|registered| {
+        ClientError::new(format!(
+            "only {registered} of {} agents have registered",
+            node.addresses().agents.len()
+        ))
+    })
+}
+
+pub(super) fn test_cluster(node: &Node, printer: Printer) -> TestCluster {
     let target = Target::at(ready::line(node)["masters"][0].as_str().unwrap_or_default());
     TestCluster { target, data_dir: node.data_dir().to_owned(), reporter: Arc::new(printer) }
 }
@@ -253,12 +262,7 @@ async fn begin(
     arguments: &With,
     printer: Printer,
 ) -> Result<(Value, Option<Project>), ClientError> {
-    node.wait_for_agents(AGENTS_TIMEOUT).await.map_err(|registered| {
-        ClientError::new(format!(
-            "only {registered} of {} agents have registered",
-            node.addresses().agents.len()
-        ))
-    })?;
+    wait_for_agents(node).await?;
     let mut line = ready::line(node);
     let (cluster, timeout) = (test_cluster(node, printer), arguments.timeout);
     if let Some((first, others)) = arguments.files.split_first().filter(|_| arguments.isolate) {

@@ -20,6 +20,8 @@ pub(super) enum Request {
     Down { name: String },
     LoseAgent { number: usize },
     Heal { fault: u64 },
+    HealAfter { fault: u64, time: Seconds },
+    Packets { fault: u64 },
     Project { name: String, call: ProjectCall },
     Service { project: String, name: String, replica: Option<u32>, call: ServiceCall },
 }
@@ -29,6 +31,8 @@ pub(super) enum Request {
 #[serde(tag = "method", rename_all = "camelCase")]
 pub(super) enum ProjectCall {
     FindService { name: String },
+    FindLink { source: String, destination: String },
+    Fill { volume: String },
     Inject { from: String, to: String, one_way: bool, effect: LinkEffect },
     Heal,
     WaitHealthy { timeout: Seconds },

@@ -1,0 +1,72 @@
+//! A fault in terms of addresses: which packets it concerns, and which of those it hits.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+use mesita_api::faults::LinkEffect;
+
+use super::packet::{Packet, SYN, Segment};
+
+/// A fault of a link, with the addresses that its ends have now.
+#[derive(Clone, Debug)]
+pub(crate) struct Rule {
+    pub(crate) id: u64,
+    pub(crate) ends: [RuleEnd; 2],
+    pub(crate) one_way: bool,
+    pub(crate) effect: LinkEffect,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RuleEnd {
+    /// Each address, with the name of its service or host.
+    pub(crate) names: BTreeMap<IpAddr, String>,
+    pub(crate) port: Option<u16>,
+    /// Whether the addresses are outside the project, where no relay runs.
+    pub(crate) is_outside: bool,
+}
+
+/// The way that a packet takes between the two ends of a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Direction {
+    Forward,
+    Backward,
+    /// Sender and receiver belong to both ends, as among the replicas of a service.
+    Both,
+}
+
+impl RuleEnd {
+    fn includes(&self, socket: SocketAddr) -> bool {
+        self.names.contains_key(&socket.ip()) && self.port.is_none_or(|port| port == socket.port())
+    }
+}
+
+impl Rule {
+    /// `None` if the rule does not apply to the packet.
+    pub(super) fn direction(&self, packet: &Packet) -> Option<Direction> {
+        let [from, to] = &self.ends;
+        let leads =
+            |one: &RuleEnd, two: &RuleEnd| one.includes(packet.source) && two.includes(packet.destination);
+        match (leads(from, to), leads(to, from)) {
+            (true, true) => Some(Direction::Both),
+            (true, false) => Some(Direction::Forward),
+            // A connection cannot end in one direction only.
+            (false, true) if !self.one_way || self.effect == LinkEffect::Reset => Some(Direction::Backward),
+            (false, _) => None,
+        }
+    }
+
+    /// Whether the effect does something to a packet to which the rule applies. `is_lost` is the draw for a loss.
+    pub(super) fn hits(&self, packet: &Packet, is_lost: bool) -> bool {
+        match self.effect {
+            LinkEffect::Cut | LinkEffect::Delay { .. } | LinkEffect::Limit { .. } => true,
+            LinkEffect::Hang => packet.tcp.is_none_or(Segment::has_content),
+            LinkEffect::Reset => packet.tcp.is_some_and(|segment| !segment.has(SYN)),
+            LinkEffect::Loss { .. } => is_lost,
+            LinkEffect::Count => packet.tcp.is_none_or(|segment| segment.has_data),
+        }
+    }
+
+    pub(super) fn name_of(&self, socket: SocketAddr) -> Option<&String> {
+        self.ends.iter().find_map(|end| end.names.get(&socket.ip()))
+    }
+}

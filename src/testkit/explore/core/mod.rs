@@ -1,0 +1,11 @@
+//! The decisions of an exploration, without clock or I/O: what is usual (`baseline`), what to try (`plan`), what counts as a
+//! finding (`judge`), and how it is shown (`results`, `html`).
+
+pub(super) mod baseline;
+mod html;
+pub(super) mod http;
+pub(super) mod judge;
+pub(super) mod plan;
+pub(super) mod results;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,225 @@
+//! The ports at which the command reaches the project. Bytes pass unchanged, and HTTP requests are reported on the way.
+
+use std::cell::Cell;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use mesita_compose::reader::model::{HostPort, Protocol};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::core::http::{StatusReader, request_line};
+use crate::Project;
+
+/// Bytes that are passed on at once.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The engine's proxy accepts each connection, and ends it within this time if the service does not listen yet.
+const REFUSAL_TIME: Duration = Duration::from_millis(200);
+
+/// A TCP port of a service.
+pub(super) struct ObservedPort {
+    pub(super) service: String,
+    pub(super) container_port: u16,
+    /// The port of this machine that the files name.
+    pub(super) declared: Option<u16>,
+    /// Has that port, unless another program does.
+    pub(super) address: SocketAddr,
+    pub(super) listener: TcpListener,
+    upstream: SocketAddr,
+}
+
+/// Hears of the requests at the ports. Each call holds up the bytes that it is about.
+pub(super) trait RequestObserver {
+    /// Returns a number for the request.
+    async fn on_request(&self, service: &str, method: &str, target: &str) -> usize;
+    /// Without a status, the service has ended the connection.
+    async fn on_answer(&self, request: usize, status: Option<u16>);
+}
+
+impl ObservedPort {
+    /// Listens for each port that the test can reach. `original` is the project before its isolation.
+    pub(super) async fn open_all(
+        project: &Project,
+        original: &mesita_compose::reader::Project,
+    ) -> io::Result<Vec<Self>> {
+        let mut all = Vec::new();
+        for service in project.services() {
+            let Some(networking) = original.services.get(service.name()).map(|own| &own.networking) else {
+                continue;
+            };
+            let published =
+                networking.ports.iter().map(|port| (port.container_port, port.protocol, port.host_port));
+            let exposed = networking
+                .exposed_ports
+                .iter()
+                .map(|port| (port.container_port, port.protocol, HostPort::Any));
+            for (container_port, protocol, host_port) in published.chain(exposed) {
+                let (Protocol::Tcp, Ok(upstream)) = (protocol, service.address(container_port)) else {
+                    continue;
+                };
+                // A service in the network of the host needs that port itself.
+                let declared = if let HostPort::Fixed(port) = host_port
+                    && port != upstream.port()
+                {
+                    Some(port)
+                } else {
+                    None
+                };
+                let choices =
+                    [declared.unwrap_or(0), 0].map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+                let listener = TcpListener::bind(&choices[..]).await?;
+                let (service, address) = (service.name().to_owned(), listener.local_addr()?);
+                all.push(Self { service, container_port, declared, address, listener, upstream });
+            }
+        }
+        Ok(all)
+    }
+
+    /// The declared port, if it was not free.
+    pub(super) fn taken(&self) -> Option<u16> {
+        self.declared.filter(|port| *port != self.address.port())
+    }
+
+    /// Waits until the service listens. Returns whether it did in time.
+    pub(super) async fn wait_listening(&self, limit: Duration) -> bool {
+        let greeting = || async { TcpStream::connect(self.upstream).await?.read_u8().await };
+        let waiting = async {
+            while matches!(tokio::time::timeout(REFUSAL_TIME, greeting()).await, Ok(Err(_))) {
+                tokio::time::sleep(REFUSAL_TIME / 4).await;
+            }
+        };
+        tokio::time::timeout(limit, waiting).await.is_ok()
+    }
+
+    /// Passes one connection on. If the client gives up on a request, the service keeps its time to answer.
+    pub(super) async fn pass(&self, near: &mut TcpStream, observer: &impl RequestObserver) -> io::Result<()> {
+        let mut far = TcpStream::connect(self.upstream).await?;
+        near.set_nodelay(true)?;
+        far.set_nodelay(true)?;
+        let ((mut from_client, mut to_client), (mut from_service, mut to_service)) =
+            (near.split(), far.split());
+        // The lock keeps the end of the connection from overtaking the report of a request.
+        let (open_request, reporting) = (Cell::new(None), tokio::sync::Mutex::new(()));
+        let asking = async {
+            let mut chunk = vec![0; CHUNK_BYTES];
+            while let Ok(length @ 1..) = from_client.read(&mut chunk).await {
+                if let (None, Some((method, target))) = (open_request.get(), request_line(&chunk[..length])) {
+                    let _reporting = reporting.lock().await;
+                    open_request.set(Some(observer.on_request(&self.service, method, target).await));
+                }
+                to_service.write_all(&chunk[..length]).await?;
+            }
+            if open_request.get().is_none() { to_service.shutdown().await } else { Ok(()) }
+        };
+        let answering = async {
+            let (mut chunk, mut reader) = (vec![0; CHUNK_BYTES], StatusReader::default());
+            loop {
+                let read = from_service.read(&mut chunk).await;
+                drop(reporting.lock().await);
+                let bytes = &chunk[..*read.as_ref().unwrap_or(&0)];
+                let status = open_request.get().and_then(|_| reader.push(bytes));
+                if (status.is_some() || bytes.is_empty())
+                    && let Some(request) = open_request.take()
+                {
+                    observer.on_answer(request, status).await;
+                }
+                if read? == 0 {
+                    return Ok(());
+                }
+                to_client.write_all(bytes).await?;
+            }
+        };
+        let mut answering = std::pin::pin!(answering);
+        tokio::select! {
+            biased;
+            // If a write to the service has failed, its answer or the same error is still to be read.
+            _ = asking => answering.await,
+            ended = &mut answering => ended,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    const REQUEST: &[u8] = b"GET /a HTTP/1.1\r\n\r\n";
+
+    impl RequestObserver for RefCell<Vec<String>> {
+        async fn on_request(&self, _service: &str, method: &str, target: &str) -> usize {
+            self.borrow_mut().push(format!("{method} {target}"));
+            self.borrow().len() - 1
+        }
+
+        async fn on_answer(&self, request: usize, status: Option<u16>) {
+            self.borrow_mut()[request] += &format!(" {status:?}");
+        }
+    }
+
+    /// Lets `script` play the client and the service of one connection, and returns what was reported.
+    async fn reported(script: impl AsyncFnOnce(TcpStream, TcpStream)) -> Vec<String> {
+        let listen = || async { TcpListener::bind("127.0.0.1:0").await.unwrap() };
+        let (listener, service) = (listen().await, listen().await);
+        let (address, upstream) = (listener.local_addr().unwrap(), service.local_addr().unwrap());
+        let port = ObservedPort {
+            service: "web".into(),
+            container_port: 80,
+            declared: None,
+            address,
+            listener,
+            upstream,
+        };
+        let (client, seen) = (TcpStream::connect(address).await.unwrap(), RefCell::new(Vec::new()));
+        let passing = async { drop(port.pass(&mut port.listener.accept().await.unwrap().0, &seen).await) };
+        let playing = async { script(client, service.accept().await.unwrap().0).await };
+        tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(passing, playing) })
+            .await
+            .unwrap();
+        seen.take()
+    }
+
+    async fn send(from: &mut TcpStream, to: &mut TcpStream, bytes: &[u8]) {
+        let mut received = vec![0; bytes.len()];
+        tokio::try_join!(from.write_all(bytes), to.read_exact(&mut received)).unwrap();
+        assert!(received == bytes);
+    }
+
+    #[tokio::test]
+    async fn each_request_of_a_connection_has_its_own_answer_or_none() {
+        let seen = reported(async |mut client, mut service| {
+            send(&mut client, &mut service, b"PUT /file HTTP/1.1\r\nExpect: 100-continue\r\n\r\n").await;
+            send(&mut service, &mut client, b"HTTP/1.1 100 Continue\r\n\r\n").await;
+            // The body only looks like requests.
+            send(&mut client, &mut service, &REQUEST.repeat(100_000)).await;
+            send(&mut service, &mut client, b"HTTP/1.1 507 Full\r\n\r\n").await;
+            send(&mut client, &mut service, REQUEST).await;
+        });
+        assert_eq!(seen.await, ["PUT /file Some(507)", "GET /a None"]);
+    }
+
+    #[tokio::test]
+    async fn an_answer_counts_after_the_client_has_given_up() {
+        let seen = reported(async |mut client, mut service| {
+            client.write_all(REQUEST).await.unwrap();
+            drop(client);
+            service.read_exact(&mut [0; REQUEST.len()]).await.unwrap();
+            service.write_all(b"HTTP/1.1 504 Late\r\n\r\n").await.unwrap();
+        });
+        assert_eq!(seen.await, ["GET /a Some(504)"]);
+    }
+
+    #[tokio::test]
+    async fn another_protocol_passes_with_its_greeting_and_its_half_close() {
+        let seen = reported(async |mut client, mut service| {
+            send(&mut service, &mut client, b"220 mail is ready\r\n").await;
+            send(&mut client, &mut service, b"\0\xff QUIT \r\n").await;
+            client.shutdown().await.unwrap();
+            assert_eq!(service.read(&mut [0]).await.unwrap(), 0);
+            send(&mut service, &mut client, b"221 bye\r\n").await;
+        });
+        assert_eq!(seen.await, [""; 0]);
+    }
+}

@@ -1,0 +1,50 @@
+//! A command of the user, as a process group with its output in a file.
+
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::process::Stdio;
+
+use mesita_os::ended::exit_code;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tokio::process::{Child, Command};
+
+/// Bytes at the end of the output that are kept.
+const OUTPUT_BYTES: u64 = 4 << 10;
+
+/// Dropping it kills the command with its children, so that none reaches into the next trial.
+pub(super) struct Process {
+    child: Child,
+    group: Option<Pid>,
+    output: File,
+}
+
+impl Process {
+    pub(super) fn start(command: &mut Command) -> io::Result<Self> {
+        let output = tempfile::tempfile()?;
+        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output.try_clone()?);
+        let child = command.process_group(0).spawn()?;
+        Ok(Self { group: child.id().map(|id| Pid::from_raw(id.cast_signed())), child, output })
+    }
+
+    /// The exit code, once there is one.
+    pub(super) fn code(&mut self) -> io::Result<Option<u8>> {
+        Ok(self.child.try_wait()?.map(exit_code))
+    }
+
+    /// Ends the command, and returns the end of its output.
+    pub(super) fn finish(self) -> io::Result<String> {
+        let (mut output, mut bytes) = (self.output.try_clone()?, Vec::new());
+        drop(self);
+        output.seek(SeekFrom::Start(output.metadata()?.len().saturating_sub(OUTPUT_BYTES)))?;
+        output.take(OUTPUT_BYTES).read_to_end(&mut bytes)?;
+        Ok(String::from_utf8_lossy(&bytes).trim_end().to_owned())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // Usually all processes of the group have ended.
+        let _ = self.group.map(|group| killpg(group, Signal::SIGKILL));
+    }
+}

@@ -1,0 +1,163 @@
+//! Runs one trial: an attempt, and for what that shows a second attempt and a control run.
+
+use std::time::Duration;
+
+use mesita_base::time::Timestamp;
+use mesita_project::containers::LogRange;
+
+use super::ExploreOptions;
+use super::core::baseline::Run;
+use super::core::judge::{Finding, Observation, control_length, has_recovered, judge};
+use super::core::plan::Trial;
+use super::core::results::{Exploration, TimelineEntry, TrialResult};
+use super::run::{RunMode, run};
+use super::stack::{BACKGROUND_TIME, Stack, used_links};
+use crate::{Checkpoint, ProjectError};
+
+/// Pause before a failed command or invariant gets another try after the heal.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Lines at the end of a container's log that are read.
+const MAX_READ_LINES: usize = 10_000;
+/// Entries of a timeline from each log and from each run. The first ones after the fault stay.
+const MAX_ENTRIES: usize = 100;
+
+pub(super) struct TrialRunner<'a> {
+    pub(super) stack: &'a Stack,
+    pub(super) checkpoint: Checkpoint,
+    pub(super) options: &'a ExploreOptions,
+}
+
+impl TrialRunner<'_> {
+    /// Returns the result, and the run of the first attempt.
+    pub(super) async fn run(
+        &self,
+        trial: &Trial,
+        earlier: &Exploration,
+    ) -> Result<(TrialResult, Run), ProjectError> {
+        let baseline = &self.stack.baseline;
+        let first = Box::pin(self.observe(RunMode::Faulty(trial))).await?;
+        let (mut findings, mut notes, mut timeline) =
+            (judge(baseline, trial, &first), Vec::new(), Vec::new());
+        let mut dismiss = |findings: &mut Vec<Finding>, reason: &str, applies: &dyn Fn(&str) -> bool| {
+            notes.extend(
+                findings.extract_if(.., |one| applies(&one.id)).map(|one| format!("{} ({reason})", one.text)),
+            );
+        };
+        dismiss(&mut findings, "as in an earlier trial", &|id| {
+            earlier.findings().any(|(_, known)| known.id == id)
+        });
+        if !findings.is_empty() {
+            timeline = self.timeline(trial, &first).await?;
+            let again = judge(baseline, trial, &Box::pin(self.observe(RunMode::Faulty(trial))).await?);
+            dismiss(&mut findings, "only once in two attempts", &|id| again.iter().all(|one| one.id != id));
+        }
+        if !findings.is_empty() {
+            let mode = control_length(&first.run).map_or(RunMode::Plain, RunMode::Stopped);
+            let control = judge(baseline, trial, &Box::pin(self.observe(mode)).await?);
+            dismiss(&mut findings, "also without the fault", &|id| control.iter().any(|one| one.id == id));
+        }
+        let mut reproduce = self.options.invocation.clone();
+        let end_of_flags = reproduce.len().saturating_sub(self.options.command.len() + 1);
+        reproduce.splice(end_of_flags..end_of_flags, ["--only".to_owned(), trial.name()]);
+        let (trial, packets) = (trial.clone(), first.run.packets);
+        let has_hit = first.run.fault_time.is_some() && packets != Some(0);
+        Ok((TrialResult { trial, packets, has_hit, findings, notes, reproduce, timeline }, first.run))
+    }
+
+    /// Runs the command from the checkpoint, and then sees whether the project has recovered.
+    async fn observe(&self, mode: RunMode<'_>) -> Result<Observation, ProjectError> {
+        let (stack, command) = (self.stack, &self.options.command);
+        stack.project.reset(&self.checkpoint).await?;
+        stack.prepare_run().await?;
+        let mut tasks = stack.running_tasks().await?;
+        if let RunMode::Faulty(trial) = mode {
+            tasks.retain(|_, service| trial.services != [&**service]);
+        }
+        let mut seen = Observation {
+            run: run(stack, command, mode, stack.command_limit()).await?,
+            ..Observation::default()
+        };
+        seen.unhealthy = stack.health_problem(stack.recovery_limit()).await?;
+        if seen.unhealthy.is_none() {
+            Box::pin(self.check_recovery(&mut seen)).await?;
+        }
+        let survivors = stack.running_tasks().await?;
+        seen.crashed.extend(
+            tasks.into_iter().filter(|(task, _)| !survivors.contains_key(task)).map(|(_, service)| service),
+        );
+        Ok(seen)
+    }
+
+    async fn check_recovery(&self, seen: &mut Observation) -> Result<(), ProjectError> {
+        let (stack, command) = (self.stack, &self.options.command);
+        stack.wait_for_ports().await;
+        // This comes first, because another run of the command could mend the data.
+        if let Some(invariant) = &self.options.invariant {
+            seen.invariant = Some(self.retry(invariant, &|run| run.code == Some(0)).await?);
+        }
+        let mut rerun = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
+        // A pool may have to drop its broken connections first.
+        if !has_recovered(&stack.baseline, &rerun) {
+            let counter = stack.count("@all", "@all").await?;
+            rerun = self.retry(command, &|run| has_recovered(&stack.baseline, run)).await?;
+            seen.live_links = used_links(&counter).await?;
+            // A service may end only when it next uses a broken connection.
+            seen.unhealthy = stack.health_problem(stack.recovery_limit()).await?;
+        }
+        seen.rerun = Some(rerun);
+        Ok(())
+    }
+
+    /// Runs a command until it is good, or until the time for a request is over.
+    async fn retry(&self, words: &[String], is_good: &dyn Fn(&Run) -> bool) -> Result<Run, ProjectError> {
+        let deadline = self.stack.now().after(self.options.patience);
+        loop {
+            let run = run(self.stack, words, RunMode::Plain, self.stack.command_limit()).await?;
+            if is_good(&run) || self.stack.now() > deadline {
+                return Ok(run);
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn timeline(&self, trial: &Trial, seen: &Observation) -> Result<Vec<TimelineEntry>, ProjectError> {
+        let fault_time = seen.run.fault_time.clone().unwrap_or(seen.run.began..seen.run.began);
+        let is_recent = |time: Timestamp| time.after(BACKGROUND_TIME) >= fault_time.start;
+        let mut entries = Vec::new();
+        let mut add = |time: Timestamp, kind, source: &str, text| {
+            let ms = (time.nanos() - fault_time.start.nanos()) / 1_000_000;
+            entries.push(TimelineEntry { ms, kind, source: source.to_owned(), text });
+        };
+        add(fault_time.start, "step", "fault", trial.fault_name());
+        add(fault_time.end, "step", "fault", "healed".to_owned());
+        for (name, run) in [
+            ("command", Some(&seen.run)),
+            ("invariant", seen.invariant.as_ref()),
+            ("rerun", seen.rerun.as_ref()),
+        ] {
+            let Some(run) = run else { continue };
+            for one in run.exchanges.iter().filter(|one| is_recent(one.began)).take(MAX_ENTRIES) {
+                let took = one.took.map(|took| format!(" after {} ms", took.as_millis())).unwrap_or_default();
+                let is_bad = one.has_failed() || one.took > Some(self.options.patience);
+                let text = format!("{} {}{} {}{took}", one.method, one.service, one.target, one.outcome());
+                add(one.began, if is_bad { "failure" } else { "request" }, name, text);
+            }
+            let end =
+                run.code.map_or_else(|| "took too long".to_owned(), |code| format!("exited with {code}"));
+            add(run.began.after(run.took), "step", name, format!("{end}\n{}", run.output));
+        }
+        for service in self.stack.project.services() {
+            let lines =
+                match service.lines(LogRange { tail: Some(MAX_READ_LINES), ..LogRange::default() }).await {
+                    // One that had completed at the checkpoint has no container.
+                    Err(ProjectError::NotRunning { .. }) => continue,
+                    lines => lines?.into_iter().filter_map(|line| Some((line.time?, line.text))),
+                };
+            for (time, text) in lines.filter(|(time, _)| is_recent(*time)).take(MAX_ENTRIES) {
+                add(time, "log", service.name(), format!("{:.500}", String::from_utf8_lossy(&text)));
+            }
+        }
+        entries.sort_by_key(|entry| entry.ms);
+        Ok(entries)
+    }
+}

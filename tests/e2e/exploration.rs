@@ -1,0 +1,184 @@
+//! `mesita fault explore` on small projects. `scripts/explore.sh` runs it on the whole example.
+
+use std::fs;
+use std::net::TcpListener;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
+
+use serde_json::{Value, json};
+
+use crate::compose_folder::ComposeFolder;
+use crate::engine::{containers_of, networks_of};
+use crate::harness::busybox::busybox;
+use crate::support::{own_run_id, wait_for};
+
+/// Stands before each command, and defines `get PAGE`.
+const GET: &str = r#"get() { "$BUSYBOX" wget -Y off -qO- "http://$WEB/cgi-bin/$1"; }; "#;
+
+/// A project whose declared port is taken, as if its user had it running.
+struct Shop {
+    folder: ComposeFolder,
+    original: TcpListener,
+}
+
+impl Shop {
+    /// Each page of `web` is a script, whose failure is the status 500. `db` is there if a page calls it.
+    fn with(pages: &[(&str, &str)]) -> Option<Self> {
+        let (folder, original) = (ComposeFolder::new()?, TcpListener::bind("127.0.0.1:0").expect("a port"));
+        fs::create_dir_all(folder.path().join("www/cgi-bin")).expect("a folder");
+        for (name, script) in pages {
+            let path = folder.path().join("www/cgi-bin").join(name);
+            let answer = r#"printf "Status: $status -\r\n\r\n""#;
+            fs::write(&path, format!("#!/bin/sh\nstatus=200\n({script}) >&2 || status=500\n{answer}"))
+                .expect("written");
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("executable");
+        }
+        let port = format!("{}:80", original.local_addr().expect("an address"));
+        let web = folder.service(
+            "exec httpd -f -h /www",
+            json!({ "ports": [port], "volumes": ["./www:/www:ro", "/data"] }),
+        );
+        let mut services = json!({ "web": web });
+        if pages.iter().any(|(_, script)| script.contains(" db")) {
+            services["db"] = folder
+                .service("echo row > /www/index.html; exec httpd -f -h /www", json!({ "expose": [80] }));
+        }
+        folder.save(&json!({ "services": services }));
+        Some(Self { folder, original })
+    }
+
+    fn prepared(&self, arguments: &[&str]) -> Command {
+        let mut command = self.folder.command(arguments);
+        command.env("WEB", self.original.local_addr().expect("an address").to_string());
+        command.env("BUSYBOX", busybox().expect("the image has it"));
+        command
+    }
+
+    fn command(&self, flags: &[&str], script: &str) -> Command {
+        self.prepared(
+            &[&["fault", "explore"], flags, &["--", "sh", "-ec", &format!("{GET}{script}")]].concat(),
+        )
+    }
+
+    fn read(&self, path: &str) -> String {
+        fs::read_to_string(self.folder.path().join(path)).unwrap_or_default()
+    }
+
+    /// Runs a command that must have this exit code and these texts, leave nothing, and not touch the user's own project.
+    #[track_caller]
+    fn expect(&self, mut command: Command, code: i32, texts: &[&str]) {
+        let output = command.output().expect("it runs");
+        let said = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        for text in texts {
+            assert!(said.contains(text), "{text:?} is not in {said}");
+        }
+        assert_eq!((containers_of(&own_run_id()), networks_of(&own_run_id())), (Vec::new(), Vec::new()));
+        self.original.set_nonblocking(true).expect("set");
+        assert!(self.original.accept().is_err());
+    }
+}
+
+#[test]
+fn a_hang_is_found_within_the_budget_accepted_and_reproduced() {
+    let Some(shop) = Shop::with(&[("about", "true"), ("notes", "echo '<b>asking'; wget -qO- db")]) else {
+        return;
+    };
+    let id = "hang web db: no-answer GET web/cgi-bin/notes";
+    fs::write(shop.folder.path().join("known.txt"), format!("# known\r\n{id}\r\n")).expect("written");
+    let flags = ["--budget", "1s", "--patience", "4s", "--accepted", "known.txt"];
+    let summary = "1 finding in 1 trial; 1 finding accepted; 4 planned trials did not run";
+    shop.expect(
+        shop.command(&flags, "get about; get notes"),
+        0,
+        &["needs no link", "needs web → db", summary],
+    );
+
+    assert!(shop.read("mesita-report/findings.txt").ends_with(&format!("\n{id}\n")));
+    assert!(shop.read("mesita-report/index.html").contains("<td>web<td>&lt;b&gt;asking"));
+    assert!(shop.read("mesita-report/junit.xml").contains(r#"tests="5" failures="0""#));
+    let json = shop.read("mesita-report/report.json");
+    let words = serde_json::from_str::<Value>(&json).expect("JSON")["trials"][0]["reproduce"].take();
+    assert!(
+        shop.read("mesita-report/findings.py").contains(&format!("assert subprocess.call({words}) == 0"))
+    );
+    let words = Vec::from_iter(words.as_array().expect("words").iter().skip(1).filter_map(Value::as_str));
+    shop.expect(
+        shop.prepared(&words),
+        1,
+        &["GET web/cgi-bin/notes gave no answer in 4s", "1 finding in 1 trial."],
+    );
+    assert_eq!(shop.read("mesita-report/report.json"), json);
+}
+
+#[test]
+fn a_fault_in_the_middle_of_a_run_shows_a_half_done_write() {
+    let pages = [
+        ("seed", "touch /data/seed"),
+        ("health", "test -e /data/seed && wget -qO- db"),
+        ("order", "touch /data/unpaid && wget -qO- db && rm /data/unpaid"),
+        ("audit", "test ! -e /data/unpaid"),
+    ];
+    let Some(shop) = Shop::with(&pages) else { return };
+    let (setup, invariant) = (format!("{GET}get seed"), format!("{GET}get audit"));
+    let trial = "reset web db at GET web/cgi-bin/order";
+    let flags = ["--setup", &setup, "--invariant", &invariant, "--patience", "4s", "--only", trial];
+    let texts = ["GET web/cgi-bin/order answered 500, and the invariant failed", "1 finding in 1 trial."];
+    shop.expect(shop.command(&flags, "get health; get order"), 1, &texts);
+}
+
+#[test]
+fn a_command_that_only_trips_over_its_own_interruption_is_no_finding() {
+    let Some(shop) = Shop::with(&[("lock", "mkdir /data/lock"), ("unlock", "rm -r /data/lock")]) else {
+        return;
+    };
+    let flags = ["--patience", "4s", "--only", "crash web at GET web/cgi-bin/unlock"];
+    let texts =
+        ["GET web/cgi-bin/lock still answered 500 (also without the fault)", "0 findings in 1 trial."];
+    shop.expect(shop.command(&flags, "get lock; get unlock"), 0, &texts);
+}
+
+#[test]
+fn a_failure_that_does_not_repeat_and_a_fault_that_hits_nothing_are_named() {
+    let Some(shop) = Shop::with(&[
+        ("notes", "printf 'GET / HTTP/1.0\\n\\n' | busybox nc db 80"),
+        ("about", r#"test "$QUERY_STRING" != 5"#),
+    ]) else {
+        return;
+    };
+    // Four runs come before the first attempt.
+    let script = r#"echo >> runs; get notes; get "about?$(wc -l < runs)""#;
+    let texts =
+        ["does not need web → db (only once in two attempts)", "0 findings in 1 trial; 1 trial hit nothing."];
+    shop.expect(shop.command(&["--only", "hang web db at GET web/cgi-bin/about"], script), 0, &texts);
+}
+
+#[test]
+fn an_exploration_that_would_prove_nothing_is_refused() {
+    let Some(shop) = Shop::with(&[("about", "true")]) else { return };
+    fs::write(shop.folder.path().join("known.txt"), "\nweb crashed\n").expect("written");
+    for (flags, script, code, text) in [
+        (&["--accepted", "known.txt"][..], "true", 2, "known.txt:2: this is no finding"),
+        (&["--accepted", "absent.txt"], "true", 125, "absent.txt: No such file"),
+        (&["--report", "known.txt"], "true", 125, "known.txt: File exists"),
+        (&["--patience", "0s"], "true", 2, "from 1s to 10m"),
+        (&[], "echo no URL >&2; exit 3", 125, "must pass without a fault, but exited with 3"),
+        (&[], "true", 125, "the command has not reached the copy"),
+    ] {
+        shop.expect(shop.command(flags, script), code, &[text]);
+    }
+}
+
+#[test]
+fn an_interrupt_leaves_nothing_and_the_next_start_removes_what_a_kill_has_left() {
+    let Some(shop) = Shop::with(&[("about", "true")]) else { return };
+    let mut killed = shop.command(&[], "kill -KILL $PPID");
+    assert_eq!(killed.stderr(Stdio::null()).status().expect("it runs").code(), None);
+    assert!(!containers_of(&own_run_id()).is_empty());
+    let interrupted = shop.command(&[], "sleep 1000 & echo $! > child; kill -INT $PPID; wait");
+    shop.expect(interrupted, 130, &["interrupted"]);
+    let child = format!("/proc/{}/cmdline", shop.read("child").trim());
+    wait_for("the end of the command's child", || {
+        fs::read(&child).unwrap_or_default().is_empty().then_some(())
+    });
+}
