@@ -164,7 +164,7 @@ impl Checks {
 }
 
 impl Agent {
-    pub(super) fn check_if_due(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn check_if_due(&mut self, key: &TaskKey, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let Place::OwnContainer(container_id) = &task.place else { return };
         if self.containers.get(container_id).and_then(Container::started).is_none() {
@@ -180,7 +180,7 @@ impl Agent {
         for (is_health, schedule) in health.into_iter().chain(check) {
             if schedule.next.is_some_and(|at| at <= now.mono) {
                 schedule.next = None;
-                effects.push(Effect::Probe {
+                self.effects.push(Effect::Probe {
                     container_id: container_id.clone(),
                     health: is_health,
                     probe: Box::new(schedule.probe.clone()),
@@ -196,7 +196,6 @@ impl Agent {
         is_health: bool,
         result: &ProbeResult,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) {
         let is_checked = |one: &&Container| one.started().is_some() && one.kill_cause().is_none();
         let Some(container) = self.containers.get(container_id).filter(is_checked) else { return };
@@ -206,7 +205,7 @@ impl Agent {
             let Some(health) = &mut task.checks.health else { return };
             let outcome = evaluate(health, result, now.mono);
             health.schedule.next = Some(now.mono.after(health.pause(now.mono)));
-            self.report_health(&key, outcome, result, now, effects);
+            self.report_health(&key, outcome, result, now);
             return;
         }
         let Some(check) = &mut task.checks.check else { return };
@@ -216,28 +215,21 @@ impl Agent {
             task.checks.status = found;
             let reason = Some(Reason::TaskCheckStatusUpdated);
             let update = NewStatus { reason, ..NewStatus::new(State::TaskRunning, Source::Executor) };
-            self.record_status_update(&key, update, now, effects);
+            self.record_status_update(&key, update, now);
         }
     }
 
-    fn report_health(
-        &mut self,
-        key: &TaskKey,
-        outcome: HealthOutcome,
-        result: &ProbeResult,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn report_health(&mut self, key: &TaskKey, outcome: HealthOutcome, result: &ProbeResult, now: Now) {
         let reason = Some(Reason::TaskHealthCheckStatusUpdated);
         let update = NewStatus { reason, ..NewStatus::new(State::TaskRunning, Source::Executor) };
         match outcome {
             HealthOutcome::Unchanged => {}
-            HealthOutcome::Healthy => self.record_status_update(key, update, now, effects),
+            HealthOutcome::Healthy => self.record_status_update(key, update, now),
             HealthOutcome::Unhealthy | HealthOutcome::Kill => {
                 let message = Some(format!("Health check failed: {}", describe(result)));
-                self.record_status_update(key, NewStatus { message, ..update }, now, effects);
+                self.record_status_update(key, NewStatus { message, ..update }, now);
                 if outcome == HealthOutcome::Kill {
-                    self.kill(key, KillCause::Unhealthy, None, now, effects);
+                    self.kill(key, KillCause::Unhealthy, None, now);
                 }
             }
         }

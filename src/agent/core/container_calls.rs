@@ -51,16 +51,16 @@ pub(super) fn path_of(container: &Container) -> ContainerPath {
 }
 
 impl Agent {
-    pub(super) fn on_operator_input(&mut self, input: OperatorInput, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_operator_input(&mut self, input: OperatorInput, now: Now) {
         match input {
             OperatorInput::Call { reply, call } => {
-                if let Some(result) = self.container_call(reply, call, now, effects).transpose() {
-                    effects.push(answer(reply, result));
+                if let Some(result) = self.container_call(reply, call, now).transpose() {
+                    self.effects.push(answer(reply, result));
                 }
             }
             OperatorInput::CallerGone { reply } => self.operator_containers.stop_waiting(reply),
             OperatorInput::SandboxRemoved { container_id, result } => {
-                self.on_sandbox_removed(&container_id, result, now, effects);
+                self.on_sandbox_removed(&container_id, result, now)
             }
             OperatorInput::SessionEnded { container_id, end } => {
                 self.operator_containers.end_session(&container_id, end, now.mono);
@@ -68,15 +68,9 @@ impl Agent {
         }
     }
 
-    fn container_call(
-        &mut self,
-        reply: ReplyId,
-        call: ContainerCall,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> Answer {
+    fn container_call(&mut self, reply: ReplyId, call: ContainerCall, now: Now) -> Answer {
         match call {
-            ContainerCall::Launch(launch) => self.launch_container(reply, launch, effects),
+            ContainerCall::Launch(launch) => self.launch_container(reply, launch),
             ContainerCall::OpenSession(launch) => self.open_session(&launch).map(Some),
             ContainerCall::Attach(id) => {
                 let path = ContainerPath::read(&id)?;
@@ -94,7 +88,7 @@ impl Agent {
                 let path = ContainerPath::read(&id)?;
                 if let Some(executor) = self.group_at(&path).map(|(key, _)| key.clone()) {
                     // There is no process that could get the signal.
-                    self.shutdown_executor(&executor, KillCause::Requested, now, effects);
+                    self.shutdown_executor(&executor, KillCause::Requested, now);
                     return Ok(Some(ContainerAnswer::Done));
                 }
                 if let Some(running) = self.running_at(&path)? {
@@ -102,11 +96,11 @@ impl Agent {
                 }
                 // As in Mesos, any signal ends a container that does not run yet.
                 if let Some(id) = self.container_at(&path).map(|one| one.spec().container_id.clone()) {
-                    self.kill_container(&id, KillCause::Requested, Duration::ZERO, now, effects);
+                    self.kill_container(&id, KillCause::Requested, Duration::ZERO, now);
                 }
                 Ok(Some(ContainerAnswer::Done))
             }
-            ContainerCall::Remove(id) => self.remove_container(reply, &id, effects),
+            ContainerCall::Remove(id) => self.remove_container(reply, &id),
         }
     }
 
@@ -161,12 +155,7 @@ impl Agent {
             .map(|_| RunningContainer { container_id: spec.container_id.clone(), kind: Some(spec.kind) }))
     }
 
-    fn launch_container(
-        &mut self,
-        reply: ReplyId,
-        launch: Box<LaunchContainer>,
-        effects: &mut Vec<Effect>,
-    ) -> Answer {
+    fn launch_container(&mut self, reply: ReplyId, launch: Box<LaunchContainer>) -> Answer {
         let path = ContainerPath::read(&launch.container_id)?;
         match self.operator_containers.get(&path) {
             Some(own) if own.is_being_removed() => return Err(being_removed(&path)),
@@ -174,7 +163,7 @@ impl Agent {
             Some(own) if own.is_session() => self.operator_containers.remove(&path),
             Some(_) => {
                 // As in Mesos, the id of an ended container can be used again. The sandbox is a new one.
-                return self.begin_removal(&path, Removal { reply, relaunch: Some(launch) }, effects);
+                return self.begin_removal(&path, Removal { reply, relaunch: Some(launch) });
             }
             None if self.container_at(&path).is_some() || self.group_at(&path).is_some() => {
                 return Ok(Some(ContainerAnswer::AlreadyRunning));
@@ -197,7 +186,7 @@ impl Agent {
         let launch = Arc::from(launch);
         self.containers.insert(Container::new(Owner::Operator(path.clone()), spec));
         self.operator_containers.insert(path, OperatorContainer::new(id.clone(), Some(launch)));
-        self.writes.persist(vec![change], vec![AfterWrite::Launch(id)], effects);
+        self.persist(vec![change], vec![AfterWrite::Launch(id)]);
         Ok(None)
     }
 
@@ -255,12 +244,7 @@ impl Agent {
         Ok(ContainerAnswer::Session(Box::new(SessionStart { container_id, parent, kind, command })))
     }
 
-    fn remove_container(
-        &mut self,
-        reply: ReplyId,
-        id: &v1::ContainerId,
-        effects: &mut Vec<Effect>,
-    ) -> Answer {
+    fn remove_container(&mut self, reply: ReplyId, id: &v1::ContainerId) -> Answer {
         let path = ContainerPath::read(id)?;
         let runs = || ApiError::Internal(format!("Container {path} still runs: end it with KILL_CONTAINER"));
         match self.operator_containers.get(&path) {
@@ -270,7 +254,7 @@ impl Agent {
                 self.operator_containers.remove(&path);
                 Ok(Some(ContainerAnswer::Done))
             }
-            Some(_) => self.begin_removal(&path, Removal { reply, relaunch: None }, effects),
+            Some(_) => self.begin_removal(&path, Removal { reply, relaunch: None }),
             None if self.container_at(&path).is_some() || self.group_at(&path).is_some() => Err(runs()),
             None if path.parent().is_some() && !self.is_live(&path.root()) => {
                 Err(ApiError::Internal(format!("the root container of {path} is unknown")))
@@ -282,7 +266,7 @@ impl Agent {
     }
 
     /// Lets the run loop remove the sandbox of an ended container. Then the agent forgets the container.
-    fn begin_removal(&mut self, path: &ContainerPath, removal: Removal, effects: &mut Vec<Effect>) -> Answer {
+    fn begin_removal(&mut self, path: &ContainerPath, removal: Removal) -> Answer {
         let above = match path.parent() {
             Some(above) => self.spec_at(&above).ok_or_else(|| above.not_found())?.sandbox,
             None => self.config.work_dir.clone(),
@@ -290,42 +274,32 @@ impl Agent {
         let own = self.operator_containers.get_mut(path).ok_or_else(|| path.not_found())?;
         own.begin_removal(removal);
         let (container_id, sandbox) = (own.id().clone(), container_sandbox(&above, path.name()));
-        effects.push(Effect::Operator(Box::new(OperatorEffect::RemoveSandbox { container_id, sandbox })));
+        self.effects
+            .push(Effect::Operator(Box::new(OperatorEffect::RemoveSandbox { container_id, sandbox })));
         Ok(None)
     }
 
-    fn on_sandbox_removed(
-        &mut self,
-        id: &ContainerId,
-        result: Result<(), String>,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn on_sandbox_removed(&mut self, id: &ContainerId, result: Result<(), String>, now: Now) {
         let Some((path, removal)) = self.operator_containers.take_removal(id) else { return };
         if let Err(problem) = result {
             let problem = format!("the sandbox of {path} cannot be removed: {problem}");
-            return effects.push(answer(removal.reply, Err(ApiError::Internal(problem))));
+            return self.effects.push(answer(removal.reply, Err(ApiError::Internal(problem))));
         }
-        self.forget_operator_container(&path, effects);
+        self.forget_operator_container(&path);
         let Some(launch) = removal.relaunch else {
-            return effects.push(answer(removal.reply, Ok(ContainerAnswer::Done)));
+            return self.effects.push(answer(removal.reply, Ok(ContainerAnswer::Done)));
         };
         let call = ContainerCall::Launch(launch);
-        self.on_operator_input(OperatorInput::Call { reply: removal.reply, call }, now, effects);
+        self.on_operator_input(OperatorInput::Call { reply: removal.reply, call }, now);
     }
 
-    fn forget_operator_container(&mut self, path: &ContainerPath, effects: &mut Vec<Effect>) {
+    fn forget_operator_container(&mut self, path: &ContainerPath) {
         self.operator_containers.remove(path);
-        self.writes.persist(checkpoint::remove_operator_container(path), Vec::new(), effects);
+        self.persist(checkpoint::remove_operator_container(path), Vec::new());
     }
 
     /// Notes how a container ended, or why it never ran.
-    pub(super) fn end_operator_container(
-        &mut self,
-        path: &ContainerPath,
-        end: WaitContainer,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn end_operator_container(&mut self, path: &ContainerPath, end: WaitContainer) {
         let Some(own) = self.operator_containers.get_mut(path) else { return };
         let (id, Some(launch)) = (own.id().clone(), own.launch().cloned()) else { return };
         if let Some(container) = self.containers.get_mut(&id) {
@@ -333,7 +307,7 @@ impl Agent {
         }
         let change = checkpoint::operator_container(path, &id, &launch, Some(&end));
         own.set_end(end);
-        self.writes.persist(vec![change], vec![AfterWrite::Forget(id)], effects);
+        self.persist(vec![change], vec![AfterWrite::Forget(id)]);
     }
 
     /// How a container ended, as the answer to a waiting call. None while it runs.
@@ -360,7 +334,7 @@ impl Agent {
     }
 
     /// Answers the calls that have waited for what is true now, and ends the containers whose parent has ended.
-    pub(super) fn settle_operator_containers(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn settle_operator_containers(&mut self, now: Now) {
         if self.operator_containers.is_idle() {
             return;
         }
@@ -371,29 +345,29 @@ impl Agent {
             };
             if let Some(result) = result {
                 self.operator_containers.stop_waiting(reply);
-                effects.push(answer(reply, result));
+                self.effects.push(answer(reply, result));
             }
         }
         self.operator_containers.forget_sessions(now.mono);
         for path in self.operator_containers.nested() {
             if path.parent().is_some_and(|above| !self.is_live(&above)) {
-                self.end_orphan(&path, now, effects);
+                self.end_orphan(&path, now);
             }
         }
     }
 
     /// Kills a container whose parent has ended, or forgets it if it has ended, too. Its sandbox is part of the
     /// parent's.
-    fn end_orphan(&mut self, path: &ContainerPath, now: Now, effects: &mut Vec<Effect>) {
+    fn end_orphan(&mut self, path: &ContainerPath, now: Now) {
         let Some(own) = self.operator_containers.get(path).filter(|own| !own.is_being_removed()) else {
             return;
         };
         if own.end().is_some() {
-            return self.forget_operator_container(path, effects);
+            return self.forget_operator_container(path);
         }
         let id = own.id().clone();
         if self.containers.get(&id).is_some_and(|container| container.kill_cause().is_none()) {
-            self.kill_container(&id, KillCause::Requested, Duration::ZERO, now, effects);
+            self.kill_container(&id, KillCause::Requested, Duration::ZERO, now);
         }
     }
 

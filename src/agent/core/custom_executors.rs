@@ -54,20 +54,20 @@ pub(super) fn shutdown_grace(info: &v1::ExecutorInfo) -> Duration {
 
 impl Agent {
     /// Gives tasks to their executor, which it starts if necessary.
-    pub(super) fn run_in_executor(&mut self, launch: ExecutorLaunch, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn run_in_executor(&mut self, launch: ExecutorLaunch, now: Now) {
         let Some(agent_id) = self.link.id().cloned() else { return };
         let framework_id = id_of(&launch.framework);
         let executor_id = ExecutorId::new(&launch.executor.executor_id.value);
         let key: ExecutorKey = (framework_id.clone(), executor_id.clone());
-        if let Some((reason, message)) = self.refusal(&key, launch.launches_executor, now, effects) {
+        if let Some((reason, message)) = self.refusal(&key, launch.launches_executor, now) {
             let is_taken = self.executors.get(&key).is_some_and(Executor::is_command);
             if is_taken && launch.launches_executor == Some(true) {
                 // The master counts the resources of the new executor until it hears of its end.
-                self.report_executor_exit(&key, -1, effects);
+                self.report_executor_exit(&key, -1);
             }
             for task in &launch.tasks {
                 let task = (framework_id.clone(), TaskId::new(&task.task_id.value));
-                self.report_unknown(&task, Some(&launch.framework), reason, message, now, effects);
+                self.report_unknown(&task, Some(&launch.framework), reason, message, now);
             }
             return;
         }
@@ -91,15 +91,15 @@ impl Agent {
             self.add_executor(&run, Arc::new(executor), &tasks);
         }
         if self.executors.get(&key).is_some_and(Executor::is_default) {
-            return self.start_group(&run, tasks, changes, now, effects);
+            return self.start_group(&run, tasks, changes, now);
         }
-        self.enqueue(&key, tasks, is_group, changes, effects);
+        self.enqueue(&key, tasks, is_group, changes);
         if is_new {
             let executor = self.executors.get(&key).map(|executor| Arc::clone(executor.info()));
             let problem =
                 executor.and_then(|info| unsupported::status_of_executor(&info, &self.config, &run));
             if let Some(last) = problem {
-                self.end_executor(&key, &last, -1, now, effects);
+                self.end_executor(&key, &last, -1, now);
             }
         }
     }
@@ -110,7 +110,6 @@ impl Agent {
         key: &ExecutorKey,
         launches_executor: Option<bool>,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) -> Option<(Reason, &'static str)> {
         let Some(executor) = self.executors.get(key) else {
             let is_expected = launches_executor == Some(false);
@@ -126,7 +125,7 @@ impl Agent {
         }
         if launches_executor == Some(true) {
             // The master does not count the resources of the running executor, so it must not go on.
-            self.shutdown_executor(key, KillCause::Requested, now, effects);
+            self.shutdown_executor(key, KillCause::Requested, now);
             let message =
                 "an executor with this id runs already, and the master does not know it: it ends now";
             return Some((Reason::ExecutorTerminated, message));
@@ -156,7 +155,6 @@ impl Agent {
         tasks: Vec<v1::TaskInfo>,
         is_group: bool,
         mut changes: Vec<Change>,
-        effects: &mut Vec<Effect>,
     ) {
         let Some(run) = self.executors.get(key).map(|executor| executor.container_id().clone()) else {
             return;
@@ -183,42 +181,31 @@ impl Agent {
             then.push(AfterWrite::Launch(run));
         }
         then.extend(first.map(|task_id| AfterWrite::Deliver(key.clone(), task_id)));
-        self.writes.persist(changes, then, effects);
+        self.persist(changes, then);
     }
 
     /// Handles queued tasks whose checkpoints are on the disk now.
-    pub(super) fn on_delivery_recorded(
-        &mut self,
-        key: &ExecutorKey,
-        task_id: &TaskId,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_delivery_recorded(&mut self, key: &ExecutorKey, task_id: &TaskId) {
         if let Some(subscription) = self.executors.get_mut(key).and_then(Executor::subscription_mut) {
             subscription.on_recorded(task_id);
         }
-        self.deliver(key, effects);
+        self.deliver(key);
     }
 
     /// Sends an executor the tasks that wait for it, in the order of their arrival.
-    pub(super) fn deliver(&mut self, key: &ExecutorKey, effects: &mut Vec<Effect>) {
+    pub(super) fn deliver(&mut self, key: &ExecutorKey) {
         let executor = self.executors.get_mut(key).filter(|executor| !executor.is_terminating());
         let Some(subscription) = executor.and_then(Executor::subscription_mut) else { return };
         while let Some((conn, delivery)) = subscription.take_next() {
             let tasks = delivery.tasks.iter().filter_map(|id| self.tasks.get(&(key.0.clone(), id.clone())));
             let tasks = tasks.map(|task| (*task.info).clone()).collect();
             let event = executor_events::launch(tasks, delivery.is_group);
-            effects.push(Effect::SendToExecutor { conn, event: Box::new(event) });
+            self.effects.push(Effect::to_executor(conn, event));
         }
     }
 
     /// Notes that the process of a custom executor runs. It may have subscribed already.
-    pub(super) fn on_executor_started(
-        &mut self,
-        key: &ExecutorKey,
-        is_killed: bool,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_executor_started(&mut self, key: &ExecutorKey, is_killed: bool, now: Now) {
         let Some(executor) = self.executors.get_mut(key) else { return };
         let container_id = executor.container_id().clone();
         if let Some(subscription) = executor.subscription_mut().filter(|_| !is_killed) {
@@ -226,55 +213,36 @@ impl Agent {
         }
         if let Some(container) = self.containers.get(&container_id).filter(|_| is_killed) {
             let change = checkpoint::container_times(container.owner(), container.recorded_times());
-            self.writes.persist(vec![change], Vec::new(), effects);
+            self.persist(vec![change], Vec::new());
         }
     }
 
     /// Ends a custom executor that was shut down before its process ran.
-    pub(super) fn on_executor_never_started(
-        &mut self,
-        key: &ExecutorKey,
-        cause: KillCause,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_executor_never_started(&mut self, key: &ExecutorKey, cause: KillCause, now: Now) {
         let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
         let message = "its executor was shut down before it started";
         let last = killed_before_start(cause, message, is_partition_aware);
-        self.end_executor(key, &last, -1, now, effects);
+        self.end_executor(key, &last, -1, now);
     }
 
-    pub(super) fn on_executor_exited(
-        &mut self,
-        key: &ExecutorKey,
-        end: &ContainerEnd,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_executor_exited(&mut self, key: &ExecutorKey, end: &ContainerEnd, now: Now) {
         let last = end.status_of_remaining_tasks(self.frameworks.is_partition_aware(&key.0));
-        self.end_executor(key, &last, end.wait_status(), now, effects);
+        self.end_executor(key, &last, end.wait_status(), now);
     }
 
     /// Removes a custom executor whose container has ended or will not start. Its remaining tasks end with `last`.
-    pub(super) fn end_executor(
-        &mut self,
-        key: &ExecutorKey,
-        last: &NewStatus,
-        wait_status: i32,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn end_executor(&mut self, key: &ExecutorKey, last: &NewStatus, wait_status: i32, now: Now) {
         let Some(executor) = self.executors.get(key) else { return };
         let tasks = executor.tasks().clone();
         if let Some(container) = self.containers.get_mut(executor.container_id()) {
             container.end();
         }
         let conn = executor.subscription().and_then(Subscription::conn);
-        effects.extend(conn.map(|conn| Effect::CloseExecutor { conn }));
+        self.effects.extend(conn.map(|conn| Effect::CloseExecutor { conn }));
         // As in Mesos, schedulers usually hear of the executor before they hear of its tasks.
-        self.report_executor_exit(key, wait_status, effects);
+        self.report_executor_exit(key, wait_status);
         for task_id in tasks {
-            self.end(&(key.0.clone(), task_id), last.clone(), now, effects);
+            self.end(&(key.0.clone(), task_id), last.clone(), now);
         }
         // Only now, because the checkpoint of the framework must not disappear before that of the executor.
         let Some(executor) = self.executors.remove(key) else { return };
@@ -283,7 +251,7 @@ impl Agent {
         self.leave_sandbox(executor.sandbox().to_owned(), wait_status != 0);
         self.remove_unused_framework(&key.0, &mut changes);
         let forget = AfterWrite::Forget(executor.container_id().clone());
-        self.writes.persist(changes, vec![forget], effects);
+        self.persist(changes, vec![forget]);
     }
 
     /// Kills a task of a custom executor. The executor never hears of a task that still waits for it.
@@ -293,7 +261,6 @@ impl Agent {
         cause: KillCause,
         policy: Option<v1::KillPolicy>,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let executor_key = (key.0.clone(), task.executor_id.clone());
@@ -307,8 +274,7 @@ impl Agent {
         if queued.is_empty() {
             // While the executor is disconnected, the event waits for its next subscription.
             if let Some(conn) = subscription.conn() {
-                let event = Box::new(executor_events::kill(&key.1, policy));
-                effects.push(Effect::SendToExecutor { conn, event });
+                self.effects.push(Effect::to_executor(conn, executor_events::kill(&key.1, policy)));
             }
             return;
         }
@@ -316,45 +282,38 @@ impl Agent {
         let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
         let last = killed_before_start(cause, "killed before its executor got it", is_partition_aware);
         for task_id in queued {
-            self.end(&(key.0.clone(), task_id), last.clone(), now, effects);
+            self.end(&(key.0.clone(), task_id), last.clone(), now);
         }
         if is_unused {
-            self.shutdown_executor(&executor_key, KillCause::Requested, now, effects);
+            self.shutdown_executor(&executor_key, KillCause::Requested, now);
         }
     }
 
     /// Ends an executor: a custom one gets SHUTDOWN and a grace period; the agent kills the tasks of the others.
-    pub(super) fn shutdown_executor(
-        &mut self,
-        key: &ExecutorKey,
-        cause: KillCause,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn shutdown_executor(&mut self, key: &ExecutorKey, cause: KillCause, now: Now) {
         let Some(executor) = self.executors.get_mut(key) else { return };
         executor.terminate();
         if executor.subscription().is_some() {
             let (container_id, grace) = (executor.container_id().clone(), shutdown_grace(executor.info()));
-            return self.kill_container(&container_id, cause, grace, now, effects);
+            return self.kill_container(&container_id, cause, grace, now);
         }
         for task_id in executor.tasks().clone() {
-            self.kill(&(key.0.clone(), task_id), cause, None, now, effects);
+            self.kill(&(key.0.clone(), task_id), cause, None, now);
         }
     }
 
     /// Ends the custom executors that did not subscribe in time, and sends the HEARTBEAT events that are due.
-    pub(super) fn check_subscriptions(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn check_subscriptions(&mut self, now: Now) {
         for key in self.executors.keys() {
             let Some(executor) = self.executors.get_mut(&key) else { continue };
             let container_id = executor.container_id().clone();
             let Some(subscription) = executor.subscription_mut() else { continue };
             if let Some(conn) = subscription.take_due_heartbeat(now.mono) {
-                let event = Box::new(executor_events::heartbeat());
-                effects.push(Effect::SendToExecutor { conn, event });
+                self.effects.push(Effect::to_executor(conn, executor_events::heartbeat()));
             }
             if let Some(cause) = subscription.take_overdue(now.mono) {
                 executor.terminate();
-                self.kill_container(&container_id, cause, Duration::ZERO, now, effects);
+                self.kill_container(&container_id, cause, Duration::ZERO, now);
             }
         }
     }

@@ -52,30 +52,28 @@ pub(super) enum Drain {
 impl Agent {
     /// Tells the master when the disk gets short of space, and when it has enough again. Meanwhile the master does
     /// not offer the agent's resources.
-    pub(super) fn on_disk_space(&mut self, is_short: bool, effects: &mut Vec<Effect>) {
+    pub(super) fn on_disk_space(&mut self, is_short: bool) {
         if self.is_short != is_short {
             self.is_short = is_short;
             if self.link.is_registered() {
-                self.send_pausing(is_short, effects);
+                self.send_pausing(is_short);
             }
         }
     }
 
     /// Tells a master that has just admitted the agent about a shortage; by default masters assume enough disk space.
-    pub(super) fn send_disk_space(&self, effects: &mut Vec<Effect>) {
+    pub(super) fn send_disk_space(&mut self) {
         if self.is_short {
-            self.send_pausing(true, effects);
+            self.send_pausing(true);
         }
     }
 
-    fn send_pausing(&self, is_paused: bool, effects: &mut Vec<Effect>) {
-        effects.push(Effect::SendToMaster(Box::new(from_agent::Message::Pausing(agent_protocol::Pausing {
-            is_paused,
-        }))));
+    fn send_pausing(&mut self, is_paused: bool) {
+        self.send_to_master(from_agent::Message::Pausing(agent_protocol::Pausing { is_paused }));
     }
 
     /// Starts a drain. The master hears of it before any task ends, so that it places no replacement on this agent.
-    pub(super) fn on_drain(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_drain(&mut self, now: Now) {
         if self.drain.is_some() {
             return;
         }
@@ -83,32 +81,30 @@ impl Agent {
             self.master_moves_services && self.link.is_registered() && self.containers.count_live() > 0;
         self.drain =
             Some(if waits { Drain::Moving(now.mono.after(MOVE_TIMEOUT)) } else { Drain::Ending(now.mono) });
-        self.send_draining(now, effects);
+        self.send_draining(now);
         if !waits {
-            self.end_drained_tasks(now, effects);
+            self.end_drained_tasks(now);
         }
     }
 
-    fn end_drained_tasks(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.kill_all(KillCause::Draining, now, effects);
+    fn end_drained_tasks(&mut self, now: Now) {
+        self.kill_all(KillCause::Draining, now);
         let graces = self.containers.iter().filter_map(Container::grace_ends_at);
         self.drain = Some(Drain::Ending(graces.max().unwrap_or(now.mono).after(TASK_END_TIMEOUT)));
     }
 
-    pub(super) fn send_draining(&self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn send_draining(&mut self, now: Now) {
         let waits_ms = match self.drain {
             Some(Drain::Moving(until)) => u64::try_from(until.since(now.mono).as_millis()).ok(),
             _ => None,
         };
         if self.drain.is_some() && self.link.is_registered() {
-            effects.push(Effect::SendToMaster(Box::new(from_agent::Message::Draining(
-                agent_protocol::Draining { waits_ms },
-            ))));
+            self.send_to_master(from_agent::Message::Draining(agent_protocol::Draining { waits_ms }));
         }
     }
 
     /// Takes the steps of a drain that are due. Called after each input.
-    pub(super) fn continue_drain(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn continue_drain(&mut self, now: Now) {
         // Only the service framework knows whether the other replicas can spare one of this machine.
         let is_replica = |task: &Task| {
             task.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == REPLICA)
@@ -121,7 +117,7 @@ impl Agent {
         if let Some(Drain::Moving(until)) = self.drain
             && (self.operator_drain.is_some() || !self.master_moves_services || until <= now.mono)
         {
-            self.end_drained_tasks(now, effects);
+            self.end_drained_tasks(now);
         }
         if let Some(Drain::Ending(until)) = self.drain
             && (self.containers.count_live() == 0 || until <= now.mono)
@@ -140,15 +136,15 @@ impl Agent {
         let Some(Drain::Leaving { until, attempts, is_sent }) = self.drain else { return };
         if self.link.id().is_none() {
             // No master has ever admitted this agent.
-            return self.end_drain(true, effects);
+            return self.end_drain(true);
         }
         if until <= now.mono || (attempts >= MAX_UNREGISTER_ATTEMPTS && !is_sent) {
-            return self.end_drain(false, effects);
+            return self.end_drain(false);
         }
         let Some(id) = self.link.id().filter(|_| self.link.is_registered() && !is_sent) else { return };
         let agent_id = v1::AgentId { value: id.to_string() };
         let unregister = from_agent::Message::Unregister(agent_protocol::Unregister { agent_id });
-        effects.push(Effect::SendToMaster(Box::new(unregister)));
+        self.send_to_master(unregister);
         self.drain = Some(Drain::Leaving { until, attempts: attempts + 1, is_sent: true });
     }
 
@@ -161,19 +157,19 @@ impl Agent {
 
     /// Handles the master's Shutdown message. If the agent has asked to unregister, the message confirms that it
     /// left: the drain ends, and the result is true. Otherwise the master refuses the agent.
-    pub(super) fn end_if_unregistered(&mut self, effects: &mut Vec<Effect>) -> bool {
+    pub(super) fn end_if_unregistered(&mut self) -> bool {
         let has_left = matches!(self.drain, Some(Drain::Leaving { is_sent: true, .. }));
         if has_left {
-            self.end_drain(true, effects);
+            self.end_drain(true);
         }
         has_left
     }
 
-    fn end_drain(&mut self, unregistered: bool, effects: &mut Vec<Effect>) {
+    fn end_drain(&mut self, unregistered: bool) {
         self.drain = Some(Drain::Over);
         let unacknowledged = self.tasks.iter().map(|(_, task)| task.updates.unacknowledged().len()).sum();
         let unended = self.containers.count_live();
-        effects.push(Effect::Drained { unregistered, unacknowledged, unended });
+        self.effects.push(Effect::Drained { unregistered, unacknowledged, unended });
     }
 
     pub(super) fn drain_deadline(&self) -> Option<Mono> {

@@ -52,43 +52,42 @@ impl Agent {
         call: Call,
         caller: &ExecutorCaller,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) {
         let key = executor_of(&call);
         let result = self.authenticate(&key, caller);
         let is_accepted = result.is_ok();
-        effects.push(Effect::Reply { reply, result });
+        self.effects.push(Effect::Reply { reply, result });
         let Some(executor) = self.executors.get_mut(&key).filter(|_| is_accepted) else { return };
         if executor.is_terminating() {
-            effects.push(Effect::SendToExecutor { conn, event: Box::new(executor_events::shutdown()) });
-            return effects.push(Effect::CloseExecutor { conn });
+            self.effects.push(Effect::to_executor(conn, executor_events::shutdown()));
+            return self.effects.push(Effect::CloseExecutor { conn });
         }
         let Some(subscription) = executor.subscription_mut() else { return };
         let earlier = subscription.open(conn, now.mono);
         let is_unused = subscription.is_unused();
-        effects.extend(earlier.map(|conn| Effect::CloseExecutor { conn }));
+        self.effects.extend(earlier.map(|conn| Effect::CloseExecutor { conn }));
         if is_unused {
             // It was started for tasks that have been killed since.
-            return self.shutdown_executor(&key, KillCause::Requested, now, effects);
+            return self.shutdown_executor(&key, KillCause::Requested, now);
         }
-        self.send_subscribed(&key, conn, effects);
+        self.send_subscribed(&key, conn);
         let subscribe = call.subscribe.unwrap_or_default();
         for call::Update { status } in subscribe.unacknowledged_updates {
             let (task_id, uuid) = (TaskId::new(&status.task_id.value), status.uuid.clone());
             let is_unknown = !self.tasks.contains(&(key.0.clone(), task_id.clone()));
-            let result = self.on_executor_update(&key, status, now, effects);
+            let result = self.on_executor_update(&key, status, now);
             // The executor must forget an invalid update, and one whose task the agent has already removed, or it would
             // repeat them for ever. (A Mesos agent lets it.) For example, an update can be about an earlier task with
             // the id of one that still waits for the executor.
             if (is_unknown || matches!(result, Err(ApiError::Invalid(_))))
                 && let Some(uuid) = uuid.as_deref().and_then(Uuid::from_slice)
             {
-                self.acknowledge_executor(&key, &task_id, uuid, effects);
+                self.acknowledge_executor(&key, &task_id, uuid);
             }
         }
-        self.end_undelivered(&key, &subscribe.unacknowledged_tasks, now, effects);
-        self.repeat_kills(&key, conn, effects);
-        self.deliver(&key, effects);
+        self.end_undelivered(&key, &subscribe.unacknowledged_tasks, now);
+        self.repeat_kills(&key, conn);
+        self.deliver(&key);
     }
 
     /// Handles any other call; `api::validate` has checked its form.
@@ -97,7 +96,6 @@ impl Agent {
         call: Call,
         caller: &ExecutorCaller,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) -> Result<(), ApiError> {
         let key = executor_of(&call);
         self.authenticate(&key, caller)?;
@@ -106,7 +104,7 @@ impl Agent {
             return Err(ApiError::Forbidden("Executor is not subscribed".to_owned()));
         }
         if let Some(call::Update { status }) = call.update {
-            let result = self.on_executor_update(&key, status, now, effects);
+            let result = self.on_executor_update(&key, status, now);
             if result.is_err() {
                 self.counters.count_refused_update();
             }
@@ -120,7 +118,7 @@ impl Agent {
                 executor_id: call.executor_id,
                 data,
             };
-            effects.push(Effect::SendToMaster(Box::new(from_agent::Message::ExecutorMessage(message))));
+            self.send_to_master(from_agent::Message::ExecutorMessage(message));
         }
         Ok(())
     }
@@ -148,7 +146,7 @@ impl Agent {
         }
     }
 
-    fn send_subscribed(&self, key: &ExecutorKey, conn: ConnId, effects: &mut Vec<Effect>) {
+    fn send_subscribed(&mut self, key: &ExecutorKey, conn: ConnId) {
         let (Some(executor), Some(framework)) = (self.executors.get(key), self.frameworks.get(&key.0)) else {
             return;
         };
@@ -158,19 +156,12 @@ impl Agent {
             agent_info: self.info(),
             container_id: Some(v1::ContainerId { value: executor.container_id().to_string(), parent: None }),
         };
-        let event = Box::new(executor_events::subscribed(subscribed));
-        effects.push(Effect::SendToExecutor { conn, event });
+        self.effects.push(Effect::to_executor(conn, executor_events::subscribed(subscribed)));
     }
 
     /// Ends the tasks that the agent has sent, but that never reached the executor, because its stream broke or the
     /// agent restarted. `received` are the tasks that the executor has, but has not reported yet.
-    fn end_undelivered(
-        &mut self,
-        key: &ExecutorKey,
-        received: &[v1::TaskInfo],
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn end_undelivered(&mut self, key: &ExecutorKey, received: &[v1::TaskInfo], now: Now) {
         #[cfg(planted)]
         if planted::has(Bug::KeepUndelivered) {
             return;
@@ -188,19 +179,18 @@ impl Agent {
                 let message = Some("the task did not reach its executor: launch it again".to_owned());
                 let reason = Some(Reason::AgentRestarted);
                 let last = NewStatus { reason, message, ..NewStatus::new(state, Source::Agent) };
-                self.end(&task, last, now, effects);
+                self.end(&task, last, now);
             }
         }
     }
 
     /// Sends the kills again, because the executor may have missed them while it was disconnected.
-    fn repeat_kills(&self, key: &ExecutorKey, conn: ConnId, effects: &mut Vec<Effect>) {
+    fn repeat_kills(&mut self, key: &ExecutorKey, conn: ConnId) {
         let tasks = self.executors.get(key).into_iter().flat_map(Executor::tasks);
         for task_id in tasks {
             let task = self.tasks.get(&(key.0.clone(), task_id.clone()));
             if let Some(request) = task.and_then(|task| task.kill_request) {
-                let event = Box::new(executor_events::kill(task_id, request.policy));
-                effects.push(Effect::SendToExecutor { conn, event });
+                self.effects.push(Effect::to_executor(conn, executor_events::kill(task_id, request.policy)));
             }
         }
     }
@@ -211,7 +201,6 @@ impl Agent {
         key: &ExecutorKey,
         status: v1::TaskStatus,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) -> Result<(), ApiError> {
         let invalid = |problem: String| Err(ApiError::Invalid(problem));
         let Some(uuid) = status.uuid.as_deref().and_then(Uuid::from_slice) else {
@@ -225,7 +214,7 @@ impl Agent {
         let task_key: TaskKey = (key.0.clone(), TaskId::new(&status.task_id.value));
         let status = self.complete_status(key, &task_key, status, now);
         let Some(task) = self.tasks.get(&task_key) else {
-            self.pass_on(key, status, effects);
+            self.pass_on(key, status);
             return Ok(());
         };
         if task.executor_id != key.1 {
@@ -234,7 +223,7 @@ impl Agent {
         if task.updates.has_received(uuid) || task.has_ended() {
             // The acknowledgement may have got lost. If the update is not on the disk yet, the acknowledgement follows.
             if !task.updates.is_being_written(uuid) {
-                self.acknowledge_executor(key, &task_key.1, uuid, effects);
+                self.acknowledge_executor(key, &task_key.1, uuid);
             }
             return Ok(());
         }
@@ -251,16 +240,16 @@ impl Agent {
         if self.frameworks.is_ending(&key.0) {
             // The framework was shut down, so no scheduler needs the update.
             if has_ended {
-                self.end(&task_key, NewStatus::new(State::TaskKilled, Source::Executor), now, effects);
+                self.end(&task_key, NewStatus::new(State::TaskKilled, Source::Executor), now);
             }
             return Ok(());
         }
         if let Some(task) = self.tasks.get_mut(&task_key) {
             task.updates.remember(uuid);
         }
-        self.store_update(&task_key, status, uuid, effects);
+        self.store_update(&task_key, status, uuid);
         if has_ended {
-            self.leave_executor(key, &task_key.1, effects);
+            self.leave_executor(key, &task_key.1);
         }
         Ok(())
     }
@@ -307,45 +296,33 @@ impl Agent {
 
     /// Sends the master an update of a task that the agent does not know. As in Mesos, the scheduler gets it, but the
     /// executor gets no ACKNOWLEDGED. The agent does not keep the update, so it sends it only once.
-    fn pass_on(&self, key: &ExecutorKey, status: v1::TaskStatus, effects: &mut Vec<Effect>) {
+    fn pass_on(&mut self, key: &ExecutorKey, status: v1::TaskStatus) {
         if self.link.is_registered() {
             let latest_state = status.state;
             let framework_id = v1::FrameworkId { value: key.0.to_string() };
             let update = agent_protocol::StatusUpdate { framework_id, status, latest_state };
-            effects.push(Effect::SendToMaster(Box::new(from_agent::Message::Update(update))));
+            self.send_to_master(from_agent::Message::Update(update));
         }
     }
 
     /// Confirms an update to the custom executor that sent it, if the executor is connected.
-    pub(super) fn acknowledge_executor(
-        &self,
-        key: &ExecutorKey,
-        task_id: &TaskId,
-        uuid: Uuid,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn acknowledge_executor(&mut self, key: &ExecutorKey, task_id: &TaskId, uuid: Uuid) {
         let subscription = self.executors.get(key).and_then(Executor::subscription);
         if let Some(conn) = subscription.and_then(Subscription::conn) {
-            let event = Box::new(executor_events::acknowledged(task_id, uuid));
-            effects.push(Effect::SendToExecutor { conn, event });
+            self.effects.push(Effect::to_executor(conn, executor_events::acknowledged(task_id, uuid)));
         }
     }
 
     /// Passes a message of the scheduler to an executor. Messages may get lost, for example if the executor is not
     /// connected.
-    pub(super) fn on_framework_message(
-        &mut self,
-        message: agent_protocol::FrameworkMessage,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_framework_message(&mut self, message: agent_protocol::FrameworkMessage) {
         let key =
             (FrameworkId::new(&message.framework_id.value), ExecutorId::new(&message.executor_id.value));
         let subscription = self.executors.get(&key).and_then(Executor::subscription);
         let conn = subscription.and_then(Subscription::conn);
         self.counters.count_framework_message(conn.is_some());
         if let Some(conn) = conn {
-            let event = Box::new(executor_events::message(message.data));
-            effects.push(Effect::SendToExecutor { conn, event });
+            self.effects.push(Effect::to_executor(conn, executor_events::message(message.data)));
         }
     }
 }

@@ -228,3 +228,9 @@ pub enum Effect {
         reason: String,
     },
 }
+
+impl Effect {
+    pub(super) fn to_executor(conn: ConnId, event: executor::Event) -> Self {
+        Self::SendToExecutor { conn, event: Box::new(event) }
+    }
+}

@@ -57,24 +57,17 @@ fn default_grace(spec: &LaunchSpec) -> Duration {
 }
 
 impl Agent {
-    pub(super) fn kill_task(&mut self, kill: &agent_protocol::KillTask, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn kill_task(&mut self, kill: &agent_protocol::KillTask, now: Now) {
         let key = (FrameworkId::new(&kill.framework_id.value), TaskId::new(&kill.task_id.value));
         if self.tasks.contains(&key) {
-            return self.kill(&key, KillCause::Requested, grace_in(kill.kill_policy), now, effects);
+            return self.kill(&key, KillCause::Requested, grace_in(kill.kill_policy), now);
         }
         let (reason, message) = (Reason::ExecutorTerminated, "the task to be killed is not on this agent");
-        self.report_unknown(&key, kill.framework.as_ref(), reason, message, now, effects);
+        self.report_unknown(&key, kill.framework.as_ref(), reason, message, now);
     }
 
     /// Begins to kill a task. `asked` replaces the task's own kill policy.
-    pub(super) fn kill(
-        &mut self,
-        key: &TaskKey,
-        cause: KillCause,
-        asked: Option<Duration>,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn kill(&mut self, key: &TaskKey, cause: KillCause, asked: Option<Duration>, now: Now) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| !task.has_ended()) else { return };
         match task.place.clone() {
             Place::OwnContainer(id) => {
@@ -82,23 +75,16 @@ impl Agent {
                 let grace = asked.or_else(|| grace_in(task.info.kill_policy));
                 let spec = self.containers.get(&id).map(Container::spec);
                 let grace = grace.or_else(|| spec.map(default_grace)).unwrap_or(PROCESS_GRACE);
-                self.kill_container(&id, cause, grace, now, effects);
+                self.kill_container(&id, cause, grace, now);
             }
-            Place::Executor(_) => self.kill_in_executor(key, cause, asked.map(policy_of), now, effects),
+            Place::Executor(_) => self.kill_in_executor(key, cause, asked.map(policy_of), now),
             Place::Nowhere => {}
         }
     }
 
     /// Begins to kill a container. If a kill has already begun, a shorter grace period replaces the rest of the old
     /// one.
-    pub(super) fn kill_container(
-        &mut self,
-        id: &ContainerId,
-        cause: KillCause,
-        grace: Duration,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn kill_container(&mut self, id: &ContainerId, cause: KillCause, grace: Duration, now: Now) {
         let Some(container) = self.containers.get_mut(id).filter(|container| !container.has_ended()) else {
             return;
         };
@@ -112,7 +98,7 @@ impl Agent {
         if is_launching && planted::has(Bug::EndBeforeStart) {
             if let Owner::Task(key) = container.owner().clone() {
                 let last = NewStatus::new(State::TaskKilled, Source::Executor);
-                self.end(&key, last, now, effects);
+                self.end(&key, last, now);
             }
             return;
         }
@@ -121,42 +107,42 @@ impl Agent {
         }
         // The checkpoint lets a restarted agent continue the kill.
         let change = checkpoint::container_times(container.owner(), container.recorded_times());
-        self.writes.persist(vec![change], Vec::new(), effects);
+        self.persist(vec![change], Vec::new());
         if is_launching {
             // The container may already run, or its start may be queued. So the agent reports its end only when the
             // containerizer reports that the launch failed, or that the started container has ended.
-            effects.push(Effect::CancelLaunch { container_id: id.clone() });
+            self.effects.push(Effect::CancelLaunch { container_id: id.clone() });
         } else if is_first {
-            self.begin_kill(id, now, effects);
+            self.begin_kill(id, now);
         }
     }
 
     /// Handles a stop of the node: kills all tasks.
-    pub(super) fn on_stop(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        self.kill_all(KillCause::Requested, now, effects);
+    pub(super) fn on_stop(&mut self, now: Now) {
+        self.kill_all(KillCause::Requested, now);
     }
 
     /// Ends all executors and their tasks, each with its own grace period, and the containers of the operator API.
     /// Accepts no others.
-    pub(super) fn kill_all(&mut self, cause: KillCause, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn kill_all(&mut self, cause: KillCause, now: Now) {
         self.stopping = true;
         for key in self.executors.keys() {
-            self.shutdown_executor(&key, cause, now, effects);
+            self.shutdown_executor(&key, cause, now);
         }
         let others = self.containers.iter().filter(|one| matches!(one.owner(), Owner::Operator(_)));
         let others = others.map(|one| (one.spec().container_id.clone(), default_grace(one.spec())));
         for (id, grace) in others.collect::<Vec<_>>() {
-            self.kill_container(&id, cause, grace, now, effects);
+            self.kill_container(&id, cause, grace, now);
         }
     }
 
     /// Asks a running container to end.
-    pub(super) fn begin_kill(&mut self, id: &ContainerId, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn begin_kill(&mut self, id: &ContainerId, now: Now) {
         let Some(container) = self.containers.get(id) else { return };
         let cause = container.kill_cause();
         let conn = match container.owner().clone() {
             Owner::Task(key) => {
-                self.report_killing(&key, cause, now, effects);
+                self.report_killing(&key, cause, now);
                 None
             }
             Owner::Executor(key) => {
@@ -165,34 +151,28 @@ impl Agent {
             }
             Owner::Operator(_) => None,
         };
-        effects.push(match conn {
-            Some(conn) => Effect::SendToExecutor { conn, event: Box::new(executor_events::shutdown()) },
+        self.effects.push(match conn {
+            Some(conn) => Effect::to_executor(conn, executor_events::shutdown()),
             None => Effect::Signal { container_id: id.clone(), signal: Signal::Term },
         });
-        self.sigkill_if_due(id, now, effects);
+        self.sigkill_if_due(id, now);
     }
 
     /// Reports TASK_KILLING to frameworks that want it.
-    fn report_killing(
-        &mut self,
-        key: &TaskKey,
-        cause: Option<KillCause>,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn report_killing(&mut self, key: &TaskKey, cause: Option<KillCause>, now: Now) {
         let silent_causes =
             [KillCause::FrameworkShutdown, KillCause::MaxCompletionTime, KillCause::DiskLimit];
         let reports_killing = cause.is_none_or(|cause| !silent_causes.contains(&cause));
         if reports_killing && self.frameworks.is_capable(&key.0, Capability::TaskKillingState) {
             let reason = cause.filter(|cause| cause.is_drain()).map(|_| Reason::AgentDraining);
             let update = NewStatus { reason, ..NewStatus::new(State::TaskKilling, Source::Executor) };
-            self.record_status_update(key, update, now, effects);
+            self.record_status_update(key, update, now);
         }
     }
 
-    pub(super) fn sigkill_if_due(&mut self, id: &ContainerId, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn sigkill_if_due(&mut self, id: &ContainerId, now: Now) {
         if self.containers.get_mut(id).is_some_and(|container| container.take_due_sigkill(now.mono)) {
-            effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Kill });
+            self.effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Kill });
         }
     }
 
@@ -205,16 +185,11 @@ impl Agent {
     }
 
     /// Kills a task that has reached its `max_completion_time`.
-    pub(super) fn kill_after_max_completion_time(
-        &mut self,
-        key: &TaskKey,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn kill_after_max_completion_time(&mut self, key: &TaskKey, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         if task.complete_by.is_some_and(|at| at <= now.mono) {
             task.complete_by = None;
-            self.kill(key, KillCause::MaxCompletionTime, Some(Duration::ZERO), now, effects);
+            self.kill(key, KillCause::MaxCompletionTime, Some(Duration::ZERO), now);
         }
     }
 }

@@ -28,29 +28,23 @@ use super::writes::AfterWrite;
 use super::{checkpoint, launch_specs, unsupported};
 
 impl Agent {
-    pub(super) fn run_task(&mut self, run: agent_protocol::RunTask, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn run_task(&mut self, run: agent_protocol::RunTask, now: Now) {
         let agent_protocol::RunTask { framework, task, launches_executor } = run;
-        if !self.admits(&framework, std::slice::from_ref(&task), now, effects) {
+        if !self.admits(&framework, std::slice::from_ref(&task), now) {
             return;
         }
         let executor = task.executor.clone().filter(|_| task.command.is_none());
-        let Some(executor) = executor else { return self.run_command(framework, task, now, effects) };
+        let Some(executor) = executor else { return self.run_command(framework, task, now) };
         let tasks = vec![task];
         let launch = ExecutorLaunch { framework, executor, tasks, is_group: false, launches_executor };
-        self.run_in_executor(launch, now, effects);
+        self.run_in_executor(launch, now);
     }
 
     /// Whether the agent takes these tasks of a framework. It ignores a repeated message about tasks that it knows. A
     /// draining agent reports that it does not take the tasks, and so does one that lacks the reservations or volumes
     /// of a task. A stopping agent ignores them: the master learns at the next registration that the agent does not
     /// have them.
-    pub(super) fn admits(
-        &mut self,
-        framework: &v1::FrameworkInfo,
-        tasks: &[v1::TaskInfo],
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
+    pub(super) fn admits(&mut self, framework: &v1::FrameworkInfo, tasks: &[v1::TaskInfo], now: Now) -> bool {
         let framework_id = id_of(framework);
         let key = |task: &v1::TaskInfo| (framework_id.clone(), TaskId::new(&task.task_id.value));
         let Some(agent_id) = self.link.id() else { return false };
@@ -70,7 +64,7 @@ impl Agent {
             (Reason::ResourcesUnknown, message)
         };
         for task in tasks {
-            self.report_unknown(&key(task), Some(framework), reason, message, now, effects);
+            self.report_unknown(&key(task), Some(framework), reason, message, now);
         }
         false
     }
@@ -82,13 +76,7 @@ impl Agent {
             && executor.is_none_or(|executor| self.operations.has_converted(&executor.resources))
     }
 
-    fn run_command(
-        &mut self,
-        framework: v1::FrameworkInfo,
-        task: v1::TaskInfo,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn run_command(&mut self, framework: v1::FrameworkInfo, task: v1::TaskInfo, now: Now) {
         let Some(agent_id) = self.link.id().cloned() else { return };
         let framework_id = id_of(&framework);
         let executor_id = ExecutorId::new(&task.task_id.value);
@@ -96,7 +84,7 @@ impl Agent {
         if self.executors.contains(&(framework_id.clone(), executor_id.clone())) {
             let message = "an executor with the id of this task runs on the agent: choose another task id";
             let reason = Reason::TaskInvalid;
-            return self.report_unknown(&key, Some(&framework), reason, message, now, effects);
+            return self.report_unknown(&key, Some(&framework), reason, message, now);
         }
         let framework = Arc::new(framework);
         self.frameworks.insert(framework_id.clone(), Arc::clone(&framework));
@@ -117,11 +105,11 @@ impl Agent {
         let unsupported = unsupported::status_of_command(&info, &self.config, &spec.sandbox);
         self.add_command_task(&key, info, Container::new(Owner::Task(key.clone()), spec));
         if let Some(last) = unsupported {
-            self.writes.persist(changes, Vec::new(), effects);
-            self.end(&key, last, now, effects);
+            self.persist(changes, Vec::new());
+            self.end(&key, last, now);
             return;
         }
-        self.writes.persist(changes, vec![AfterWrite::Launch(container_id)], effects);
+        self.persist(changes, vec![AfterWrite::Launch(container_id)]);
     }
 
     /// Adds a command task, its container and its implicit executor.
@@ -143,51 +131,38 @@ impl Agent {
 
     /// Continues a launch whose checkpoint is on the disk: asks the containerizer to start the container, unless the
     /// container has been killed meanwhile.
-    pub(super) fn launch_recorded(&mut self, id: &ContainerId, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn launch_recorded(&mut self, id: &ContainerId, now: Now) {
         let Some(container) = self.containers.get_mut(id).filter(|container| container.is_recording()) else {
             return;
         };
         if let Some(cause) = container.kill_cause() {
-            return self.on_never_started(id, cause, "killed before it was launched", now, effects);
+            return self.on_never_started(id, cause, "killed before it was launched", now);
         }
-        effects.push(Effect::Launch(Box::new(container.launch(now))));
+        self.effects.push(Effect::Launch(Box::new(container.launch(now))));
         if let Owner::Task(key) = container.owner().clone() {
-            self.report_group_start(&key, now, effects);
+            self.report_group_start(&key, now);
         }
     }
 
     /// Handles the end of a container that was killed before it ran.
-    fn on_never_started(
-        &mut self,
-        id: &ContainerId,
-        cause: KillCause,
-        message: &str,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn on_never_started(&mut self, id: &ContainerId, cause: KillCause, message: &str, now: Now) {
         let Some(owner) = self.containers.get(id).map(|container| container.owner().clone()) else { return };
         match owner {
             Owner::Task(key) => {
                 let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
                 let last = killed_before_start(cause, message, is_partition_aware);
-                self.end(&key, last, now, effects);
+                self.end(&key, last, now);
             }
-            Owner::Executor(key) => self.on_executor_never_started(&key, cause, now, effects),
+            Owner::Executor(key) => self.on_executor_never_started(&key, cause, now),
             Owner::Operator(path) => {
                 let end = never_ran(Reason::TaskKilledDuringLaunch, message.to_owned());
-                self.end_operator_container(&path, end, effects);
+                self.end_operator_container(&path, end);
             }
         }
     }
 
     /// Tells the scheduler of a command task what its launch waits for.
-    pub(super) fn on_launch_progress(
-        &mut self,
-        id: &ContainerId,
-        message: String,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_launch_progress(&mut self, id: &ContainerId, message: String, now: Now) {
         let is_launching =
             |container: &&Container| container.is_launching() && container.kill_cause().is_none();
         let Some(container) = self.containers.get(id).filter(is_launching) else { return };
@@ -197,17 +172,11 @@ impl Agent {
         if self.tasks.get(&key).is_some_and(is_free) {
             let starting = NewStatus::new(State::TaskStarting, Source::Executor);
             let starting = NewStatus { message: Some(message), ..starting };
-            self.record_status_update(&key, starting, now, effects);
+            self.record_status_update(&key, starting, now);
         }
     }
 
-    pub(super) fn on_started(
-        &mut self,
-        id: &ContainerId,
-        started: Started,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_started(&mut self, id: &ContainerId, started: Started, now: Now) {
         let Some(container) = self.containers.get_mut(id).filter(|container| container.is_launching()) else {
             return;
         };
@@ -215,19 +184,19 @@ impl Agent {
         let early_exit = container.start(started, now);
         let is_killed = container.kill_cause().is_some();
         match container.owner().clone() {
-            Owner::Task(key) => self.on_task_started(&key, is_killed, now, effects),
-            Owner::Executor(key) => self.on_executor_started(&key, is_killed, now, effects),
+            Owner::Task(key) => self.on_task_started(&key, is_killed, now),
+            Owner::Executor(key) => self.on_executor_started(&key, is_killed, now),
             // Its caller gets the answer in `settle_operator_containers`.
             Owner::Operator(_) => {}
         }
         if let Some((exit, out_of_memory)) = early_exit {
-            self.on_exited(id, exit, out_of_memory, now, effects);
+            self.on_exited(id, exit, out_of_memory, now);
         } else if is_killed {
-            self.begin_kill(id, now, effects);
+            self.begin_kill(id, now);
         }
     }
 
-    fn on_task_started(&mut self, key: &TaskKey, is_killed: bool, now: Now, effects: &mut Vec<Effect>) {
+    fn on_task_started(&mut self, key: &TaskKey, is_killed: bool, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let limit = task.info.max_completion_time.map(|limit| limit.nanoseconds).filter(|limit| *limit >= 0);
         task.complete_by = limit.map(|limit| now.mono.after(Duration::from_nanos(limit.unsigned_abs())));
@@ -237,55 +206,55 @@ impl Agent {
         }
         if limit.is_some() || is_killed {
             // The checkpoint lets a restarted agent continue the kill and keep the task's time limit.
-            self.record_times(key, effects);
+            self.record_times(key);
         }
         if !is_reported {
-            self.report_starting(key, now, effects);
+            self.report_starting(key, now);
         }
         if is_in_group {
-            return self.report_running_group(key, now, effects);
+            return self.report_running_group(key, now);
         }
-        self.report_running(key, now, effects);
+        self.report_running(key, now);
     }
 
     /// Reports that a task was starting, once its launch has a result. The status has the time at which the launch
     /// began.
-    fn report_starting(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    fn report_starting(&mut self, key: &TaskKey, now: Now) {
         let launched = self.container_of(key).and_then(Container::launched);
         // The wall clock may have been set back since.
         let wall = launched.map_or(now.wall, |launched| launched.min(now.wall));
         let starting = NewStatus::new(State::TaskStarting, Source::Executor);
-        self.record_status_update(key, starting, Now { wall, ..now }, effects);
+        self.record_status_update(key, starting, Now { wall, ..now });
     }
 
     /// Reports that a task runs.
-    pub(super) fn report_running(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn report_running(&mut self, key: &TaskKey, now: Now) {
         let container = self.tasks.get(key).and_then(|task| task.info.container.as_ref());
         // Only the docker executor of Mesos describes its container.
         let started =
             self.container_of(key).and_then(Container::started).filter(|_| is_docker_type(container));
         let data = started.and_then(|started| started.inspect.clone()).map(String::into_bytes);
         let running = NewStatus { data, ..NewStatus::new(State::TaskRunning, Source::Executor) };
-        self.record_status_update(key, running, now, effects);
+        self.record_status_update(key, running, now);
     }
 
     /// Reports that a task ran, if it ended before the agent could report that: before the other tasks of its group had
     /// started, or while the agent was down.
-    fn report_unreported_run(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    fn report_unreported_run(&mut self, key: &TaskKey, now: Now) {
         let state = self.tasks.get(key).map(Task::state);
         if state == Some(State::TaskStaging) {
-            self.report_starting(key, now, effects);
+            self.report_starting(key, now);
         }
         if matches!(state, Some(State::TaskStaging | State::TaskStarting)) {
-            self.report_running(key, now, effects);
+            self.report_running(key, now);
         }
     }
 
     /// Writes the start and kill times of a task's container to the disk.
-    fn record_times(&mut self, key: &TaskKey, effects: &mut Vec<Effect>) {
+    fn record_times(&mut self, key: &TaskKey) {
         let Some(container) = self.container_of(key) else { return };
         let change = checkpoint::container_times(container.owner(), container.recorded_times());
-        self.writes.persist(vec![change], Vec::new(), effects);
+        self.persist(vec![change], Vec::new());
     }
 
     /// The container that runs nothing but this task.
@@ -296,40 +265,28 @@ impl Agent {
         }
     }
 
-    pub(super) fn on_launch_failed(
-        &mut self,
-        id: &ContainerId,
-        failure: &LaunchFailure,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_launch_failed(&mut self, id: &ContainerId, failure: &LaunchFailure, now: Now) {
         let Some(container) = self.containers.get(id).filter(|container| container.is_launching()) else {
             return;
         };
         if let Some(cause) = container.kill_cause() {
-            return self.on_never_started(id, cause, "killed before its container started", now, effects);
+            return self.on_never_started(id, cause, "killed before its container started", now);
         }
         self.counters.count_launch(container.spec(), Some(failure));
         match container.owner().clone() {
-            Owner::Task(key) => self.on_task_launch_failed(&key, failure, now, effects),
+            Owner::Task(key) => self.on_task_launch_failed(&key, failure, now),
             Owner::Executor(key) => {
                 let last = launch_failed(format!("the executor could not be started: {failure}"));
-                self.end_executor(&key, &last, -1, now, effects);
+                self.end_executor(&key, &last, -1, now);
             }
             Owner::Operator(path) => {
                 let end = never_ran(Reason::ContainerLaunchFailed, failure.to_string());
-                self.end_operator_container(&path, end, effects);
+                self.end_operator_container(&path, end);
             }
         }
     }
 
-    fn on_task_launch_failed(
-        &mut self,
-        key: &TaskKey,
-        failure: &LaunchFailure,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn on_task_launch_failed(&mut self, key: &TaskKey, failure: &LaunchFailure, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let last = match failure {
             LaunchFailure::Prepare(message) => launch_failed(message.clone()),
@@ -347,23 +304,16 @@ impl Agent {
             }
             LaunchFailure::Start(message) => {
                 if task.updates.last().is_none() {
-                    self.report_starting(key, now, effects);
+                    self.report_starting(key, now);
                 }
                 let message = Some(message.clone());
                 NewStatus { message, ..NewStatus::new(State::TaskFailed, Source::Executor) }
             }
         };
-        self.end(key, last, now, effects);
+        self.end(key, last, now);
     }
 
-    pub(super) fn on_exited(
-        &mut self,
-        id: &ContainerId,
-        exit: Exit,
-        out_of_memory: bool,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_exited(&mut self, id: &ContainerId, exit: Exit, out_of_memory: bool, now: Now) {
         let Some(container) = self.containers.get_mut(id) else { return };
         if container.is_launching() {
             // The containerizer has not reported the start yet; `on_started` handles the exit.
@@ -374,53 +324,53 @@ impl Agent {
         }
         let end = container.exit(exit, out_of_memory);
         let owner = container.owner().clone();
-        self.on_ended(owner, &end, now, effects);
+        self.on_ended(owner, &end, now);
     }
 
     /// Turns the end of a container into that of its task or executor.
-    pub(super) fn on_ended(&mut self, owner: Owner, end: &ContainerEnd, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_ended(&mut self, owner: Owner, end: &ContainerEnd, now: Now) {
         match owner {
             Owner::Task(key) => {
                 let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
                 let Some(task) = self.tasks.get(&key) else { return };
                 let last = end.status_of_task(&task.info, is_partition_aware);
                 if end.cause.is_none() && end.exit != Exit::Lost {
-                    self.report_unreported_run(&key, now, effects);
+                    self.report_unreported_run(&key, now);
                 }
                 if let Some(task) = self.tasks.get_mut(&key) {
                     (task.exit, task.end_label) = (end.task_exit(), end.label());
                 }
-                self.end(&key, last, now, effects);
+                self.end(&key, last, now);
             }
-            Owner::Executor(key) => self.on_executor_exited(&key, end, now, effects),
-            Owner::Operator(path) => self.end_operator_container(&path, end.wait_response(), effects),
+            Owner::Executor(key) => self.on_executor_exited(&key, end, now),
+            Owner::Operator(path) => self.end_operator_container(&path, end.wait_response()),
         }
     }
 
     /// Handles what was waiting for writes that are on the disk now.
-    pub(super) fn on_persisted(&mut self, seq: u64, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_persisted(&mut self, seq: u64, now: Now) {
         for then in self.writes.finish(seq) {
             match then {
-                AfterWrite::Launch(id) => self.launch_recorded(&id, now, effects),
-                AfterWrite::Send(key, uuid) => self.update_recorded(&key, uuid, now, effects),
-                AfterWrite::Deliver(key, task_id) => self.on_delivery_recorded(&key, &task_id, effects),
+                AfterWrite::Launch(id) => self.launch_recorded(&id, now),
+                AfterWrite::Send(key, uuid) => self.update_recorded(&key, uuid, now),
+                AfterWrite::Deliver(key, task_id) => self.on_delivery_recorded(&key, &task_id),
                 AfterWrite::Forget(container_id) => {
                     self.containers.remove(&container_id);
-                    effects.push(Effect::Forget { container_id });
+                    self.effects.push(Effect::Forget { container_id });
                 }
                 AfterWrite::ReportExit(key, connection) => {
                     if connection == self.link.connection() {
-                        self.report_executor_exit(&key, 0, effects);
+                        self.report_executor_exit(&key, 0);
                     }
                 }
-                AfterWrite::ReportOperation(uuid) => self.operation_recorded(uuid, now, effects),
+                AfterWrite::ReportOperation(uuid) => self.operation_recorded(uuid, now),
             }
         }
     }
 
     /// Tells the master that an executor has ended. If no master is connected, the next registration tells it. During a
     /// registration the master needs the message, because the agent has already reported the executor.
-    pub(super) fn report_executor_exit(&self, key: &ExecutorKey, status: i32, effects: &mut Vec<Effect>) {
+    pub(super) fn report_executor_exit(&mut self, key: &ExecutorKey, status: i32) {
         if self.link.connection().is_some() {
             let exited = agent_protocol::ExitedExecutor {
                 framework_id: v1::FrameworkId { value: key.0.to_string() },
@@ -428,7 +378,7 @@ impl Agent {
                 status,
             };
             let message = agent_protocol::from_agent::Message::ExitedExecutor(exited);
-            effects.push(Effect::SendToMaster(Box::new(message)));
+            self.send_to_master(message);
         }
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn capabilities() -> Vec<v1::agent_info::Capability> {
 
 impl Agent {
     /// Registers over a new connection, and reports the agent's frameworks, executors, tasks and operations.
-    pub(super) fn on_connected(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_connected(&mut self, now: Now) {
         self.link.connect(now.mono);
         let capabilities = capabilities();
         let (version, agent_info) = (MESOS_VERSION.to_owned(), self.info());
@@ -72,7 +72,11 @@ impl Agent {
             report_size::shorten(&mut report, report_size::MAX_REPORT_BYTES);
             from_agent::Message::Reregister(report)
         };
-        effects.push(Effect::SendToMaster(Box::new(message)));
+        self.send_to_master(message);
+    }
+
+    pub(super) fn send_to_master(&mut self, message: from_agent::Message) {
+        self.effects.push(Effect::SendToMaster(Box::new(message)));
     }
 
     /// The description of this agent for the master and for executors.
@@ -130,40 +134,37 @@ impl Agent {
         self.operations.pause();
     }
 
-    pub(super) fn on_master(&mut self, message: to_agent::Message, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_master(&mut self, message: to_agent::Message, now: Now) {
         self.link.hear(now.mono);
         match message {
-            to_agent::Message::Registered(registered) => self.on_registered(&registered, now, effects),
+            to_agent::Message::Registered(registered) => self.on_registered(&registered, now),
             to_agent::Message::Ping(_) => {
-                effects
-                    .push(Effect::SendToMaster(Box::new(from_agent::Message::Pong(agent_protocol::Pong {}))));
+                self.send_to_master(from_agent::Message::Pong(agent_protocol::Pong {}))
             }
-            to_agent::Message::RunTask(run) => self.run_task(run, now, effects),
-            to_agent::Message::RunTaskGroup(run) => self.run_task_group(run, now, effects),
-            to_agent::Message::KillTask(kill) => self.kill_task(&kill, now, effects),
-            to_agent::Message::Acknowledge(acknowledge) => self.on_acknowledged(&acknowledge, now, effects),
+            to_agent::Message::RunTask(run) => self.run_task(run, now),
+            to_agent::Message::RunTaskGroup(run) => self.run_task_group(run, now),
+            to_agent::Message::KillTask(kill) => self.kill_task(&kill, now),
+            to_agent::Message::Acknowledge(acknowledge) => self.on_acknowledged(&acknowledge, now),
             to_agent::Message::ShutdownExecutor(shutdown) => {
                 let framework_id = FrameworkId::new(&shutdown.framework_id.value);
                 let key = (framework_id, ExecutorId::new(&shutdown.executor_id.value));
-                self.shutdown_executor(&key, KillCause::Requested, now, effects);
+                self.shutdown_executor(&key, KillCause::Requested, now);
             }
             to_agent::Message::ShutdownFramework(shutdown) => {
-                self.shutdown_framework(&FrameworkId::new(&shutdown.framework_id.value), now, effects);
+                self.shutdown_framework(&FrameworkId::new(&shutdown.framework_id.value), now)
             }
-            to_agent::Message::UpdateFramework(update) => {
-                self.update_framework(update.framework, now, effects)
-            }
-            to_agent::Message::FrameworkMessage(message) => self.on_framework_message(message, effects),
-            to_agent::Message::ReconcileTasks(reconcile) => self.reconcile(reconcile, now, effects),
-            to_agent::Message::ApplyOperation(apply) => self.apply_operation(apply, effects),
-            to_agent::Message::Drain(order) => self.on_operator_drain(order, now, effects),
+            to_agent::Message::UpdateFramework(update) => self.update_framework(update.framework, now),
+            to_agent::Message::FrameworkMessage(message) => self.on_framework_message(message),
+            to_agent::Message::ReconcileTasks(reconcile) => self.reconcile(reconcile, now),
+            to_agent::Message::ApplyOperation(apply) => self.apply_operation(apply),
+            to_agent::Message::Drain(order) => self.on_operator_drain(order, now),
             to_agent::Message::Shutdown(shutdown) => {
-                if !self.end_if_unregistered(effects) {
-                    effects.push(Effect::Shutdown { reason: shutdown.reason });
+                if !self.end_if_unregistered() {
+                    self.effects.push(Effect::Shutdown { reason: shutdown.reason });
                 }
             }
             to_agent::Message::AcknowledgeOperation(acknowledge) => {
-                self.on_operation_acknowledged(&acknowledge, effects);
+                self.on_operation_acknowledged(&acknowledge)
             }
             // The run loop answers calls of the agent's API.
             to_agent::Message::AgentCall(_) => {}
@@ -172,7 +173,7 @@ impl Agent {
 
     /// Handles a framework that subscribed again or changed its FrameworkInfo. Its scheduler may have missed updates,
     /// so the agent sends the unacknowledged ones again at once. (A Mesos agent waits up to ten minutes.)
-    fn update_framework(&mut self, framework: v1::FrameworkInfo, now: Now, effects: &mut Vec<Effect>) {
+    fn update_framework(&mut self, framework: v1::FrameworkInfo, now: Now) {
         let id = id_of(&framework);
         if self.frameworks.get(&id).is_none() {
             return;
@@ -180,53 +181,48 @@ impl Agent {
         let framework = Arc::new(framework);
         let change = checkpoint::framework(&id, &framework);
         self.frameworks.insert(id.clone(), framework);
-        self.writes.persist(vec![change], Vec::new(), effects);
+        self.persist(vec![change], Vec::new());
         let tasks = self.tasks.iter_mut().filter(|((owner, _), _)| *owner == id);
         let sent = tasks.filter_map(|(key, task)| task.updates.restart_delays().then(|| key.clone()));
         for key in sent.collect::<Vec<_>>() {
-            self.send_head(&key, now, effects);
+            self.send_head(&key, now);
         }
     }
 
-    fn on_registered(
-        &mut self,
-        registered: &agent_protocol::Registered,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn on_registered(&mut self, registered: &agent_protocol::Registered, now: Now) {
         let id = AgentId::new(&registered.agent_id.value);
         let timeout =
             Some(registered.master_timeout_ms).filter(|millis| *millis > 0).map(Duration::from_millis);
         self.link.set_master_hostname(registered.master_hostname.clone().unwrap_or_default());
         if self.link.register(&id, timeout) {
-            self.writes.persist(vec![checkpoint::agent(&id)], Vec::new(), effects);
+            self.persist(vec![checkpoint::agent(&id)], Vec::new());
         }
         // If an operator still drains the agent, the master says so next.
         self.operator_drain = None;
         self.master_moves_services = registered.moves_services();
-        self.send_draining(now, effects);
-        self.send_disk_space(effects);
+        self.send_draining(now);
+        self.send_disk_space();
         for key in self.tasks.keys() {
-            self.send_head(&key, now, effects);
+            self.send_head(&key, now);
         }
-        self.send_operations(now, effects);
+        self.send_operations(now);
     }
 
     /// Tells the frameworks about tasks that the master knows and this agent does not.
-    fn reconcile(&mut self, reconcile: agent_protocol::ReconcileTasks, now: Now, effects: &mut Vec<Effect>) {
+    fn reconcile(&mut self, reconcile: agent_protocol::ReconcileTasks, now: Now) {
         let framework_id = FrameworkId::new(&reconcile.framework_id.value);
         for task_id in reconcile.task_ids {
             let key: TaskKey = (framework_id.clone(), TaskId::new(&task_id.value));
             if !self.tasks.contains(&key) {
                 let message = "Reconciliation: Task is unknown to the agent";
                 let framework = reconcile.framework.as_ref();
-                self.report_unknown(&key, framework, Reason::Reconciliation, message, now, effects);
+                self.report_unknown(&key, framework, Reason::Reconciliation, message, now);
             }
         }
     }
 
     /// Ends the executors and tasks of a framework that the master shut down. Updates are no longer needed.
-    fn shutdown_framework(&mut self, id: &FrameworkId, now: Now, effects: &mut Vec<Effect>) {
+    fn shutdown_framework(&mut self, id: &FrameworkId, now: Now) {
         let (tasks, executors) = (self.tasks.of_framework(id), self.executors.of_framework(id));
         if tasks.is_empty() && executors.is_empty() {
             return;
@@ -234,11 +230,11 @@ impl Agent {
         self.frameworks.end(id.clone());
         for key in tasks {
             if self.tasks.get(&key).is_some_and(|task| task.has_ended()) {
-                self.drop_task(&key, effects);
+                self.drop_task(&key);
             }
         }
         for key in executors {
-            self.shutdown_executor(&key, KillCause::FrameworkShutdown, now, effects);
+            self.shutdown_executor(&key, KillCause::FrameworkShutdown, now);
         }
     }
 }

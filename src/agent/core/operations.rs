@@ -116,11 +116,7 @@ impl Operations {
 }
 
 impl Agent {
-    pub(super) fn apply_operation(
-        &mut self,
-        apply: agent_protocol::ApplyOperation,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn apply_operation(&mut self, apply: agent_protocol::ApplyOperation) {
         let agent_protocol::ApplyOperation { framework_id, uuid: bytes, operation } = apply;
         let Some(uuid) = Uuid::from_slice(&bytes) else { return };
         if self.operations.unacknowledged.contains_key(&uuid) {
@@ -153,37 +149,37 @@ impl Agent {
             checkpoint::operation(uuid, &operation),
         ];
         self.operations.insert(uuid, operation, false);
-        self.writes.persist(changes, vec![AfterWrite::ReportOperation(uuid)], effects);
+        self.persist(changes, vec![AfterWrite::ReportOperation(uuid)]);
     }
 
     /// Handles an operation that is on the disk now: removes the data of the volumes that it has destroyed, and sends
     /// its status.
-    pub(super) fn operation_recorded(&mut self, uuid: Uuid, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn operation_recorded(&mut self, uuid: Uuid, now: Now) {
         let Some(entry) = self.operations.unacknowledged.get_mut(&uuid) else { return };
         entry.is_durable = true;
         // A new volume may have the same id already. Its first task starts after this, because the agent carries out
         // the effects in order.
         for volume in destroyed_volumes(&entry.operation) {
-            effects.extend(removal(&volume, &self.config.work_dir));
+            self.effects.extend(removal(&volume, &self.config.work_dir));
         }
-        self.send_operation(uuid, now, effects);
+        self.send_operation(uuid, now);
     }
 
     /// Removes the data of destroyed volumes again after a restart, because the agent may have stopped before it
     /// removed them. Keeps the data of new volumes with the same ids, which tasks may have used since.
-    pub(super) fn repeat_removals(&self, effects: &mut Vec<Effect>) {
+    pub(super) fn repeat_removals(&mut self) {
         let existing = self.operations.total.persistent_volumes();
         for entry in self.operations.unacknowledged.values() {
             for volume in destroyed_volumes(&entry.operation) {
                 if existing.iter().all(|other| other.key() != volume.key()) {
-                    effects.extend(removal(&volume, &self.config.work_dir));
+                    self.effects.extend(removal(&volume, &self.config.work_dir));
                 }
             }
         }
     }
 
     /// Sends the status of an operation, and plans when to send it again.
-    fn send_operation(&mut self, uuid: Uuid, now: Now, effects: &mut Vec<Effect>) {
+    fn send_operation(&mut self, uuid: Uuid, now: Now) {
         let entry = self.operations.unacknowledged.get_mut(&uuid).filter(|entry| entry.is_durable);
         let Some(entry) = entry.filter(|_| self.link.is_registered()) else { return };
         entry.resend_at = Some(now.mono.after(entry.backoff.next_delay()));
@@ -192,37 +188,33 @@ impl Agent {
             operation_uuid: uuid.0.to_vec(),
             status: entry.operation.latest_status.clone(),
         };
-        effects.push(Effect::SendToMaster(Box::new(from_agent::Message::OperationUpdate(update))));
+        self.send_to_master(from_agent::Message::OperationUpdate(update));
     }
 
     /// Sends the statuses of all unacknowledged operations to a master that has just admitted the agent.
-    pub(super) fn send_operations(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn send_operations(&mut self, now: Now) {
         for uuid in self.operations.unacknowledged.keys().copied().collect::<Vec<_>>() {
-            self.send_operation(uuid, now, effects);
+            self.send_operation(uuid, now);
         }
     }
 
     /// Sends the statuses again that are due.
-    pub(super) fn resend_operations(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn resend_operations(&mut self, now: Now) {
         let is_due = |entry: &Unacknowledged| entry.resend_at.is_some_and(|at| at <= now.mono);
         let due = self.operations.unacknowledged.iter().filter(|(_, entry)| is_due(entry));
         for uuid in due.map(|(uuid, _)| *uuid).collect::<Vec<_>>() {
-            self.send_operation(uuid, now, effects);
+            self.send_operation(uuid, now);
         }
     }
 
     /// Forgets an operation whose status is acknowledged. Its effect on the resources stays.
-    pub(super) fn on_operation_acknowledged(
-        &mut self,
-        acknowledge: &agent_protocol::AcknowledgeOperation,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_operation_acknowledged(&mut self, acknowledge: &agent_protocol::AcknowledgeOperation) {
         let Some(uuid) = Uuid::from_slice(&acknowledge.operation_uuid) else { return };
         let Some(entry) = self.operations.unacknowledged.get(&uuid) else { return };
         let sent = entry.operation.latest_status.uuid.as_ref();
         if sent.is_some_and(|sent| sent.value == acknowledge.status_uuid) {
             self.operations.unacknowledged.remove(&uuid);
-            self.writes.persist(vec![(checkpoint::operation_key(uuid), None)], Vec::new(), effects);
+            self.persist(vec![(checkpoint::operation_key(uuid), None)], Vec::new());
         }
     }
 }

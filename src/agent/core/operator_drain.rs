@@ -9,18 +9,12 @@ use mesita_api::{agent_protocol, v1};
 use mesita_base::time::{Now, Timestamp};
 
 use super::containers::KillCause;
-use super::io::Effect;
 use super::kill::grace_in;
 use super::state::Agent;
 
 impl Agent {
     /// Kills all tasks. Tasks without a grace period of their own, or with a longer one, get that of the order.
-    pub(super) fn on_operator_drain(
-        &mut self,
-        order: agent_protocol::Drain,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_operator_drain(&mut self, order: agent_protocol::Drain, now: Now) {
         let cause = if order.mark_gone { KillCause::MarkedGone } else { KillCause::Draining };
         let nanos = order.max_grace_period_ns.map(|nanos| u64::try_from(nanos).unwrap_or(0));
         let longest = nanos.map(Duration::from_nanos);
@@ -28,7 +22,7 @@ impl Agent {
         for key in self.tasks.keys() {
             let own = self.tasks.get(&key).and_then(|task| grace_in(task.info.kill_policy));
             let asked = longest.filter(|longest| own.is_none_or(|own| own > *longest));
-            self.kill(&key, cause, asked, now, effects);
+            self.kill(&key, cause, asked, now);
         }
     }
 

@@ -238,7 +238,7 @@ impl Agent {
             let Some(container) = self.containers.get_mut(&id) else { continue };
             let end = match states.remove(&id) {
                 Some(SurvivorState::Running(started)) => {
-                    self.resume(&id, started, now, effects);
+                    self.resume(&id, started, now);
                     continue;
                 }
                 Some(SurvivorState::Ended { exit, out_of_memory, .. }) => {
@@ -253,8 +253,8 @@ impl Agent {
         // Only now, because the end of a task can affect the other tasks of its group.
         for (owner, end) in ended {
             match end {
-                Some(end) => self.on_ended(owner, &end, now, effects),
-                None => self.on_vanished(owner, now, effects),
+                Some(end) => self.on_ended(owner, &end, now),
+                None => self.on_vanished(owner, now),
             }
         }
         // The agent may have stopped after the end of one task, but before it had written down that it kills the others
@@ -263,26 +263,27 @@ impl Agent {
             self.tasks.iter().filter(|(_, task)| task.has_ended() && task.state() != State::TaskFinished);
         let failed: BTreeSet<Uuid> = failed.filter_map(|(_, task)| task.group).collect();
         for group in failed {
-            self.on_group_member_ended(group, false, now, effects);
+            self.on_group_member_ended(group, false, now);
         }
         // The agent may have stopped between the end of the last task and that of its default executor.
         for key in self.executors.keys() {
             if self.executors.get(&key).is_some_and(|one| one.is_default() && one.tasks().is_empty()) {
-                self.end_default_executor(&key, effects);
+                self.end_default_executor(&key);
             }
         }
-        self.settle_operator_containers(now, effects);
-        self.repeat_removals(effects);
+        self.settle_operator_containers(now);
+        self.repeat_removals();
+        effects.append(&mut self.effects);
     }
 
     /// Ends the owner of a container that did not survive the restart.
-    fn on_vanished(&mut self, owner: Owner, now: Now, effects: &mut Vec<Effect>) {
+    fn on_vanished(&mut self, owner: Owner, now: Now) {
         let is_partition_aware = match &owner {
             Owner::Task((framework_id, _)) | Owner::Executor((framework_id, _)) => {
                 self.frameworks.is_partition_aware(framework_id)
             }
             Owner::Operator(path) => {
-                return self.end_operator_container(path, WaitContainer::default(), effects);
+                return self.end_operator_container(path, WaitContainer::default());
             }
         };
         let state = if is_partition_aware { State::TaskGone } else { State::TaskLost };
@@ -290,24 +291,24 @@ impl Agent {
         let reason = Some(Reason::AgentRestarted);
         let last = NewStatus { reason, message, ..NewStatus::new(state, Source::Agent) };
         match owner {
-            Owner::Task(key) => self.end(&key, last, now, effects),
-            Owner::Executor(key) => self.end_executor(&key, &last, -1, now, effects),
+            Owner::Task(key) => self.end(&key, last, now),
+            Owner::Executor(key) => self.end_executor(&key, &last, -1, now),
             Owner::Operator(_) => {}
         }
     }
 
     /// Continues with a container that still runs.
-    fn resume(&mut self, id: &ContainerId, started: Started, now: Now, effects: &mut Vec<Effect>) {
+    fn resume(&mut self, id: &ContainerId, started: Started, now: Now) {
         let Some(container) = self.containers.get_mut(id) else { return };
         let is_killed = container.resume_kill(now);
         match container.owner().clone() {
             // No status update was written before the crash, so the scheduler does not know that the task started.
             Owner::Task(key) if self.tasks.get(&key).is_none_or(|task| task.updates.last().is_none()) => {
-                return self.on_started(id, started, now, effects);
+                return self.on_started(id, started, now);
             }
             Owner::Task(key) => {
                 container.resume(started);
-                self.resume_task(&key, is_killed, now, effects);
+                self.resume_task(&key, is_killed, now);
             }
             Owner::Executor(key) => {
                 container.resume(started);
@@ -317,13 +318,13 @@ impl Agent {
         }
         if is_killed {
             // The agent does not know whether SIGTERM was sent before the crash.
-            effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Term });
-            self.sigkill_if_due(id, now, effects);
+            self.effects.push(Effect::Signal { container_id: id.clone(), signal: Signal::Term });
+            self.sigkill_if_due(id, now);
         }
     }
 
     /// Continues a task whose container still runs.
-    fn resume_task(&mut self, key: &TaskKey, is_killed: bool, now: Now, effects: &mut Vec<Effect>) {
+    fn resume_task(&mut self, key: &TaskKey, is_killed: bool, now: Now) {
         let started = self.container_of(key).and_then(|container| container.recorded_times().started);
         let Some(task) = self.tasks.get_mut(key) else { return };
         let limit = task.info.max_completion_time.map(|limit| limit.nanoseconds.max(0).unsigned_abs());
@@ -336,9 +337,9 @@ impl Agent {
             task.checks.start(now.mono);
         }
         if task.group.is_some() {
-            self.report_running_group(key, now, effects);
+            self.report_running_group(key, now);
         } else if is_starting {
-            self.report_running(key, now, effects);
+            self.report_running(key, now);
         }
     }
 

@@ -15,7 +15,6 @@ use mesita_base::time::{Now, Timestamp};
 
 use super::containers::{KillCause, Owner};
 use super::executors::Executor;
-use super::io::Effect;
 use super::operator_containers::OperatorContainer;
 use super::state::Agent;
 
@@ -125,24 +124,20 @@ impl Agent {
     }
 
     /// Kills a container that exceeds its disk limit. It gets no grace period, because it could go on writing.
-    pub(super) fn on_disk_exceeded(&mut self, id: &ContainerId, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn on_disk_exceeded(&mut self, id: &ContainerId, now: Now) {
         // A kill that has already begun keeps its reason.
         let Some(container) = self.containers.get(id).filter(|one| one.kill_cause().is_none()) else {
             return;
         };
         match container.owner().clone() {
-            Owner::Task(key) => {
-                self.kill(&key, KillCause::DiskLimit, Some(Duration::ZERO), now, effects);
-            }
+            Owner::Task(key) => self.kill(&key, KillCause::DiskLimit, Some(Duration::ZERO), now),
             Owner::Executor(key) => {
                 if let Some(executor) = self.executors.get_mut(&key) {
                     executor.terminate();
                 }
-                self.kill_container(id, KillCause::DiskLimit, Duration::ZERO, now, effects);
+                self.kill_container(id, KillCause::DiskLimit, Duration::ZERO, now);
             }
-            Owner::Operator(_) => {
-                self.kill_container(id, KillCause::DiskLimit, Duration::ZERO, now, effects);
-            }
+            Owner::Operator(_) => self.kill_container(id, KillCause::DiskLimit, Duration::ZERO, now),
         }
     }
 

@@ -46,6 +46,8 @@ pub struct Agent {
     pub(super) master_moves_services: bool,
     /// The disk has too little space for more tasks.
     pub(super) is_short: bool,
+    /// The effects of the current input, in order. Empty between inputs.
+    pub(super) effects: Vec<Effect>,
 }
 
 impl Agent {
@@ -71,6 +73,7 @@ impl Agent {
             operator_drain: None,
             master_moves_services: false,
             is_short: false,
+            effects: Vec::new(),
         }
     }
 
@@ -83,41 +86,42 @@ impl Agent {
     /// Handles one input.
     pub fn handle(&mut self, input: Input, now: Now, effects: &mut Vec<Effect>) {
         match input {
-            Input::Connected => self.on_connected(now, effects),
+            Input::Connected => self.on_connected(now),
             Input::Disconnected => self.on_disconnected(),
-            Input::Master(message) => self.on_master(*message, now, effects),
+            Input::Master(message) => self.on_master(*message, now),
             Input::LaunchProgress { container_id, message } => {
-                self.on_launch_progress(&container_id, message, now, effects);
+                self.on_launch_progress(&container_id, message, now)
             }
-            Input::Started { container_id, started } => self.on_started(&container_id, started, now, effects),
+            Input::Started { container_id, started } => self.on_started(&container_id, started, now),
             Input::LaunchFailed { container_id, failure } => {
-                self.on_launch_failed(&container_id, &failure, now, effects)
+                self.on_launch_failed(&container_id, &failure, now)
             }
             Input::Exited { container_id, exit, out_of_memory } => {
-                self.on_exited(&container_id, exit, out_of_memory, now, effects);
+                self.on_exited(&container_id, exit, out_of_memory, now)
             }
             Input::SignalFailed { container_id, signal } => self.on_signal_failed(&container_id, signal, now),
             Input::Probed { container_id, health, result } => {
-                self.on_probed(&container_id, health, &result, now, effects);
+                self.on_probed(&container_id, health, &result, now)
             }
-            Input::DiskExceeded { container_id } => self.on_disk_exceeded(&container_id, now, effects),
+            Input::DiskExceeded { container_id } => self.on_disk_exceeded(&container_id, now),
             Input::ExecutorSubscribe { reply, conn, call, caller } => {
-                self.subscribe_executor(reply, conn, *call, &caller, now, effects);
+                self.subscribe_executor(reply, conn, *call, &caller, now)
             }
             Input::ExecutorCall { reply, call, caller } => {
-                let result = self.executor_call(*call, &caller, now, effects);
-                effects.push(Effect::Reply { reply, result });
+                let result = self.executor_call(*call, &caller, now);
+                self.effects.push(Effect::Reply { reply, result });
             }
             Input::ExecutorDisconnected { conn } => self.executors.disconnect(conn),
-            Input::Operator(input) => self.on_operator_input(*input, now, effects),
-            Input::Persisted { seq } => self.on_persisted(seq, now, effects),
-            Input::Stop => self.on_stop(now, effects),
-            Input::Drain => self.on_drain(now, effects),
-            Input::DiskSpace { is_short } => self.on_disk_space(is_short, effects),
-            Input::Tick => self.on_tick(now, effects),
+            Input::Operator(input) => self.on_operator_input(*input, now),
+            Input::Persisted { seq } => self.on_persisted(seq, now),
+            Input::Stop => self.on_stop(now),
+            Input::Drain => self.on_drain(now),
+            Input::DiskSpace { is_short } => self.on_disk_space(is_short),
+            Input::Tick => self.on_tick(now),
         }
-        self.settle_operator_containers(now, effects);
-        self.continue_drain(now, effects);
+        self.settle_operator_containers(now);
+        self.continue_drain(now);
+        effects.append(&mut self.effects);
     }
 
     /// Whether the agent accepts messages from a master of this term. If not, the master was deposed and does not
@@ -152,25 +156,25 @@ impl Agent {
         tasks.chain(containers).chain(own).flatten().min()
     }
 
-    fn on_tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+    fn on_tick(&mut self, now: Now) {
         if self.link.silence_deadline().is_some_and(|at| at <= now.mono) {
             self.on_disconnected();
-            effects.push(Effect::Reconnect);
+            self.effects.push(Effect::Reconnect);
         }
-        self.resend_operations(now, effects);
+        self.resend_operations(now);
         let tasks = self.tasks.keys();
         for key in &tasks {
-            self.resend_if_due(key, now, effects);
+            self.resend_if_due(key, now);
             // First, because reaching `max_completion_time` may shorten the grace period of a kill.
-            self.kill_after_max_completion_time(key, now, effects);
+            self.kill_after_max_completion_time(key, now);
         }
         // First as well, because an executor that did not subscribe in time gets no grace period.
-        self.check_subscriptions(now, effects);
+        self.check_subscriptions(now);
         for id in self.containers.ids() {
-            self.sigkill_if_due(&id, now, effects);
+            self.sigkill_if_due(&id, now);
         }
         for key in &tasks {
-            self.check_if_due(key, now, effects);
+            self.check_if_due(key, now);
         }
     }
 
@@ -185,6 +189,7 @@ impl Agent {
     /// # Panics
     /// An invariant is violated, which is a bug.
     pub fn sanity_check(&self) {
+        assert!(self.effects.is_empty(), "the caller did not get all effects");
         for container in self.containers.iter() {
             let id = &container.spec().container_id;
             let is_owned = match container.owner() {

@@ -40,13 +40,7 @@ impl NewStatus {
 impl Agent {
     /// Creates a status update and writes it to the disk. The agent sends the update once the scheduler has
     /// acknowledged all earlier ones of the task.
-    pub(super) fn record_status_update(
-        &mut self,
-        key: &TaskKey,
-        new: NewStatus,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn record_status_update(&mut self, key: &TaskKey, new: NewStatus, now: Now) {
         let NewStatus { state, source, reason, message, data, limitation } = new;
         let uuid = self.rng.uuid();
         let Some(task) = self.tasks.get(key) else { return };
@@ -70,26 +64,20 @@ impl Agent {
             limitation,
             ..Default::default()
         };
-        self.store_update(key, status, uuid, effects);
+        self.store_update(key, status, uuid);
     }
 
     /// Adds an update to those of its task, and writes them to the disk.
-    pub(super) fn store_update(
-        &mut self,
-        key: &TaskKey,
-        status: v1::TaskStatus,
-        uuid: Uuid,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn store_update(&mut self, key: &TaskKey, status: v1::TaskStatus, uuid: Uuid) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         self.counters.count_update(&status);
         task.updates.push(status, uuid);
         let changes = vec![checkpoint::updates(key, &task.updates)];
-        self.writes.persist(changes, vec![AfterWrite::Send(key.clone(), uuid)], effects);
+        self.persist(changes, vec![AfterWrite::Send(key.clone(), uuid)]);
     }
 
     /// Handles an update that is on the disk now: sends it if it is the first of its task.
-    pub(super) fn update_recorded(&mut self, key: &TaskKey, uuid: Uuid, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn update_recorded(&mut self, key: &TaskKey, uuid: Uuid, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
         let status = task.updates.on_written(uuid);
         let has_ended = status.is_some_and(|status| is_terminal(status.state));
@@ -99,22 +87,22 @@ impl Agent {
             // The checkpoint holds the end of the task, so the containerizer's record of it is no longer needed.
             Place::OwnContainer(container_id) if has_ended => {
                 if self.containers.remove(&container_id).is_some() {
-                    effects.push(Effect::Forget { container_id });
+                    self.effects.push(Effect::Forget { container_id });
                 }
             }
             Place::Executor(_) if is_from_executor => {
                 let executor = (key.0.clone(), task.executor_id.clone());
-                self.acknowledge_executor(&executor, &key.1, uuid, effects);
+                self.acknowledge_executor(&executor, &key.1, uuid);
             }
             Place::OwnContainer(_) | Place::Executor(_) | Place::Nowhere => {}
         }
         if is_first {
-            self.send_head(key, now, effects);
+            self.send_head(key, now);
         }
     }
 
     /// Sends the first unacknowledged update of a task, together with the newest state of the task.
-    pub(super) fn send_head(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn send_head(&mut self, key: &TaskKey, now: Now) {
         if !self.link.is_registered() {
             return;
         }
@@ -126,34 +114,29 @@ impl Agent {
         }
         let framework_id = v1::FrameworkId { value: key.0.to_string() };
         let update = agent_protocol::StatusUpdate { framework_id, status, latest_state };
-        effects.push(Effect::SendToMaster(Box::new(from_agent::Message::Update(update))));
+        self.send_to_master(from_agent::Message::Update(update));
     }
 
-    pub(super) fn resend_if_due(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn resend_if_due(&mut self, key: &TaskKey, now: Now) {
         let resend_at = self.tasks.get(key).and_then(|task| task.updates.resend_at());
         if resend_at.is_some_and(|at| at <= now.mono) {
-            self.send_head(key, now, effects);
+            self.send_head(key, now);
         }
     }
 
     /// Handles an acknowledgement: sends the next update, or removes the task after its terminal update. Ignores
     /// acknowledgements of any update but the first.
-    pub(super) fn on_acknowledged(
-        &mut self,
-        acknowledge: &agent_protocol::Acknowledge,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_acknowledged(&mut self, acknowledge: &agent_protocol::Acknowledge, now: Now) {
         let key =
             (FrameworkId::new(&acknowledge.framework_id.value), TaskId::new(&acknowledge.task_id.value));
         let Some(task) = self.tasks.get_mut(&key) else { return };
         let Some(has_ended) = task.updates.acknowledge(&acknowledge.uuid) else { return };
         if has_ended {
-            return self.drop_task(&key, effects);
+            return self.drop_task(&key);
         }
         let changes = vec![checkpoint::updates(&key, &task.updates)];
-        self.writes.persist(changes, Vec::new(), effects);
-        self.send_head(&key, now, effects);
+        self.persist(changes, Vec::new());
+        self.send_head(&key, now);
     }
 
     /// The container's part of a status: its id, process id and addresses. A container without an address of its own

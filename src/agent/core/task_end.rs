@@ -18,7 +18,7 @@ use super::views::TaskView;
 
 impl Agent {
     /// Ends a task with its terminal update. Tasks of a framework that was shut down get none.
-    pub(super) fn end(&mut self, key: &TaskKey, last: NewStatus, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn end(&mut self, key: &TaskKey, last: NewStatus, now: Now) {
         let Some(task) = self.tasks.get_mut(key).filter(|task| !task.has_ended()) else { return };
         task.complete_by = None;
         task.checks.stop();
@@ -31,31 +31,31 @@ impl Agent {
         let is_plain = task.is_plain();
         let has_finished = last.state == State::TaskFinished;
         if !self.frameworks.is_ending(&key.0) {
-            self.record_status_update(key, last, now, effects);
-            self.leave_executor(&executor, &key.1, effects);
+            self.record_status_update(key, last, now);
+            self.leave_executor(&executor, &key.1);
         } else if is_plain {
-            self.leave_executor(&executor, &key.1, effects);
-            self.drop_task(key, effects);
+            self.leave_executor(&executor, &key.1);
+            self.drop_task(key);
         } else {
             // In this order, because an agent cannot restore the checkpoint of a live task without that of its
             // executor.
-            self.drop_task(key, effects);
-            self.leave_executor(&executor, &key.1, effects);
+            self.drop_task(key);
+            self.leave_executor(&executor, &key.1);
         }
         if let Some(group) = group {
-            self.on_group_member_ended(group, has_finished, now, effects);
+            self.on_group_member_ended(group, has_finished, now);
         }
     }
 
     /// Removes an ended task from its executor. An executor that the agent plays ends with its last task.
-    pub(super) fn leave_executor(&mut self, key: &ExecutorKey, task_id: &TaskId, effects: &mut Vec<Effect>) {
+    pub(super) fn leave_executor(&mut self, key: &ExecutorKey, task_id: &TaskId) {
         let Some(executor) = self.executors.get_mut(key) else { return };
         executor.remove_task(task_id);
         if !executor.tasks().is_empty() {
             return;
         }
         if executor.is_default() {
-            return self.end_default_executor(key, effects);
+            return self.end_default_executor(key);
         }
         if executor.is_command()
             && let Some(executor) = self.executors.remove(key)
@@ -65,13 +65,13 @@ impl Agent {
     }
 
     /// Removes everything of an ended task except its sandbox.
-    pub(super) fn drop_task(&mut self, key: &TaskKey, effects: &mut Vec<Effect>) {
+    pub(super) fn drop_task(&mut self, key: &TaskKey) {
         let Some(task) = self.tasks.remove(key) else { return };
         // The agent still has the container only if the terminal update is not on the disk, or if there is none.
         if let Place::OwnContainer(id) = &task.place
             && self.containers.remove(id).is_some()
         {
-            effects.push(Effect::Forget { container_id: id.clone() });
+            self.effects.push(Effect::Forget { container_id: id.clone() });
         }
         let went_well = matches!(task.state(), State::TaskFinished | State::TaskKilled);
         let mut changes = checkpoint::remove_task(key, task.is_plain());
@@ -80,7 +80,7 @@ impl Agent {
             self.leave_sandbox(sandbox, !went_well);
         }
         self.remove_unused_framework(&key.0, &mut changes);
-        self.writes.persist(changes, Vec::new(), effects);
+        self.persist(changes, Vec::new());
     }
 
     /// Removes a framework that has neither tasks nor executors any more.
@@ -114,7 +114,6 @@ impl Agent {
         reason: Reason,
         message: &str,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) {
         let Some(agent_id) = self.link.id().cloned() else { return };
         let known = self.frameworks.get(&key.0).cloned();
@@ -132,11 +131,11 @@ impl Agent {
             checkpoint::task(key, &info, &container_id, now.wall),
         ];
         self.tasks.insert(key.clone(), Task::new(info, Place::Nowhere));
-        self.writes.persist(changes, Vec::new(), effects);
+        self.persist(changes, Vec::new());
         let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
         let state = if is_partition_aware { State::TaskDropped } else { State::TaskLost };
         let (reason, message) = (Some(reason), Some(message.to_owned()));
         let update = NewStatus { reason, message, ..NewStatus::new(state, Source::Agent) };
-        self.record_status_update(key, update, now, effects);
+        self.record_status_update(key, update, now);
     }
 }

@@ -19,7 +19,6 @@ use super::checkpoint::{self, Change, ExecutorTaskRecord};
 use super::containers::{Container, KillCause, Owner};
 use super::custom_executors::ExecutorLaunch;
 use super::executors::ExecutorKey;
-use super::io::Effect;
 use super::launch_specs::{self, ExecutorRun};
 use super::sandbox_paths::executor_sandbox;
 use super::state::Agent;
@@ -31,18 +30,13 @@ use super::updates::StatusUpdates;
 use super::writes::AfterWrite;
 
 impl Agent {
-    pub(super) fn run_task_group(
-        &mut self,
-        run: agent_protocol::RunTaskGroup,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn run_task_group(&mut self, run: agent_protocol::RunTaskGroup, now: Now) {
         let agent_protocol::RunTaskGroup { framework, executor, task_group, launches_executor } = run;
         let tasks = task_group.tasks;
-        if !tasks.is_empty() && self.admits(&framework, &tasks, now, effects) {
+        if !tasks.is_empty() && self.admits(&framework, &tasks, now) {
             let launches_executor = Some(launches_executor);
             let launch = ExecutorLaunch { framework, executor, tasks, is_group: true, launches_executor };
-            self.run_in_executor(launch, now, effects);
+            self.run_in_executor(launch, now);
         }
     }
 
@@ -53,7 +47,6 @@ impl Agent {
         tasks: Vec<v1::TaskInfo>,
         mut changes: Vec<Change>,
         now: Now,
-        effects: &mut Vec<Effect>,
     ) {
         let key: ExecutorKey = (run.framework_id.clone(), run.executor_id.clone());
         let Some(executor) = self.executors.get(&key) else { return };
@@ -86,10 +79,10 @@ impl Agent {
             self.add_executor_task(task_key, record, StatusUpdates::default(), Some(container));
             then.push(AfterWrite::Launch(id));
         }
-        self.writes.persist(changes, then, effects);
+        self.persist(changes, then);
         // The end of one task ends the others, too.
         for (key, last) in unsupported {
-            self.end(&key, last, now, effects);
+            self.end(&key, last, now);
         }
     }
 
@@ -120,15 +113,15 @@ impl Agent {
 
     /// Reports TASK_STARTING for a task of a group whose container is being launched. Command tasks report it only
     /// together with TASK_RUNNING, because their launch can fail without a start.
-    pub(super) fn report_group_start(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn report_group_start(&mut self, key: &TaskKey, now: Now) {
         if self.tasks.get(key).is_some_and(|task| task.group.is_some()) {
             let starting = NewStatus::new(State::TaskStarting, Source::Executor);
-            self.record_status_update(key, starting, now, effects);
+            self.record_status_update(key, starting, now);
         }
     }
 
     /// Reports the tasks of a group as running once the containers of all of them run.
-    pub(super) fn report_running_group(&mut self, key: &TaskKey, now: Now, effects: &mut Vec<Effect>) {
+    pub(super) fn report_running_group(&mut self, key: &TaskKey, now: Now) {
         let Some(group) = self.tasks.get(key).and_then(|task| task.group) else { return };
         let members = self.tasks.live_in_group(group);
         let runs = |member| self.container_of(member).is_some_and(|container| container.started().is_some());
@@ -144,18 +137,12 @@ impl Agent {
             if !is_killed {
                 task.checks.start(now.mono);
             }
-            self.report_running(&member, now, effects);
+            self.report_running(&member, now);
         }
     }
 
     /// Kills the other tasks of a group when one failed or was killed. A task that finished leaves them running.
-    pub(super) fn on_group_member_ended(
-        &mut self,
-        group: Uuid,
-        has_finished: bool,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_group_member_ended(&mut self, group: Uuid, has_finished: bool, now: Now) {
         let others = self.tasks.live_in_group(group);
         #[cfg(planted)]
         let others = if planted::has(Bug::EndOtherGroups) { self.tasks.live_in_groups() } else { others };
@@ -164,19 +151,19 @@ impl Agent {
         if has_finished {
             // The others may have waited only for this one to start.
             if let Some(other) = others.first() {
-                self.report_running_group(other, now, effects);
+                self.report_running_group(other, now);
             }
             return;
         }
         for key in others {
             if self.container_of(&key).is_some_and(|container| container.kill_cause().is_none()) {
-                self.kill(&key, KillCause::Requested, None, now, effects);
+                self.kill(&key, KillCause::Requested, None, now);
             }
         }
     }
 
     /// Ends a default executor that has no task any more.
-    pub(super) fn end_default_executor(&mut self, key: &ExecutorKey, effects: &mut Vec<Effect>) {
+    pub(super) fn end_default_executor(&mut self, key: &ExecutorKey) {
         let Some(executor) = self.executors.remove(key) else { return };
         self.history.end_executor(&key.0, &executor);
         let mut changes = checkpoint::remove_executor(key);
@@ -184,6 +171,6 @@ impl Agent {
         self.remove_unused_framework(&key.0, &mut changes);
         // The master hears of the end only after the last status update of the tasks is on its way.
         let report = AfterWrite::ReportExit(key.clone(), self.link.connection());
-        self.writes.persist(changes, vec![report], effects);
+        self.persist(changes, vec![report]);
     }
 }

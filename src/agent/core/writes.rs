@@ -7,6 +7,7 @@ use mesita_base::id::{ContainerId, TaskId, Uuid};
 use super::checkpoint::Change;
 use super::executors::ExecutorKey;
 use super::io::Effect;
+use super::state::Agent;
 use super::tasks::TaskKey;
 
 /// What the agent does once a write is on the disk.
@@ -36,15 +37,6 @@ pub(super) struct Writes {
 }
 
 impl Writes {
-    /// Writes changes to the disk, and then does `then`.
-    pub(super) fn persist(&mut self, changes: Vec<Change>, then: Vec<AfterWrite>, effects: &mut Vec<Effect>) {
-        self.last_seq += 1;
-        if !then.is_empty() {
-            self.waiting.insert(self.last_seq, then);
-        }
-        effects.push(Effect::Persist { seq: self.last_seq, changes });
-    }
-
     /// Takes what waited for the writes up to this number, in order.
     pub(super) fn finish(&mut self, seq: u64) -> Vec<AfterWrite> {
         let later = self.waiting.split_off(&(seq + 1));
@@ -54,5 +46,17 @@ impl Writes {
     /// Whether nothing waits for a write.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty()
+    }
+}
+
+impl Agent {
+    /// Writes changes to the disk, and then does `then`.
+    pub(super) fn persist(&mut self, changes: Vec<Change>, then: Vec<AfterWrite>) {
+        self.writes.last_seq += 1;
+        let seq = self.writes.last_seq;
+        if !then.is_empty() {
+            self.writes.waiting.insert(seq, then);
+        }
+        self.effects.push(Effect::Persist { seq, changes });
     }
 }
