@@ -22,7 +22,7 @@ use super::container_path::ContainerPath;
 use super::containers::{Container, KillCause, Owner};
 use super::executors::{Executor, ExecutorKey};
 use super::io::{Effect, ReplyId};
-use super::launch_specs::{self, ExecutorRun};
+use super::launch_specs::{self};
 use super::operator_containers::{Awaited, OperatorContainer, Removal};
 use super::operator_io::{
     ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SessionStart,
@@ -124,13 +124,7 @@ impl Agent {
             return Some(container.spec().clone());
         }
         let (key, executor) = self.group_at(path)?;
-        let run = ExecutorRun {
-            agent_id: self.link.id()?,
-            framework: self.frameworks.get(&key.0)?,
-            framework_id: &key.0,
-            executor_id: &key.1,
-            container_id: executor.container_id(),
-        };
+        let run = self.executor_run(key, executor.container_id())?;
         Some(launch_specs::of_executor(&self.config, &run, executor.info(), &[]))
     }
 

@@ -55,10 +55,9 @@ pub(super) fn shutdown_grace(info: &v1::ExecutorInfo) -> Duration {
 impl Agent {
     /// Gives tasks to their executor, which it starts if necessary.
     pub(super) fn run_in_executor(&mut self, launch: ExecutorLaunch, now: Now) {
-        let Some(agent_id) = self.link.id().cloned() else { return };
         let framework_id = id_of(&launch.framework);
         let executor_id = ExecutorId::new(&launch.executor.executor_id.value);
-        let key: ExecutorKey = (framework_id.clone(), executor_id.clone());
+        let key: ExecutorKey = (framework_id.clone(), executor_id);
         if let Some((reason, message)) = self.refusal(&key, launch.launches_executor, now) {
             let is_taken = self.executors.get(&key).is_some_and(Executor::is_command);
             if is_taken && launch.launches_executor == Some(true) {
@@ -78,13 +77,7 @@ impl Agent {
         let known = self.executors.get(&key).map(|known| known.container_id().clone());
         let is_new = known.is_none();
         let container_id = known.unwrap_or_else(|| self.new_container_id());
-        let run = ExecutorRun {
-            agent_id: &agent_id,
-            framework: &framework,
-            framework_id: &framework_id,
-            executor_id: &executor_id,
-            container_id: &container_id,
-        };
+        let Some(run) = self.executor_run(&key, &container_id) else { return };
         if is_new {
             executor.framework_id = Some(v1::FrameworkId { value: framework_id.to_string() });
             changes.push(checkpoint::executor(&key, &executor, &container_id, now.wall));
@@ -134,7 +127,7 @@ impl Agent {
     }
 
     /// Adds an executor, and the container of a custom one.
-    fn add_executor(&mut self, run: &ExecutorRun<'_>, info: Arc<v1::ExecutorInfo>, tasks: &[v1::TaskInfo]) {
+    fn add_executor(&mut self, run: &ExecutorRun, info: Arc<v1::ExecutorInfo>, tasks: &[v1::TaskInfo]) {
         let key = (run.framework_id.clone(), run.executor_id.clone());
         let is_default = info.r#type() == v1::executor_info::Type::Default;
         let kind = if is_default {

@@ -34,7 +34,7 @@ impl Variables {
     }
 
     /// The variables that command tasks and custom executors have in common.
-    fn of_executor(config: &Config, run: &ExecutorRun<'_>, spec: &LaunchSpec, endpoint: String) -> Self {
+    fn of_executor(config: &Config, run: &ExecutorRun, spec: &LaunchSpec, endpoint: String) -> Self {
         let mut variables = Self(config.extra_environment.clone());
         variables.set("MESOS_FRAMEWORK_ID", run.framework_id.as_str());
         variables.set("MESOS_EXECUTOR_ID", run.executor_id.as_str());
@@ -84,7 +84,7 @@ pub(super) fn role_of(resources: &[v1::Resource]) -> Option<String> {
 /// task's own.
 pub(super) fn of_command(
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
     task: &v1::TaskInfo,
     spec: &LaunchSpec,
 ) -> Vec<(String, String)> {
@@ -108,7 +108,7 @@ pub(super) fn of_command(
 /// The environment of a custom executor (Mesos executor API).
 pub(super) fn of_executor(
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
     info: &v1::ExecutorInfo,
     spec: &LaunchSpec,
 ) -> Vec<(String, String)> {
@@ -129,20 +129,11 @@ pub(super) fn of_executor(
     variables.set("MESOS_HTTP_COMMAND_EXECUTOR", "0");
     variables.set("LIBPROCESS_PORT", "0");
     let key = (run.framework_id.clone(), run.executor_id.clone());
-    if let Some(token) = config.token_key.token(&key, run.container_id) {
+    if let Some(token) = config.token_key.token(&key, &run.container_id) {
         variables.set("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token);
     }
     variables.set_kind(spec);
     variables.finish(info.command.as_ref())
-}
-
-/// The environment of a task that a default executor runs.
-pub(super) fn of_group_task(
-    config: &Config,
-    task: &v1::TaskInfo,
-    spec: &LaunchSpec,
-) -> Vec<(String, String)> {
-    of_container(config, role_of(&task.resources), task.command.as_ref(), spec)
 }
 
 /// The environment of a container inside an executor's, or of a standalone one. Unlike a command task, it does not see

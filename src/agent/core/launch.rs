@@ -18,7 +18,6 @@ use super::custom_executors::ExecutorLaunch;
 use super::executors::{Executor, ExecutorKey};
 use super::frameworks::id_of;
 use super::io::Effect;
-use super::launch_specs::ExecutorRun;
 use super::mesos_container::is_docker_type;
 use super::state::Agent;
 use super::streams::NewStatus;
@@ -77,11 +76,10 @@ impl Agent {
     }
 
     fn run_command(&mut self, framework: v1::FrameworkInfo, task: v1::TaskInfo, now: Now) {
-        let Some(agent_id) = self.link.id().cloned() else { return };
         let framework_id = id_of(&framework);
-        let executor_id = ExecutorId::new(&task.task_id.value);
+        let executor = (framework_id.clone(), ExecutorId::new(&task.task_id.value));
         let key: TaskKey = (framework_id.clone(), TaskId::new(&task.task_id.value));
-        if self.executors.contains(&(framework_id.clone(), executor_id.clone())) {
+        if self.executors.contains(&executor) {
             let message = "an executor with the id of this task runs on the agent: choose another task id";
             let reason = Reason::TaskInvalid;
             return self.report_unknown(&key, Some(&framework), reason, message, now);
@@ -89,13 +87,7 @@ impl Agent {
         let framework = Arc::new(framework);
         self.frameworks.insert(framework_id.clone(), Arc::clone(&framework));
         let container_id = self.new_container_id();
-        let run = ExecutorRun {
-            agent_id: &agent_id,
-            framework: &framework,
-            framework_id: &framework_id,
-            executor_id: &executor_id,
-            container_id: &container_id,
-        };
+        let Some(run) = self.executor_run(&executor, &container_id) else { return };
         let spec = launch_specs::of_command(&self.config, &run, &task);
         let info = Arc::new(without_values(task));
         let changes = vec![

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mesita_api::resources::{Resources, Scalar};
 use mesita_api::task_labels::{TaskLabels, grace_seconds};
@@ -11,8 +12,10 @@ use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
 use super::config::Config;
 use super::container::{ContainerSecrets, LaunchSpec, SharedDirectory, TerminalSize, UNLIMITED};
+use super::executors::ExecutorKey;
 use super::mesos_container::{add_gpus, in_image, kind_of};
 use super::sandbox_paths::{container_sandbox, executor_sandbox};
+use super::state::Agent;
 use super::volumes::{self, Sandboxes};
 use super::{environment, secrets};
 
@@ -20,24 +23,37 @@ use super::{environment, secrets};
 const DEFAULT_TERMINAL: TerminalSize = TerminalSize { rows: 24, columns: 80 };
 
 /// One run of an executor.
-pub(super) struct ExecutorRun<'a> {
-    pub(super) agent_id: &'a AgentId,
-    pub(super) framework: &'a v1::FrameworkInfo,
-    pub(super) framework_id: &'a FrameworkId,
-    pub(super) executor_id: &'a ExecutorId,
+pub(super) struct ExecutorRun {
+    pub(super) agent_id: AgentId,
+    pub(super) framework: Arc<v1::FrameworkInfo>,
+    pub(super) framework_id: FrameworkId,
+    pub(super) executor_id: ExecutorId,
     /// The container of the executor, after which its sandbox is named.
-    pub(super) container_id: &'a ContainerId,
+    pub(super) container_id: ContainerId,
 }
 
-impl ExecutorRun<'_> {
+impl ExecutorRun {
     /// The sandbox of the executor.
     pub(super) fn sandbox(&self, work_dir: &Path) -> PathBuf {
-        executor_sandbox(work_dir, self.agent_id, self.framework_id, self.executor_id, self.container_id)
+        executor_sandbox(work_dir, &self.agent_id, &self.framework_id, &self.executor_id, &self.container_id)
+    }
+}
+
+impl Agent {
+    /// The run of an executor in this container; none while the agent has no id, or does not know the framework.
+    pub(super) fn executor_run(&self, key: &ExecutorKey, container_id: &ContainerId) -> Option<ExecutorRun> {
+        Some(ExecutorRun {
+            agent_id: self.link.id()?.clone(),
+            framework: Arc::clone(self.frameworks.get(&key.0)?),
+            framework_id: key.0.clone(),
+            executor_id: key.1.clone(),
+            container_id: container_id.clone(),
+        })
     }
 }
 
 /// The container of a command task.
-pub(super) fn of_command(config: &Config, run: &ExecutorRun<'_>, info: &v1::TaskInfo) -> LaunchSpec {
+pub(super) fn of_command(config: &Config, run: &ExecutorRun, info: &v1::TaskInfo) -> LaunchSpec {
     let sandbox = run.sandbox(&config.work_dir);
     let sandboxes = Sandboxes { work_dir: &config.work_dir, own: &sandbox, parent: None };
     // The agent does not launch a task with volumes that it cannot provide ([`super::unsupported`]).
@@ -51,7 +67,7 @@ pub(super) fn of_command(config: &Config, run: &ExecutorRun<'_>, info: &v1::Task
 /// The container of a task that a default executor runs. It lies in the sandbox of the executor.
 pub(super) fn of_group_task(
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
     executor: &v1::ExecutorInfo,
     info: &v1::TaskInfo,
     container_id: ContainerId,
@@ -65,7 +81,8 @@ pub(super) fn of_group_task(
     let mut spec = with_task(config, LaunchSpec { container_id, parent, mounts, ..base }, info);
     // The first task of the group publishes the ports of all.
     spec.ports.extend(published_ports(executor).map(|port| (port, port)));
-    LaunchSpec { environment: environment::of_group_task(config, info, &spec), ..spec }
+    let role = environment::role_of(&info.resources);
+    LaunchSpec { environment: environment::of_container(config, role, info.command.as_ref(), &spec), ..spec }
 }
 
 /// The container of a task of a default executor. As in Mesos, it has the network and the host name of the executor
@@ -118,7 +135,7 @@ pub(super) fn foreign_port(
 /// A volume that this agent cannot provide; the text names it.
 pub(super) fn group_task_mounts(
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
     executor: &v1::ExecutorInfo,
     info: &v1::TaskInfo,
     sandbox: &Path,
@@ -134,7 +151,7 @@ pub(super) fn group_task_mounts(
 /// The container of a custom executor. `tasks` are those for which the agent starts it.
 pub(super) fn of_executor(
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
     info: &v1::ExecutorInfo,
     tasks: &[v1::TaskInfo],
 ) -> LaunchSpec {
@@ -153,9 +170,9 @@ pub(super) fn of_executor(
 }
 
 /// A container without resources, environment and mounts.
-fn base(
+pub(super) fn base(
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
     command: Option<&v1::CommandInfo>,
     container: Option<&v1::ContainerInfo>,
     sandbox: PathBuf,

@@ -1,7 +1,7 @@
 //! What the containerizer needs to start a container of the operator API. As for tasks, the agent computes it again
 //! after a restart.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use mesita_api::resources::Resources;
 use mesita_api::v1;
@@ -9,9 +9,9 @@ use mesita_api::v1::agent::call::{LaunchContainer, LaunchNestedContainerSession}
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
 use super::config::Config;
-use super::container::{ContainerSecrets, Kind, LaunchSpec, UNLIMITED};
-use super::launch_specs::{limit_of, terminal_size};
-use super::mesos_container::{in_image, kind_of};
+use super::container::{Kind, LaunchSpec, UNLIMITED};
+use super::launch_specs::{ExecutorRun, base, limit_of, terminal_size};
+use super::mesos_container::kind_of;
 use super::operator_io::SessionCommand;
 use super::sandbox_paths::container_sandbox;
 use super::volumes::{self, Sandboxes};
@@ -39,42 +39,24 @@ pub(super) fn of_launch(
     let in_parent = in_task.map(|parent| (parent.sandbox.as_path(), parent.mounts.as_slice()));
     let sandboxes = Sandboxes { work_dir: &config.work_dir, own: &sandbox, parent: in_parent };
     let mounts = volumes::mounts(&[], container, &sandboxes)?;
-    let terminal = container.and_then(|container| container.tty_info.as_ref()).map(terminal_size);
-    let kind = kind_of(container);
-    let (container, command) = match container.map(|container| in_image(container, &command)).transpose()? {
-        Some((container, command)) => (Some(container), command),
-        None => (None, command),
-    };
-    let spec = LaunchSpec {
+    let run = ExecutorRun {
         agent_id: agent_id.clone(),
+        framework: Arc::default(),
         framework_id: parent.map_or_else(|| FrameworkId::new(""), |parent| parent.framework_id.clone()),
         executor_id: parent.map_or_else(|| ExecutorId::new(""), |parent| parent.executor_id.clone()),
-        task_id: TaskId::new(container_id.as_str()),
         container_id,
-        kind,
+    };
+    let spec = LaunchSpec {
+        task_id: TaskId::new(run.container_id.as_str()),
         user: command.user.clone().or_else(|| parent.and_then(|parent| parent.user.clone())),
-        command,
-        container,
-        environment: Vec::new(),
-        sandbox,
         cpus_milli: parent.map_or(0, |parent| parent.cpus_milli),
         mem_milli: parent.map_or(0, |parent| parent.mem_milli),
         cpus_limit_milli: parent.and_then(|parent| parent.cpus_limit_milli),
         mem_limit_milli: parent.map_or(Some(UNLIMITED), |parent| parent.mem_limit_milli),
-        ports: Vec::new(),
-        offered_ports: config.resources.ranges("ports"),
-        published_ports: BTreeSet::new(),
-        host_addresses: BTreeMap::new(),
-        networks: BTreeMap::new(),
-        service: None,
         parent: parent.map(|parent| parent.container_id.clone()),
         mounts,
-        terminal,
-        secrets: ContainerSecrets::default(),
-        fetch_cache: config.work_dir.join(super::sandbox_paths::FETCH_CACHE),
         keeps_logs: parent.is_some_and(|parent| parent.keeps_logs),
-        volume_claims: Vec::new(),
-        grace_seconds: None,
+        ..base(config, &run, Some(&command), container, sandbox)
     };
     let spec = with_resources(spec, launch)?;
     let environment = environment::of_container(config, None, launch.command.as_ref(), &spec);

@@ -19,7 +19,7 @@ use super::custom_executors::REREGISTRATION_TIMEOUT;
 use super::executors::{Executor, ExecutorKey, ExecutorKind};
 use super::frameworks::id_of;
 use super::io::Effect;
-use super::launch_specs::{self, ExecutorRun};
+use super::launch_specs::{self};
 use super::state::Agent;
 use super::streams::NewStatus;
 use super::subscription::Subscription;
@@ -135,16 +135,8 @@ impl Agent {
     }
 
     fn recover_executor(&mut self, key: ExecutorKey, record: ExecutorRecord, times: ContainerTimes) {
-        let Some(agent_id) = self.link.id().cloned() else { return };
-        let Some(framework) = self.frameworks.get(&key.0).cloned() else { return };
         let ExecutorRecord { info, container_id } = record;
-        let run = ExecutorRun {
-            agent_id: &agent_id,
-            framework: &framework,
-            framework_id: &key.0,
-            executor_id: &key.1,
-            container_id: &container_id,
-        };
+        let Some(run) = self.executor_run(&key, &container_id) else { return };
         let kind = if info.r#type() == v1::executor_info::Type::Default {
             ExecutorKind::Default
         } else {
@@ -164,17 +156,9 @@ impl Agent {
         updates: StatusUpdates,
         times: ContainerTimes,
     ) {
-        let Some(agent_id) = self.link.id().cloned() else { return };
-        let Some(framework) = self.frameworks.get(&key.0).cloned() else { return };
         let info = Arc::new(record.info);
-        let executor_id = ExecutorId::new(key.1.as_str());
-        let run = ExecutorRun {
-            agent_id: &agent_id,
-            framework: &framework,
-            framework_id: &key.0,
-            executor_id: &executor_id,
-            container_id: &record.container_id,
-        };
+        let executor = (key.0.clone(), ExecutorId::new(key.1.as_str()));
+        let Some(run) = self.executor_run(&executor, &record.container_id) else { return };
         let spec = launch_specs::of_command(&self.config, &run, &info);
         let (user, sandbox) = (spec.user.clone(), spec.sandbox.clone());
         let has_ended = is_terminal(updates.state().into());
@@ -209,16 +193,9 @@ impl Agent {
         let has_ended = is_terminal(updates.state().into());
         let mut container = None;
         if !has_ended {
-            let agent_id = self.link.id()?;
-            let framework = self.frameworks.get(&key.0)?;
-            let executor = self.executors.get(&(key.0.clone(), record.executor_id.clone()))?;
-            let run = ExecutorRun {
-                agent_id,
-                framework,
-                framework_id: &key.0,
-                executor_id: &record.executor_id,
-                container_id: &record.run,
-            };
+            let executor_key = (key.0.clone(), record.executor_id.clone());
+            let run = self.executor_run(&executor_key, &record.run)?;
+            let executor = self.executors.get(&executor_key)?;
             container = record.container_id.clone().map(|id| {
                 let spec = launch_specs::of_group_task(&self.config, &run, executor.info(), &record.info, id);
                 Container::recovered(Owner::Task(key.clone()), spec, times)

@@ -43,7 +43,7 @@ impl Agent {
     /// Adds a group to a default executor, and starts its containers once `changes` and the group are on the disk.
     pub(super) fn start_group(
         &mut self,
-        run: &ExecutorRun<'_>,
+        run: &ExecutorRun,
         tasks: Vec<v1::TaskInfo>,
         mut changes: Vec<Change>,
         now: Now,

@@ -30,7 +30,7 @@ pub(super) fn status_of_group_task(
     info: &v1::TaskInfo,
     executor: &v1::ExecutorInfo,
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
 ) -> Option<NewStatus> {
     if info.command.is_none() {
         return Some(invalid("the tasks of a group need a command".to_owned()));
@@ -45,7 +45,7 @@ pub(super) fn status_of_group_task(
 pub(super) fn status_of_executor(
     info: &v1::ExecutorInfo,
     config: &Config,
-    run: &ExecutorRun<'_>,
+    run: &ExecutorRun,
 ) -> Option<NewStatus> {
     if info.command.is_none() {
         return Some(invalid("a custom executor needs a command".to_owned()));
