@@ -150,9 +150,7 @@ fn shorten(id: &str) -> String {
 }
 
 fn value(message: &impl Message) -> Vec<u8> {
-    let mut bytes = vec![VERSION];
-    bytes.extend(message.encode_to_vec());
-    bytes
+    record(&[], message)
 }
 
 pub(super) fn agent(id: &AgentId) -> Change {
@@ -165,12 +163,18 @@ pub(super) fn framework(id: &FrameworkId, info: &v1::FrameworkInfo) -> Change {
 
 /// A value that consists of parts, each after its length, and a message.
 fn record(parts: &[&[u8]], message: &impl Message) -> Vec<u8> {
+    let mut record = of_parts(parts);
+    record.extend(message.encode_to_vec());
+    record
+}
+
+/// The version, and then each part after its length.
+fn of_parts(parts: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<u8> {
     let mut record = vec![VERSION];
     for part in parts {
-        record.extend(u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes());
-        record.extend(*part);
+        record.extend(u32::try_from(part.as_ref().len()).unwrap_or(u32::MAX).to_be_bytes());
+        record.extend(part.as_ref());
     }
-    record.extend(message.encode_to_vec());
     record
 }
 
@@ -220,16 +224,9 @@ pub(super) fn operator_container(
 }
 
 pub(super) fn updates(key: &TaskKey, updates: &StatusUpdates) -> Change {
-    let mut record = vec![VERSION];
-    let mut add = |bytes: Vec<u8>| {
-        record.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-        record.extend(bytes);
-    };
-    add(updates.acknowledged().map(Message::encode_to_vec).unwrap_or_default());
-    for update in updates.unacknowledged() {
-        add(update.status.encode_to_vec());
-    }
-    (updates_key(key), Some(record))
+    let acknowledged = updates.acknowledged().map(Message::encode_to_vec).unwrap_or_default();
+    let waiting = updates.unacknowledged().iter().map(|update| update.status.encode_to_vec());
+    (updates_key(key), Some(of_parts([acknowledged].into_iter().chain(waiting))))
 }
 
 /// The resources that operations have changed. Without such resources, there is no record.
@@ -237,12 +234,7 @@ pub(super) fn resources(converted: &Resources) -> Change {
     if converted.is_empty() {
         return (RESOURCES.to_vec(), None);
     }
-    let mut record = vec![VERSION];
-    for resource in converted.to_wire(Format::PostRefinement) {
-        let bytes = resource.encode_to_vec();
-        record.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-        record.extend(bytes);
-    }
+    let record = of_parts(converted.to_wire(Format::PostRefinement).iter().map(Message::encode_to_vec));
     (RESOURCES.to_vec(), Some(record))
 }
 

@@ -226,7 +226,7 @@ impl Agent {
     /// Removes a custom executor whose container has ended or will not start. Its remaining tasks end with `last`.
     pub(super) fn end_executor(&mut self, key: &ExecutorKey, last: &NewStatus, wait_status: i32, now: Now) {
         let Some(executor) = self.executors.get(key) else { return };
-        let tasks = executor.tasks().clone();
+        let (tasks, container_id) = (executor.tasks().clone(), executor.container_id().clone());
         if let Some(container) = self.containers.get_mut(executor.container_id()) {
             container.end();
         }
@@ -238,13 +238,17 @@ impl Agent {
             self.end(&(key.0.clone(), task_id), last.clone(), now);
         }
         // Only now, because the checkpoint of the framework must not disappear before that of the executor.
+        self.remove_executor(key, wait_status != 0, AfterWrite::Forget(container_id));
+    }
+
+    /// Removes an executor that has ended, with its checkpoint, and then does `then`.
+    pub(super) fn remove_executor(&mut self, key: &ExecutorKey, has_failed: bool, then: AfterWrite) {
         let Some(executor) = self.executors.remove(key) else { return };
         self.history.end_executor(&key.0, &executor);
         let mut changes = checkpoint::remove_executor(key);
-        self.leave_sandbox(executor.sandbox().to_owned(), wait_status != 0);
+        self.leave_sandbox(executor.sandbox().to_owned(), has_failed);
         self.remove_unused_framework(&key.0, &mut changes);
-        let forget = AfterWrite::Forget(executor.container_id().clone());
-        self.persist(changes, vec![forget]);
+        self.persist(changes, vec![then]);
     }
 
     /// Kills a task of a custom executor. The executor never hears of a task that still waits for it.

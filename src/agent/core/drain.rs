@@ -61,14 +61,7 @@ impl Agent {
         }
     }
 
-    /// Tells a master that has just admitted the agent about a shortage; by default masters assume enough disk space.
-    pub(super) fn send_disk_space(&mut self) {
-        if self.is_short {
-            self.send_pausing(true);
-        }
-    }
-
-    fn send_pausing(&mut self, is_paused: bool) {
+    pub(super) fn send_pausing(&mut self, is_paused: bool) {
         self.send_to_master(from_agent::Message::Pausing(agent_protocol::Pausing { is_paused }));
     }
 
@@ -110,7 +103,7 @@ impl Agent {
             task.info.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == REPLICA)
         };
         if matches!(self.drain, Some(Drain::Moving(until)) if until <= now.mono)
-            && self.tasks.iter().any(|(_, task)| is_replica(task))
+            && self.tasks.values().any(is_replica)
         {
             self.drain = Some(Drain::Moving(now.mono.after(MOVE_TIMEOUT)));
         }
@@ -167,7 +160,7 @@ impl Agent {
 
     fn end_drain(&mut self, unregistered: bool) {
         self.drain = Some(Drain::Over);
-        let unacknowledged = self.tasks.iter().map(|(_, task)| task.updates.unacknowledged().len()).sum();
+        let unacknowledged = self.tasks.values().map(|task| task.updates.unacknowledged().len()).sum();
         let unended = self.containers.count_live();
         self.effects.push(Effect::Drained { unregistered, unacknowledged, unended });
     }

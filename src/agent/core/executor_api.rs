@@ -74,7 +74,7 @@ impl Agent {
         let subscribe = call.subscribe.unwrap_or_default();
         for call::Update { status } in subscribe.unacknowledged_updates {
             let (task_id, uuid) = (TaskId::new(&status.task_id.value), status.uuid.clone());
-            let is_unknown = !self.tasks.contains(&(key.0.clone(), task_id.clone()));
+            let is_unknown = !self.tasks.contains_key(&(key.0.clone(), task_id.clone()));
             let result = self.on_executor_update(&key, status, now);
             // The executor must forget an invalid update, and one whose task the agent has already removed, or it would
             // repeat them for ever. (A Mesos agent lets it.) For example, an update can be about an earlier task with
@@ -176,9 +176,8 @@ impl Agent {
         let state = if is_partition_aware { State::TaskDropped } else { State::TaskLost };
         for task in sent {
             if self.tasks.get(&task).is_some_and(|task| task.state() == State::TaskStaging) {
-                let message = Some("the task did not reach its executor: launch it again".to_owned());
-                let reason = Some(Reason::AgentRestarted);
-                let last = NewStatus { reason, message, ..NewStatus::new(state, Source::Agent) };
+                let message = "the task did not reach its executor: launch it again";
+                let last = NewStatus::of_agent(state, Reason::AgentRestarted, message);
                 self.end(&task, last, now);
             }
         }

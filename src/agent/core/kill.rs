@@ -59,7 +59,7 @@ fn default_grace(spec: &LaunchSpec) -> Duration {
 impl Agent {
     pub(super) fn kill_task(&mut self, kill: &agent_protocol::KillTask, now: Now) {
         let key = (FrameworkId::new(&kill.framework_id.value), TaskId::new(&kill.task_id.value));
-        if self.tasks.contains(&key) {
+        if self.tasks.contains_key(&key) {
             return self.kill(&key, KillCause::Requested, grace_in(kill.kill_policy), now);
         }
         let (reason, message) = (Reason::ExecutorTerminated, "the task to be killed is not on this agent");
@@ -115,11 +115,6 @@ impl Agent {
         } else if is_first {
             self.begin_kill(id, now);
         }
-    }
-
-    /// Handles a stop of the node: kills all tasks.
-    pub(super) fn on_stop(&mut self, now: Now) {
-        self.kill_all(KillCause::Requested, now);
     }
 
     /// Ends all executors and their tasks, each with its own grace period, and the containers of the operator API.

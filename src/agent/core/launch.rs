@@ -48,7 +48,7 @@ impl Agent {
         let key = |task: &v1::TaskInfo| (framework_id.clone(), TaskId::new(&task.task_id.value));
         let Some(agent_id) = self.link.id() else { return false };
         let is_for_this_agent = tasks.iter().all(|task| task.agent_id.value == agent_id.as_str());
-        let is_known = tasks.iter().any(|task| self.tasks.contains(&key(task)));
+        let is_known = tasks.iter().any(|task| self.tasks.contains_key(&key(task)));
         if !is_for_this_agent || is_known || self.frameworks.is_ending(&framework_id) {
             return false;
         }
@@ -280,29 +280,21 @@ impl Agent {
 
     fn on_task_launch_failed(&mut self, key: &TaskKey, failure: &LaunchFailure, now: Now) {
         let Some(task) = self.tasks.get_mut(key) else { return };
-        let last = match failure {
-            LaunchFailure::Prepare(message) => launch_failed(message.clone()),
-            LaunchFailure::Image(message) => {
-                task.end_label = Some(IMAGE_MISSING);
-                launch_failed(message.clone())
-            }
-            LaunchFailure::Engine(message) => {
-                task.end_label = Some(ENGINE_ABSENT);
-                launch_failed(message.clone())
-            }
-            LaunchFailure::Volume(message) => {
-                task.end_label = Some(VOLUME_REFUSED);
-                launch_failed(message.clone())
-            }
+        match failure {
+            LaunchFailure::Prepare(_) => {}
+            LaunchFailure::Image(_) => task.end_label = Some(IMAGE_MISSING),
+            LaunchFailure::Engine(_) => task.end_label = Some(ENGINE_ABSENT),
+            LaunchFailure::Volume(_) => task.end_label = Some(VOLUME_REFUSED),
             LaunchFailure::Start(message) => {
                 if task.updates.last().is_none() {
                     self.report_starting(key, now);
                 }
                 let message = Some(message.clone());
-                NewStatus { message, ..NewStatus::new(State::TaskFailed, Source::Executor) }
+                let last = NewStatus { message, ..NewStatus::new(State::TaskFailed, Source::Executor) };
+                return self.end(key, last, now);
             }
-        };
-        self.end(key, last, now);
+        }
+        self.end(key, launch_failed(failure.to_string()), now);
     }
 
     pub(super) fn on_exited(&mut self, id: &ContainerId, exit: Exit, out_of_memory: bool, now: Now) {

@@ -201,8 +201,10 @@ impl Agent {
         self.operator_drain = None;
         self.master_moves_services = registered.moves_services();
         self.send_draining(now);
-        self.send_disk_space();
-        for key in self.tasks.keys() {
+        if self.is_short {
+            self.send_pausing(true);
+        }
+        for key in self.tasks.keys().cloned().collect::<Vec<_>>() {
             self.send_head(&key, now);
         }
         self.send_operations(now);
@@ -213,7 +215,7 @@ impl Agent {
         let framework_id = FrameworkId::new(&reconcile.framework_id.value);
         for task_id in reconcile.task_ids {
             let key: TaskKey = (framework_id.clone(), TaskId::new(&task_id.value));
-            if !self.tasks.contains(&key) {
+            if !self.tasks.contains_key(&key) {
                 let message = "Reconciliation: Task is unknown to the agent";
                 let framework = reconcile.framework.as_ref();
                 self.report_unknown(&key, framework, Reason::Reconciliation, message, now);
@@ -223,7 +225,7 @@ impl Agent {
 
     /// Ends the executors and tasks of a framework that the master shut down. Updates are no longer needed.
     fn shutdown_framework(&mut self, id: &FrameworkId, now: Now) {
-        let (tasks, executors) = (self.tasks.of_framework(id), self.executors.of_framework(id));
+        let (tasks, executors) = (self.task_keys(|key, _| key.0 == *id), self.executors.of_framework(id));
         if tasks.is_empty() && executors.is_empty() {
             return;
         }

@@ -19,7 +19,7 @@ impl Agent {
         let nanos = order.max_grace_period_ns.map(|nanos| u64::try_from(nanos).unwrap_or(0));
         let longest = nanos.map(Duration::from_nanos);
         self.operator_drain = Some(order);
-        for key in self.tasks.keys() {
+        for key in self.tasks.keys().cloned().collect::<Vec<_>>() {
             let own = self.tasks.get(&key).and_then(|task| grace_in(task.info.kill_policy));
             let asked = longest.filter(|longest| own.is_none_or(|own| own > *longest));
             self.kill(&key, cause, asked, now);

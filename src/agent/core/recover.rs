@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::v1::agent::response::WaitContainer;
-use mesita_api::v1::task_status::{Reason, Source};
+use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState as State};
 use mesita_base::id::{AgentId, ContainerId, ExecutorId, TaskId, Uuid};
 use mesita_base::time::Now;
@@ -264,9 +264,8 @@ impl Agent {
             }
         };
         let state = if is_partition_aware { State::TaskGone } else { State::TaskLost };
-        let message = Some("the task did not survive the restart of its agent".to_owned());
-        let reason = Some(Reason::AgentRestarted);
-        let last = NewStatus { reason, message, ..NewStatus::new(state, Source::Agent) };
+        let message = "the task did not survive the restart of its agent";
+        let last = NewStatus::of_agent(state, Reason::AgentRestarted, message);
         match owner {
             Owner::Task(key) => self.end(&key, last, now),
             Owner::Executor(key) => self.end_executor(&key, &last, -1, now),

@@ -145,7 +145,7 @@ impl Agent {
     #[must_use]
     pub fn sandboxes_in_use(&self) -> BTreeSet<PathBuf> {
         let executors = self.executors.iter().map(|(_, executor)| executor.sandbox().to_owned());
-        executors.chain(self.tasks.iter().filter_map(|(_, task)| task.run_sandbox.clone())).collect()
+        executors.chain(self.tasks.values().filter_map(|task| task.run_sandbox.clone())).collect()
     }
 
     /// Sandboxes that nothing uses any more since the last call, each with whether a task or the executor failed.

@@ -1,12 +1,14 @@
 //! The state of the agent, and the handling of each input.
 
+use std::collections::BTreeMap;
+
 use mesita_api::agent_protocol;
 use mesita_base::id::AgentId;
 use mesita_base::rng::Rng;
 use mesita_base::time::{Mono, Now};
 
 use super::config::Config;
-use super::containers::{Container, Containers, Owner};
+use super::containers::{Container, Containers, KillCause, Owner};
 use super::drain::Drain;
 use super::executors::Executors;
 use super::frameworks::Frameworks;
@@ -17,7 +19,7 @@ use super::metrics::Counters;
 use super::operations::Operations;
 use super::operator_containers::OperatorContainers;
 use super::sandboxes::EndedSandboxes;
-use super::tasks::{Place, Tasks, is_terminal};
+use super::tasks::{Place, Task, TaskKey, is_terminal};
 use super::writes::Writes;
 
 /// The agent's state machine: turns inputs into effects.
@@ -28,7 +30,7 @@ pub struct Agent {
     pub(super) link: MasterLink,
     pub(super) frameworks: Frameworks,
     pub(super) executors: Executors,
-    pub(super) tasks: Tasks,
+    pub(super) tasks: BTreeMap<TaskKey, Task>,
     pub(super) containers: Containers,
     pub(super) operator_containers: OperatorContainers,
     pub(super) history: History,
@@ -61,7 +63,7 @@ impl Agent {
             link: MasterLink::default(),
             frameworks: Frameworks::default(),
             executors: Executors::default(),
-            tasks: Tasks::default(),
+            tasks: BTreeMap::new(),
             containers: Containers::default(),
             operator_containers: OperatorContainers::default(),
             history: History::default(),
@@ -114,7 +116,7 @@ impl Agent {
             Input::ExecutorDisconnected { conn } => self.executors.disconnect(conn),
             Input::Operator(input) => self.on_operator_input(*input, now),
             Input::Persisted { seq } => self.on_persisted(seq, now),
-            Input::Stop => self.on_stop(now),
+            Input::Stop => self.kill_all(KillCause::Requested, now),
             Input::Drain => self.on_drain(now),
             Input::DiskSpace { is_short } => self.on_disk_space(is_short),
             Input::Tick => self.on_tick(now),
@@ -141,7 +143,7 @@ impl Agent {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
         let is_registered = self.link.is_registered();
-        let tasks = self.tasks.iter().flat_map(|(_, task)| {
+        let tasks = self.tasks.values().flat_map(|task| {
             let resend_at = task.updates.resend_at().filter(|_| is_registered);
             [resend_at, task.complete_by, task.checks.next_deadline()]
         });
@@ -162,7 +164,7 @@ impl Agent {
             self.effects.push(Effect::Reconnect);
         }
         self.resend_operations(now);
-        let tasks = self.tasks.keys();
+        let tasks = self.tasks.keys().cloned().collect::<Vec<_>>();
         for key in &tasks {
             self.resend_if_due(key, now);
             // First, because reaching `max_completion_time` may shorten the grace period of a kill.
@@ -208,7 +210,7 @@ impl Agent {
             };
             assert!(is_owned, "{id} does not fit its owner {:?}", container.owner());
         }
-        for (key, task) in self.tasks.iter() {
+        for (key, task) in &self.tasks {
             let updates = task.updates.unacknowledged();
             let ended = updates.iter().position(|update| is_terminal(update.status.state));
             assert!(ended.is_none_or(|at| at + 1 == updates.len()), "{key:?} has an update after its end");
@@ -219,7 +221,7 @@ impl Agent {
         for (key, executor) in self.executors.iter() {
             for id in executor.tasks() {
                 assert!(
-                    self.tasks.contains(&(key.0.clone(), id.clone())),
+                    self.tasks.contains_key(&(key.0.clone(), id.clone())),
                     "{key:?} has an unknown task {id}"
                 );
             }

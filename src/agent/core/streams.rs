@@ -35,6 +35,11 @@ impl NewStatus {
     pub(super) fn new(state: State, source: Source) -> Self {
         Self { state, source, reason: None, message: None, data: None, limitation: None }
     }
+
+    /// A status that the agent itself has decided.
+    pub(super) fn of_agent(state: State, reason: Reason, message: impl Into<String>) -> Self {
+        Self { reason: Some(reason), message: Some(message.into()), ..Self::new(state, Source::Agent) }
+    }
 }
 
 impl Agent {

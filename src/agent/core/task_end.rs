@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use mesita_api::v1::task_status::{Reason, Source};
+use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState as State};
 use mesita_base::id::{FrameworkId, TaskId};
 use mesita_base::time::Now;
@@ -97,7 +97,7 @@ impl Agent {
     /// Notes that a task or an executor no longer needs the sandbox of an executor. The collector of old sandboxes may
     /// have the sandbox when nothing else uses it.
     pub(super) fn leave_sandbox(&mut self, sandbox: PathBuf, has_failed: bool) {
-        let is_used = self.tasks.iter().any(|(_, task)| task.run_sandbox.as_ref() == Some(&sandbox))
+        let is_used = self.tasks.values().any(|task| task.run_sandbox.as_ref() == Some(&sandbox))
             || self.executors.iter().any(|(_, executor)| executor.sandbox() == sandbox);
         if !is_used {
             self.history.end_run(&sandbox, &self.frameworks);
@@ -134,8 +134,6 @@ impl Agent {
         self.persist(changes, Vec::new());
         let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
         let state = if is_partition_aware { State::TaskDropped } else { State::TaskLost };
-        let (reason, message) = (Some(reason), Some(message.to_owned()));
-        let update = NewStatus { reason, message, ..NewStatus::new(state, Source::Agent) };
-        self.record_status_update(key, update, now);
+        self.record_status_update(key, NewStatus::of_agent(state, reason, message), now);
     }
 }

@@ -123,7 +123,7 @@ impl Agent {
     /// Reports the tasks of a group as running once the containers of all of them run.
     pub(super) fn report_running_group(&mut self, key: &TaskKey, now: Now) {
         let Some(group) = self.tasks.get(key).and_then(|task| task.group) else { return };
-        let members = self.tasks.live_in_group(group);
+        let members = self.live_in_group(group);
         let runs = |member| self.container_of(member).is_some_and(|container| container.started().is_some());
         if !members.iter().all(runs) {
             return;
@@ -143,9 +143,13 @@ impl Agent {
 
     /// Kills the other tasks of a group when one failed or was killed. A task that finished leaves them running.
     pub(super) fn on_group_member_ended(&mut self, group: Uuid, has_finished: bool, now: Now) {
-        let others = self.tasks.live_in_group(group);
+        let others = self.live_in_group(group);
         #[cfg(planted)]
-        let others = if planted::has(Bug::EndOtherGroups) { self.tasks.live_in_groups() } else { others };
+        let others = if planted::has(Bug::EndOtherGroups) {
+            self.task_keys(|_, task| task.group.is_some() && !task.has_ended())
+        } else {
+            others
+        };
         #[cfg(planted)]
         let has_finished = has_finished || planted::has(Bug::SpareGroup);
         if has_finished {
@@ -164,13 +168,6 @@ impl Agent {
 
     /// Ends a default executor that has no task any more.
     pub(super) fn end_default_executor(&mut self, key: &ExecutorKey) {
-        let Some(executor) = self.executors.remove(key) else { return };
-        self.history.end_executor(&key.0, &executor);
-        let mut changes = checkpoint::remove_executor(key);
-        self.leave_sandbox(executor.sandbox().to_owned(), false);
-        self.remove_unused_framework(&key.0, &mut changes);
-        // The master hears of the end only after the last status update of the tasks is on its way.
-        let report = AfterWrite::ReportExit(key.clone(), self.link.connection());
-        self.persist(changes, vec![report]);
+        self.remove_executor(key, false, AfterWrite::ReportExit(key.clone(), self.link.connection()));
     }
 }

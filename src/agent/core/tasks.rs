@@ -1,6 +1,5 @@
 //! The tasks of the agent.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -12,6 +11,7 @@ use mesita_base::time::Mono;
 
 use super::checks::Checks;
 use super::containers::KillCause;
+use super::state::Agent;
 use super::updates::StatusUpdates;
 
 /// Identifies a task.
@@ -94,65 +94,15 @@ impl Task {
     }
 }
 
-/// The tasks by framework and id.
-#[derive(Debug, Default)]
-pub(super) struct Tasks {
-    tasks: BTreeMap<TaskKey, Task>,
-}
-
-impl Tasks {
-    pub(super) fn get(&self, key: &TaskKey) -> Option<&Task> {
-        self.tasks.get(key)
-    }
-
-    pub(super) fn get_mut(&mut self, key: &TaskKey) -> Option<&mut Task> {
-        self.tasks.get_mut(key)
-    }
-
-    pub(super) fn contains(&self, key: &TaskKey) -> bool {
-        self.tasks.contains_key(key)
-    }
-
-    pub(super) fn insert(&mut self, key: TaskKey, task: Task) {
-        self.tasks.insert(key, task);
-    }
-
-    pub(super) fn remove(&mut self, key: &TaskKey) -> Option<Task> {
-        self.tasks.remove(key)
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.tasks.is_empty()
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&TaskKey, &Task)> {
-        self.tasks.iter()
-    }
-
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&TaskKey, &mut Task)> {
-        self.tasks.iter_mut()
-    }
-
-    pub(super) fn keys(&self) -> Vec<TaskKey> {
-        self.tasks.keys().cloned().collect()
-    }
-
-    /// The tasks of a framework.
-    pub(super) fn of_framework(&self, id: &FrameworkId) -> Vec<TaskKey> {
-        self.tasks.keys().filter(|(framework_id, _)| framework_id == id).cloned().collect()
+impl Agent {
+    /// The keys of some tasks, for a loop that changes the agent.
+    pub(super) fn task_keys(&self, is_wanted: impl Fn(&TaskKey, &Task) -> bool) -> Vec<TaskKey> {
+        self.tasks.iter().filter(|(key, task)| is_wanted(key, task)).map(|(key, _)| key.clone()).collect()
     }
 
     /// The tasks of a group that have not ended.
     pub(super) fn live_in_group(&self, group: Uuid) -> Vec<TaskKey> {
-        let members = self.tasks.iter().filter(|(_, task)| task.group == Some(group) && !task.has_ended());
-        members.map(|(key, _)| key.clone()).collect()
-    }
-
-    /// The tasks of all groups that have not ended.
-    #[cfg(planted)]
-    pub(super) fn live_in_groups(&self) -> Vec<TaskKey> {
-        let members = self.tasks.iter().filter(|(_, task)| task.group.is_some() && !task.has_ended());
-        members.map(|(key, _)| key.clone()).collect()
+        self.task_keys(|_, task| task.group == Some(group) && !task.has_ended())
     }
 }
 

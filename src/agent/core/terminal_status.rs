@@ -137,12 +137,8 @@ impl ContainerEnd {
             }
             _ => self.message("Executor"),
         };
-        NewStatus {
-            reason: Some(reason),
-            message: Some(message),
-            limitation: self.exceeded_memory(Some(reason)),
-            ..NewStatus::new(state, Source::Agent)
-        }
+        let limitation = self.exceeded_memory(Some(reason));
+        NewStatus { limitation, ..NewStatus::of_agent(state, reason, message) }
     }
 
     /// Describes the end; `what` is the subject.
@@ -168,11 +164,7 @@ impl ContainerEnd {
 /// The terminal status of a task that was killed before it could run.
 pub(super) fn killed_before_start(cause: KillCause, message: &str, is_partition_aware: bool) -> NewStatus {
     let reason = if cause.is_drain() { Reason::AgentDraining } else { Reason::TaskKilledDuringLaunch };
-    NewStatus {
-        reason: Some(reason),
-        message: Some(message.to_owned()),
-        ..NewStatus::new(killed(cause, is_partition_aware), Source::Agent)
-    }
+    NewStatus::of_agent(killed(cause, is_partition_aware), reason, message)
 }
 
 /// The answer to WAIT_CONTAINER for a container that never ran.
@@ -197,9 +189,5 @@ pub(super) fn killed(cause: KillCause, is_partition_aware: bool) -> State {
 
 /// The status of a task whose container could not be started.
 pub(super) fn launch_failed(message: String) -> NewStatus {
-    NewStatus {
-        reason: Some(Reason::ContainerLaunchFailed),
-        message: Some(message),
-        ..NewStatus::new(State::TaskFailed, Source::Agent)
-    }
+    NewStatus::of_agent(State::TaskFailed, Reason::ContainerLaunchFailed, message)
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use mesita_api::task_labels::TaskLabels;
-use mesita_api::v1::task_status::{Reason, Source};
+use mesita_api::v1::task_status::Reason;
 use mesita_api::v1::{self, TaskState as State};
 
 use super::config::Config;
@@ -58,11 +58,7 @@ pub(super) fn status_of_executor(
 }
 
 fn invalid(message: String) -> NewStatus {
-    NewStatus {
-        reason: Some(Reason::TaskInvalid),
-        message: Some(message),
-        ..NewStatus::new(State::TaskError, Source::Agent)
-    }
+    NewStatus::of_agent(State::TaskError, Reason::TaskInvalid, message)
 }
 
 /// `problem` is that of the task's volumes.
@@ -72,9 +68,8 @@ fn status_of_task(info: &v1::TaskInfo, problem: Option<String>) -> Option<NewSta
     }
     let is_process = kind_of(info.container.as_ref()) == Kind::Process;
     if is_process && info.command.as_ref().is_some_and(|one| one.shell() && one.value.is_none()) {
-        let message = Some("a shell command needs a value".to_owned());
-        let reason = Some(Reason::ExecutorTerminated);
-        return Some(NewStatus { reason, message, ..NewStatus::new(State::TaskFailed, Source::Agent) });
+        let message = "a shell command needs a value";
+        return Some(NewStatus::of_agent(State::TaskFailed, Reason::ExecutorTerminated, message));
     }
     problem.or_else(|| info.container.as_ref().and_then(container_problem)).map(launch_failed)
 }

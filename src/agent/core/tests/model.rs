@@ -181,8 +181,7 @@ impl Model {
         let runs = |container: &&Container| matches!(container, Container::Asked | Container::Running);
         let running = self.containers.values().filter(runs).count();
         assert!(running <= unended, "drained, but {:?}", self.containers);
-        let left: usize =
-            self.env.agent.tasks.iter().map(|(_, task)| task.updates.unacknowledged().len()).sum();
+        let left: usize = self.env.agent.tasks.values().map(|task| task.updates.unacknowledged().len()).sum();
         assert_eq!(unacknowledged, left);
         let is_known = self.env.agent.id().is_some();
         assert_eq!(unregistered, self.recorded || !is_known, "what the master recorded");
@@ -273,7 +272,7 @@ impl Model {
 
     /// A new task of a custom executor can have the id of an earlier one in the same container.
     pub(super) fn forget_earlier_runs(&mut self, task: &str) {
-        if !self.env.agent.tasks.contains(&(FRAMEWORK.into(), task.into())) {
+        if !self.env.agent.tasks.contains_key(&(FRAMEWORK.into(), task.into())) {
             let end = format!("/{task}");
             self.heard.retain(|run, _| !run.ends_with(&end));
         }
@@ -303,7 +302,7 @@ impl Model {
 
     fn hear_update(&mut self, status: &v1::TaskStatus, latest: State) {
         let uuid = status.uuid.clone().expect("every update has a uuid");
-        if !self.env.agent.tasks.contains(&(FRAMEWORK.into(), status.task_id.value.as_str().into())) {
+        if !self.env.agent.tasks.contains_key(&(FRAMEWORK.into(), status.task_id.value.as_str().into())) {
             // The executor repeated an update after the agent had removed the task.
             return;
         }

@@ -139,7 +139,7 @@ impl Agent {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let mut tasks: BTreeMap<&Path, Vec<TaskView>> = BTreeMap::new();
-        for (key, task) in self.tasks.iter() {
+        for (key, task) in &self.tasks {
             // Tasks without a sandbox never ran on this agent.
             if let Some(sandbox) = &task.run_sandbox {
                 let view = TaskView::new(key, task, self.is_queued(key, task));
