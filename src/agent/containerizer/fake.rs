@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::time::Timestamp;
 use mesita_os::terminal::WindowSize;
@@ -132,84 +131,68 @@ fn started() -> Started {
     Started { pid: None, addresses: Vec::new(), network: None, inspect: None }
 }
 
+#[async_trait]
 impl Containerizer for FakeContainerizer {
-    fn launch(&self, spec: LaunchSpec) -> BoxFuture<'_, Result<Started, LaunchFailure>> {
+    async fn launch(&self, spec: LaunchSpec) -> Result<Started, LaunchFailure> {
         self.containers().insert(spec.container_id.clone(), Container { spec, exit: None });
-        Box::pin(async { Ok(started()) })
+        Ok(started())
     }
 
-    fn cancel_launch(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn cancel_launch(&self, container_id: ContainerId) -> Result<(), ContainerError> {
         self.containers().remove(&container_id);
-        Box::pin(async { Ok(()) })
+        Ok(())
     }
 
-    fn signal(&self, container_id: ContainerId, signal: Signal) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn signal(&self, container_id: ContainerId, signal: Signal) -> Result<(), ContainerError> {
         self.exit(&container_id, Exit::Signal(if signal == Signal::Term { 15 } else { 9 }));
-        Box::pin(async { Ok(()) })
+        Ok(())
     }
 
-    fn signal_first(
+    async fn signal_first(
         &self,
         container_id: ContainerId,
         signal: nix::sys::signal::Signal,
-    ) -> BoxFuture<'_, Result<(), ContainerError>> {
+    ) -> Result<(), ContainerError> {
         self.exit(&container_id, Exit::Signal(signal as i32));
-        Box::pin(async { Ok(()) })
+        Ok(())
     }
 
-    fn probe(
-        &self,
-        container_id: ContainerId,
-        _probe: Probe,
-        _timeout: Duration,
-    ) -> BoxFuture<'_, ProbeResult> {
+    async fn probe(&self, container_id: ContainerId, _probe: Probe, _timeout: Duration) -> ProbeResult {
         let runs = self.containers().get(&container_id).is_some_and(|container| container.exit.is_none());
-        Box::pin(async move {
-            if runs {
-                ProbeResult::Tcp(true)
-            } else {
-                ProbeResult::Failed("the container does not run".to_owned())
-            }
-        })
+        if runs {
+            ProbeResult::Tcp(true)
+        } else {
+            ProbeResult::Failed("the container does not run".to_owned())
+        }
     }
 
     /// Every running container has one idle process.
-    fn statistics(&self, container_id: ContainerId) -> BoxFuture<'_, Option<ContainerStatistics>> {
+    async fn statistics(&self, container_id: ContainerId) -> Option<ContainerStatistics> {
         let usage = Usage { processes: 1, threads: 1, ..Usage::default() };
         let spec = self.running_spec(&container_id);
-        let statistics = spec.map(|spec| ContainerStatistics::new(&spec, usage, Timestamp::default()));
-        Box::pin(async move { statistics })
+        spec.map(|spec| ContainerStatistics::new(&spec, usage, Timestamp::default()))
     }
 
     /// Every command prints what it reads, until its input ends, and exits with status 0.
-    fn exec(
-        &self,
-        container_id: ContainerId,
-        _command: ExecCommand,
-    ) -> BoxFuture<'_, Result<Session, ExecError>> {
-        let spec = self.running_spec(&container_id);
-        Box::pin(async move {
-            spec.ok_or(ExecError::NotRunning)?;
-            let (input, output) = echo();
-            Ok(Session { input, output, control: Arc::new(Echo::default()) })
-        })
+    async fn exec(&self, container_id: ContainerId, _command: ExecCommand) -> Result<Session, ExecError> {
+        self.running_spec(&container_id).ok_or(ExecError::NotRunning)?;
+        let (input, output) = echo();
+        Ok(Session { input, output, control: Arc::new(Echo::default()) })
     }
 
     /// Every terminal prints what is typed. Each client has one of its own.
-    fn attach(&self, container_id: ContainerId) -> BoxFuture<'_, Result<Attachment, AttachError>> {
+    async fn attach(&self, container_id: ContainerId) -> Result<Attachment, AttachError> {
         let spec = self.running_spec(&container_id);
-        Box::pin(async move {
-            spec.ok_or(AttachError::NotRunning)?.terminal.ok_or(AttachError::NoTerminal)?;
-            let (input, output) = echo();
-            Ok(Attachment { input, output, control: Arc::new(Echo::default()) })
-        })
+        spec.ok_or(AttachError::NotRunning)?.terminal.ok_or(AttachError::NoTerminal)?;
+        let (input, output) = echo();
+        Ok(Attachment { input, output, control: Arc::new(Echo::default()) })
     }
 
-    fn recover(
+    async fn recover(
         &self,
         _agent_id: Option<AgentId>,
         known: Vec<LaunchSpec>,
-    ) -> BoxFuture<'_, Result<Vec<Survivor>, ContainerError>> {
+    ) -> Result<Vec<Survivor>, ContainerError> {
         let mut containers = self.containers();
         // Remove containers that the agent does not know: it had not written their checkpoint yet.
         containers.retain(|id, _| known.iter().any(|spec| spec.container_id == *id));
@@ -222,17 +205,16 @@ impl Containerizer for FakeContainerizer {
             let state = exit.map_or_else(|| SurvivorState::Running(started()), ended);
             Survivor { container_id: spec.container_id, state }
         });
-        let survivors = survivors.collect();
-        Box::pin(async move { Ok(survivors) })
+        Ok(survivors.collect())
     }
 
-    fn remove_ended(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn remove_ended(&self, container_id: ContainerId) -> Result<(), ContainerError> {
         self.containers().remove(&container_id);
-        Box::pin(async { Ok(()) })
+        Ok(())
     }
 
-    fn destroy_all(&self, _timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn destroy_all(&self, _timeout: Duration) -> Result<(), ContainerError> {
         self.containers().clear();
-        Box::pin(async { Ok(()) })
+        Ok(())
     }
 }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use bollard::models::{ContainerInspectResponse, EndpointSettings, NetworkSettings};
 use bollard::query_parameters::KillContainerOptionsBuilder;
 use mesita_agent::containerizer::{
@@ -20,7 +21,6 @@ use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::{ContainerDns, ServiceNetwork};
 use mesita_api::projects::{Prune, Pruned};
 use mesita_base::clock::SystemClock;
-use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::time::{Clock, Timestamp};
 use mesita_os::usage;
@@ -227,6 +227,10 @@ impl Shared {
         self.state().running.get(container_id).map(|running| running.probe_target.clone())
     }
 
+    fn running(&self, container_id: &ContainerId) -> Option<Running> {
+        self.state().running.get(container_id).cloned()
+    }
+
     /// The running containers of another service in the project of a task.
     pub(super) fn containers_of_sibling(&self, spec: &LaunchSpec, service: &str) -> Vec<ContainerId> {
         let Some(sibling) = spec.service.as_ref().map(|own| own.sibling(service)) else { return Vec::new() };
@@ -326,7 +330,7 @@ impl Shared {
     }
 
     async fn signal(&self, container_id: &ContainerId, signal: Signal) -> Result<(), String> {
-        let Some(running) = self.state().running.get(container_id).cloned() else { return Ok(()) };
+        let Some(running) = self.running(container_id) else { return Ok(()) };
         match signal {
             Signal::Term => self.run_pre_stop(&running).await,
             Signal::Kill => self.wait_for_pre_stop(&running).await,
@@ -401,130 +405,102 @@ fn started(
     }
 }
 
+#[async_trait]
 impl Containerizer for DockerContainerizer {
-    fn launch(&self, spec: LaunchSpec) -> BoxFuture<'_, Result<Started, LaunchFailure>> {
-        Box::pin(Arc::clone(&self.shared).launch_when_engine_runs(spec))
+    async fn launch(&self, spec: LaunchSpec) -> Result<Started, LaunchFailure> {
+        Box::pin(Arc::clone(&self.shared).launch_when_engine_runs(spec)).await
     }
 
-    fn cancel_launch(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
-        Box::pin(async move {
-            let starting = self.shared.state().starting.get(&container_id).cloned();
-            if let Some(starting) = starting {
-                starting.send_replace(true);
-                starting.closed().await;
-            }
-            // Without this entry, the background task does not report the end of the container.
-            let runs = self.shared.state().running.remove(&container_id).is_some();
-            if runs {
-                self.shared.end_run(&container_id).await;
-            }
-            Ok(())
-        })
+    async fn cancel_launch(&self, container_id: ContainerId) -> Result<(), ContainerError> {
+        let starting = self.shared.state().starting.get(&container_id).cloned();
+        if let Some(starting) = starting {
+            starting.send_replace(true);
+            starting.closed().await;
+        }
+        // Without this entry, the background task does not report the end of the container.
+        let runs = self.shared.state().running.remove(&container_id).is_some();
+        if runs {
+            self.shared.end_run(&container_id).await;
+        }
+        Ok(())
     }
 
-    fn signal(&self, container_id: ContainerId, signal: Signal) -> BoxFuture<'_, Result<(), ContainerError>> {
-        Box::pin(
-            async move { self.shared.signal(&container_id, signal).await.map_err(ContainerError::Engine) },
-        )
+    async fn signal(&self, container_id: ContainerId, signal: Signal) -> Result<(), ContainerError> {
+        self.shared.signal(&container_id, signal).await.map_err(ContainerError::Engine)
     }
 
-    fn signal_first(
+    async fn signal_first(
         &self,
         container_id: ContainerId,
         signal: nix::sys::signal::Signal,
-    ) -> BoxFuture<'_, Result<(), ContainerError>> {
-        Box::pin(async move {
-            self.shared.send_signal(&container_id, signal.as_str()).await.map_err(ContainerError::Engine)
-        })
+    ) -> Result<(), ContainerError> {
+        self.shared.send_signal(&container_id, signal.as_str()).await.map_err(ContainerError::Engine)
     }
 
-    fn probe(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> BoxFuture<'_, ProbeResult> {
-        Box::pin(async move {
-            let Some(running) = self.shared.state().running.get(&container_id).cloned() else {
-                return ProbeResult::Failed("the container does not run".to_owned());
-            };
-            let name = self.shared.engine_name(&container_id);
-            let has_engine_check = running.spec.kept().is_some()
-                && running.spec.service.as_ref().is_some_and(|service| service.health_check.is_some())
-                && matches!(what, Probe::Command(_));
-            match self.shared.engine.client().await {
-                Ok(client)
-                    if has_engine_check && Box::pin(probe::is_healthy_for_engine(client, &name)).await =>
-                {
-                    ProbeResult::Command { code: 0, output: String::new() }
-                }
-                Ok(client) => probe::run(client, &name, &running.probe_target, &what, timeout).await,
-                Err(problem) => ProbeResult::Failed(problem.to_string()),
+    async fn probe(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> ProbeResult {
+        let Some(running) = self.shared.running(&container_id) else {
+            return ProbeResult::Failed("the container does not run".to_owned());
+        };
+        let name = self.shared.engine_name(&container_id);
+        let has_engine_check = running.spec.kept().is_some()
+            && running.spec.service.as_ref().is_some_and(|service| service.health_check.is_some())
+            && matches!(what, Probe::Command(_));
+        match self.shared.engine.client().await {
+            Ok(client) if has_engine_check && Box::pin(probe::is_healthy_for_engine(client, &name)).await => {
+                ProbeResult::Command { code: 0, output: String::new() }
             }
-        })
+            Ok(client) => probe::run(client, &name, &running.probe_target, &what, timeout).await,
+            Err(problem) => ProbeResult::Failed(problem.to_string()),
+        }
     }
 
-    fn statistics(&self, container_id: ContainerId) -> BoxFuture<'_, Option<ContainerStatistics>> {
-        let running = self.shared.state().running.get(&container_id).cloned();
+    async fn statistics(&self, container_id: ContainerId) -> Option<ContainerStatistics> {
+        let running = self.shared.running(&container_id)?;
         let at = self.shared.clock.now().wall;
-        Box::pin(async move {
-            let running = running?;
-            tokio::task::spawn_blocking(move || measure(&running, at)).await.ok().flatten()
-        })
+        tokio::task::spawn_blocking(move || measure(&running, at)).await.ok().flatten()
     }
 
-    fn exec(
-        &self,
-        container_id: ContainerId,
-        command: ExecCommand,
-    ) -> BoxFuture<'_, Result<Session, ExecError>> {
-        let running = self.shared.state().running.get(&container_id).cloned();
-        Box::pin(async move {
-            let running = running.ok_or(ExecError::NotRunning)?;
-            let commands = self.shared.commands(&running).await.map_err(ExecError::Failed)?;
-            Ok(commands.exec(command).await?.ending_with_output())
-        })
+    async fn exec(&self, container_id: ContainerId, command: ExecCommand) -> Result<Session, ExecError> {
+        let running = self.shared.running(&container_id).ok_or(ExecError::NotRunning)?;
+        let commands = self.shared.commands(&running).await.map_err(ExecError::Failed)?;
+        Ok(commands.exec(command).await?.ending_with_output())
     }
 
-    fn attach(&self, container_id: ContainerId) -> BoxFuture<'_, Result<Attachment, AttachError>> {
-        let running = self.shared.state().running.get(&container_id).cloned();
-        Box::pin(async move {
-            let running = running.ok_or(AttachError::NotRunning)?;
-            if !running.has_terminal {
-                return Err(AttachError::NoTerminal);
-            }
-            let commands = self.shared.commands(&running).await.map_err(AttachError::Failed)?;
-            let attached = terminal_stream::attach(&commands.name, true).await;
-            let (input, output) = attached.map_err(AttachError::Failed)?;
-            Ok(Attachment { input, output, control: Arc::new(commands) })
-        })
+    async fn attach(&self, container_id: ContainerId) -> Result<Attachment, AttachError> {
+        let running = self.shared.running(&container_id).ok_or(AttachError::NotRunning)?;
+        if !running.has_terminal {
+            return Err(AttachError::NoTerminal);
+        }
+        let commands = self.shared.commands(&running).await.map_err(AttachError::Failed)?;
+        let attached = terminal_stream::attach(&commands.name, true).await;
+        let (input, output) = attached.map_err(AttachError::Failed)?;
+        Ok(Attachment { input, output, control: Arc::new(commands) })
     }
 
-    fn recover(
+    async fn recover(
         &self,
         agent_id: Option<AgentId>,
         known: Vec<LaunchSpec>,
-    ) -> BoxFuture<'_, Result<Vec<Survivor>, ContainerError>> {
-        Box::pin(async {
-            Arc::clone(&self.shared).recover(agent_id, known).await.map_err(ContainerError::Engine)
-        })
+    ) -> Result<Vec<Survivor>, ContainerError> {
+        Arc::clone(&self.shared).recover(agent_id, known).await.map_err(ContainerError::Engine)
     }
 
-    fn remove_ended(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
-        Box::pin(async move {
-            logs::forget(&self.shared.checkpoint_file(&container_id))
-                .map_err(|error| ContainerError::System(error.to_string()))?;
-            let obsolete = self.shared.forget_run(&container_id).await.map_err(ContainerError::Engine)?;
-            let Some(name) = obsolete else { return Ok(()) };
-            Arc::clone(&self.shared).remove_ended(name).await.map_err(ContainerError::Engine)
-        })
+    async fn remove_ended(&self, container_id: ContainerId) -> Result<(), ContainerError> {
+        logs::forget(&self.shared.checkpoint_file(&container_id))
+            .map_err(|error| ContainerError::System(error.to_string()))?;
+        let obsolete = self.shared.forget_run(&container_id).await.map_err(ContainerError::Engine)?;
+        let Some(name) = obsolete else { return Ok(()) };
+        Arc::clone(&self.shared).remove_ended(name).await.map_err(ContainerError::Engine)
     }
 
-    fn prune(&self, request: Prune) -> BoxFuture<'_, Result<Pruned, ContainerError>> {
-        Box::pin(async move { self.shared.prune(&request).await.map_err(ContainerError::Engine) })
+    async fn prune(&self, request: Prune) -> Result<Pruned, ContainerError> {
+        self.shared.prune(&request).await.map_err(ContainerError::Engine)
     }
 
-    fn remove_volume(&self, name: String) -> BoxFuture<'_, Result<(), ContainerError>> {
-        Box::pin(async move {
-            volumes::remove_of_project(self.shared.engine.client().await?, &name)
-                .await
-                .map_err(ContainerError::Engine)
-        })
+    async fn remove_volume(&self, name: String) -> Result<(), ContainerError> {
+        volumes::remove_of_project(self.shared.engine.client().await?, &name)
+            .await
+            .map_err(ContainerError::Engine)
     }
 
     fn detach(&self) {
@@ -535,29 +511,25 @@ impl Containerizer for DockerContainerizer {
         state.trackers.abort_all();
     }
 
-    fn power_off(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn power_off(&self, timeout: Duration) -> Result<(), ContainerError> {
         self.detach();
-        Box::pin(async move {
-            let late =
-                |_| ContainerError::TimedOut(format!("containers still run after {} s", timeout.as_secs()));
-            tokio::time::timeout(timeout, self.shared.power_off())
-                .await
-                .map_err(late)?
-                .map_err(ContainerError::Engine)
-        })
+        let late =
+            |_| ContainerError::TimedOut(format!("containers still run after {} s", timeout.as_secs()));
+        tokio::time::timeout(timeout, self.shared.power_off())
+            .await
+            .map_err(late)?
+            .map_err(ContainerError::Engine)
     }
 
-    fn destroy_all(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
-        Box::pin(async move {
-            match tokio::time::timeout(timeout, self.shared.destroy_all()).await {
-                Ok(done) => done.map_err(|problem| {
-                    ContainerError::Engine(format!("containers of this agent are left: {problem}"))
-                }),
-                Err(_) => Err(ContainerError::TimedOut(format!(
-                    "containers of this agent are left after {} s",
-                    timeout.as_secs()
-                ))),
-            }
-        })
+    async fn destroy_all(&self, timeout: Duration) -> Result<(), ContainerError> {
+        match tokio::time::timeout(timeout, self.shared.destroy_all()).await {
+            Ok(done) => done.map_err(|problem| {
+                ContainerError::Engine(format!("containers of this agent are left: {problem}"))
+            }),
+            Err(_) => Err(ContainerError::TimedOut(format!(
+                "containers of this agent are left after {} s",
+                timeout.as_secs()
+            ))),
+        }
     }
 }

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use mesita_api::interfaces::ServiceNetwork;
 use mesita_base::clock::SystemClock;
-use mesita_base::future::BoxFuture;
 use mesita_base::id::{AgentId, ContainerId};
 use mesita_base::time::Clock;
 use mesita_os::{usage, users};
@@ -283,20 +283,19 @@ impl Drop for ProcessContainerizer {
     }
 }
 
+#[async_trait]
 impl Containerizer for ProcessContainerizer {
-    fn launch(&self, spec: LaunchSpec) -> BoxFuture<'_, Result<Started, LaunchFailure>> {
-        Box::pin(async move {
-            let container_id = spec.container_id.clone();
-            self.ports.reserve(&container_id, spec.host_ports()).await;
-            let launched = self.launch_task(spec).await;
-            if launched.is_err() {
-                self.ports.guards().remove(&container_id);
-            }
-            launched
-        })
+    async fn launch(&self, spec: LaunchSpec) -> Result<Started, LaunchFailure> {
+        let container_id = spec.container_id.clone();
+        self.ports.reserve(&container_id, spec.host_ports()).await;
+        let launched = self.launch_task(spec).await;
+        if launched.is_err() {
+            self.ports.guards().remove(&container_id);
+        }
+        launched
     }
 
-    fn cancel_launch(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn cancel_launch(&self, container_id: ContainerId) -> Result<(), ContainerError> {
         let (end, ended) = oneshot::channel::<()>();
         {
             let mut state = self.shared.state();
@@ -305,121 +304,100 @@ impl Containerizer for ProcessContainerizer {
             if !was_sent && !state.cancelled_launches.contains_key(&container_id) {
                 drop(state);
                 self.ports.guards().remove(&container_id);
-                return Box::pin(async { Ok(()) });
+                return Ok(());
             }
             state.cancelled_launches.entry(container_id.clone()).or_default().push(end);
         }
         // The launcher handles requests in order, so it kills the task after it has started it.
-        let killed = self.signal(container_id.clone(), Signal::Kill);
-        Box::pin(async move {
-            killed.await?;
-            // The state drops the sender when the launcher reports the end of the task, or ends itself.
-            let _ = ended.await;
-            self.ports.guards().remove(&container_id);
-            Ok(())
-        })
+        self.signal(container_id.clone(), Signal::Kill).await?;
+        // The state drops the sender when the launcher reports the end of the task, or ends itself.
+        let _ = ended.await;
+        self.ports.guards().remove(&container_id);
+        Ok(())
     }
 
-    fn signal(&self, container_id: ContainerId, signal: Signal) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn signal(&self, container_id: ContainerId, signal: Signal) -> Result<(), ContainerError> {
         let request = LauncherRequest::Signal { id: container_id.to_string(), kill: signal == Signal::Kill };
         let state = self.shared.state();
         // Without a launcher there is no task to signal, unless the agent is reconnecting to one that outlives it.
         let is_needed = state.requests.is_some() || state.outlives;
         let is_lost = !state.send(&request) && is_needed;
-        Box::pin(async move { if is_lost { Err(ContainerError::LauncherEnded) } else { Ok(()) } })
+        if is_lost { Err(ContainerError::LauncherEnded) } else { Ok(()) }
     }
 
-    fn signal_first(
+    async fn signal_first(
         &self,
         container_id: ContainerId,
         signal: nix::sys::signal::Signal,
-    ) -> BoxFuture<'_, Result<(), ContainerError>> {
+    ) -> Result<(), ContainerError> {
         let first = self.shared.state().pids.get(&container_id).copied();
         let sent = first.map_or(Ok(()), |first| kill(Pid::from_raw(first), signal));
-        Box::pin(async move {
-            match sent {
-                // The process has just ended.
-                Err(Errno::ESRCH) => Ok(()),
-                sent => sent.map_err(|error| {
-                    ContainerError::System(format!("cannot send the signal {signal}: {error}"))
-                }),
-            }
-        })
+        match sent {
+            // The process has just ended.
+            Err(Errno::ESRCH) => Ok(()),
+            sent => sent
+                .map_err(|error| ContainerError::System(format!("cannot send the signal {signal}: {error}"))),
+        }
     }
 
-    fn probe(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> BoxFuture<'_, ProbeResult> {
+    async fn probe(&self, container_id: ContainerId, what: Probe, timeout: Duration) -> ProbeResult {
         let spec = self.shared.state().running.get(&container_id).cloned();
-        Box::pin(async move {
-            match spec {
-                Some(spec) => probe::run(&spec, &what, timeout).await,
-                None => ProbeResult::Failed("the task does not run".to_owned()),
-            }
-        })
+        match spec {
+            Some(spec) => probe::run(&spec, &what, timeout).await,
+            None => ProbeResult::Failed("the task does not run".to_owned()),
+        }
     }
 
-    fn statistics(&self, container_id: ContainerId) -> BoxFuture<'_, Option<ContainerStatistics>> {
-        let found = self.shared.state().running_task(&container_id);
+    async fn statistics(&self, container_id: ContainerId) -> Option<ContainerStatistics> {
+        let (spec, first) = self.shared.state().running_task(&container_id)?;
         let at = self.shared.clock.now().wall;
-        Box::pin(async move {
-            let (spec, first) = found?;
-            let measured = tokio::task::spawn_blocking(move || usage::of(first, container_id.as_str())).await;
-            Some(ContainerStatistics::new(&spec, measured.ok().flatten()?, at))
-        })
+        let measured = tokio::task::spawn_blocking(move || usage::of(first, container_id.as_str())).await;
+        Some(ContainerStatistics::new(&spec, measured.ok().flatten()?, at))
     }
 
-    fn exec(
-        &self,
-        container_id: ContainerId,
-        command: ExecCommand,
-    ) -> BoxFuture<'_, Result<Session, ExecError>> {
-        let found = self.shared.state().running_task(&container_id);
-        Box::pin(async move {
-            let (spec, first) = found.ok_or(ExecError::NotRunning)?;
-            exec(spec, first, command)
-        })
+    async fn exec(&self, container_id: ContainerId, command: ExecCommand) -> Result<Session, ExecError> {
+        let (spec, first) = self.shared.state().running_task(&container_id).ok_or(ExecError::NotRunning)?;
+        exec(spec, first, command)
     }
 
-    fn attach(&self, container_id: ContainerId) -> BoxFuture<'_, Result<Attachment, AttachError>> {
-        Box::pin(terminal::attach(&self.shared, container_id))
+    async fn attach(&self, container_id: ContainerId) -> Result<Attachment, AttachError> {
+        terminal::attach(&self.shared, container_id).await
     }
 
     /// If the launcher ends with the agent, no task survives a restart of the agent: all of `known` are lost.
-    fn recover(
+    async fn recover(
         &self,
         _agent_id: Option<AgentId>,
         known: Vec<LaunchSpec>,
-    ) -> BoxFuture<'_, Result<Vec<Survivor>, ContainerError>> {
+    ) -> Result<Vec<Survivor>, ContainerError> {
         if self.launcher.outlives() {
-            return Box::pin(async {
-                let mut ports: BTreeMap<_, _> =
-                    known.iter().map(|spec| (spec.container_id.clone(), spec.host_ports())).collect();
-                let survivors = self.query_tasks(known).await.map_err(ContainerError::System)?;
-                for Survivor { container_id, state } in &survivors {
-                    if let (SurvivorState::Running(_), Some(ports)) = (state, ports.remove(container_id)) {
-                        self.ports.reserve(container_id, ports).await;
-                    }
+            let mut ports: BTreeMap<_, _> =
+                known.iter().map(|spec| (spec.container_id.clone(), spec.host_ports())).collect();
+            let survivors = self.query_tasks(known).await.map_err(ContainerError::System)?;
+            for Survivor { container_id, state } in &survivors {
+                if let (SurvivorState::Running(_), Some(ports)) = (state, ports.remove(container_id)) {
+                    self.ports.reserve(container_id, ports).await;
                 }
-                Ok(survivors)
-            });
+            }
+            return Ok(survivors);
         }
         let at = self.shared.clock.now().wall;
         let lost = known.into_iter().map(|spec| Survivor {
             container_id: spec.container_id,
             state: SurvivorState::Ended { exit: Exit::Lost, at, out_of_memory: false },
         });
-        let lost = lost.collect();
-        Box::pin(async move { Ok(lost) })
+        Ok(lost.collect())
     }
 
-    fn remove_ended(&self, container_id: ContainerId) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn remove_ended(&self, container_id: ContainerId) -> Result<(), ContainerError> {
         self.ports.guards().remove(&container_id);
         if self.launcher.outlives() {
             self.shared.state().forget(&container_id);
         }
-        Box::pin(async { Ok(()) })
+        Ok(())
     }
 
-    fn destroy_all(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ContainerError>> {
+    async fn destroy_all(&self, timeout: Duration) -> Result<(), ContainerError> {
         let (done, destroyed) = oneshot::channel();
         let (end, ended) = oneshot::channel();
         let is_sent = {
@@ -431,22 +409,19 @@ impl Containerizer for ProcessContainerizer {
             state.waiting_for_launcher_end.push(end);
             is_sent
         };
-        let shared = Arc::clone(&self.shared);
-        Box::pin(async move {
-            let gone = async {
-                // The channel also closes when the launcher ends, and then its tasks end, too.
-                let _ = destroyed.await;
-                // A launcher that ends with the agent exits when the connection closes.
-                shared.state().requests = None;
-                let _ = ended.await;
-            };
-            if is_sent && tokio::time::timeout(timeout, gone).await.is_err() {
-                let problem = format!("tasks still run after {} s", timeout.as_secs());
-                return Err(ContainerError::TimedOut(problem));
-            }
-            self.ports.guards().clear();
-            Ok(())
-        })
+        let gone = async {
+            // The channel also closes when the launcher ends, and then its tasks end, too.
+            let _ = destroyed.await;
+            // A launcher that ends with the agent exits when the connection closes.
+            self.shared.state().requests = None;
+            let _ = ended.await;
+        };
+        if is_sent && tokio::time::timeout(timeout, gone).await.is_err() {
+            let problem = format!("tasks still run after {} s", timeout.as_secs());
+            return Err(ContainerError::TimedOut(problem));
+        }
+        self.ports.guards().clear();
+        Ok(())
     }
 
     fn detach(&self) {
