@@ -5,9 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use mesita_agent::containerizer::output::Rotation;
 use mesita_agent::containerizer::{self, ContainerError, Containerizer};
 use mesita_agent::core::container::Kind;
-use mesita_agent::log_shipping::run::{FileRotation, LogShipper, ShipperSettings};
+use mesita_agent::log_shipping::run::{LogShipper, ShipperSettings};
 use mesita_api::config::{Executor, Listen, NodeConfig};
 use mesita_api::deploy_policy::node_attributes;
 use mesita_api::faults::NumberedAgent;
@@ -558,7 +559,7 @@ fn start_log_proxy(
 ) -> Option<Arc<LogShipper>> {
     let settings = ShipperSettings {
         receivers: config.forward_logs.clone(),
-        rotation: FileRotation { max_bytes: config.log_file_bytes, older_files: config.older_log_files },
+        rotation: Rotation { max_bytes: config.log_file_bytes, older_files: config.older_log_files },
         work_dir: agent.work_dir.clone(),
         notes,
         tasks_outlive: agent.stop_grace.is_none(),

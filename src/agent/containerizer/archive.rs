@@ -21,15 +21,20 @@ const WAITING_CHUNKS: usize = 4;
 /// An archive in pieces. An error ends it.
 pub type Archive = BoxStream<'static, io::Result<Bytes>>;
 
-/// Writes the entries of an archive.
-type ArchiveBuilder = Builder<BufWriter<ChunkWriter>>;
-
 /// Packs a file, or a directory with its content. `name` becomes the name of the topmost entry; with the name `.`, the
 /// archive has only the content of the directory. Symbolic links stay links. Devices, pipes and sockets are skipped
 /// with a warning. A file that shrinks while it is read is an error.
 #[must_use]
 pub fn pack(path: PathBuf, name: PathBuf) -> Archive {
-    send(move |archive| add(archive, &path, &name, HeaderMode::Complete))
+    let (sender, chunks) = mpsc::channel(WAITING_CHUNKS);
+    tokio::task::spawn_blocking(move || {
+        let to = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(sender.clone()));
+        if let Err(error) = write_archive(&path, &name, HeaderMode::Complete, to) {
+            // Without a reader, the error does not matter.
+            let _ = sender.blocking_send(Err(error));
+        }
+    });
+    ReceiverStream::new(chunks).boxed()
 }
 
 /// Writes an archive with a file, or a directory with its content. `name` becomes the name of the topmost entry. The
@@ -39,45 +44,14 @@ pub fn pack(path: PathBuf, name: PathBuf) -> Archive {
 /// # Errors
 /// A file cannot be read, or the archive cannot be written.
 pub fn pack_reproducibly(path: &Path, name: &Path, to: impl Write) -> io::Result<()> {
+    write_archive(path, name, HeaderMode::Deterministic, to)
+}
+
+fn write_archive(path: &Path, name: &Path, mode: HeaderMode, to: impl Write) -> io::Result<()> {
     let mut archive = Builder::new(to);
     archive.follow_symlinks(false);
-    archive.mode(HeaderMode::Deterministic);
-    add(&mut archive, path, name, HeaderMode::Deterministic)?;
-    archive.into_inner()?.flush()
-}
-
-/// Packs several files into one archive. Each path is followed by the name of its entry. Files that do not exist any
-/// more are left out.
-#[must_use]
-pub fn pack_all(files: Vec<(PathBuf, PathBuf)>) -> Archive {
-    send(move |archive| {
-        for (path, name) in &files {
-            mesita_os::files::ignore_missing(add(archive, path, name, HeaderMode::Complete))?;
-        }
-        Ok(())
-    })
-}
-
-/// Sends the archive that `write` fills.
-fn send(write: impl FnOnce(&mut ArchiveBuilder) -> io::Result<()> + Send + 'static) -> Archive {
-    let (sender, chunks) = mpsc::channel(WAITING_CHUNKS);
-    tokio::task::spawn_blocking(move || {
-        let packed = write_archive(ChunkWriter(sender.clone()), write);
-        if let Err(error) = packed {
-            // Without a reader, the error does not matter.
-            let _ = sender.blocking_send(Err(error));
-        }
-    });
-    ReceiverStream::new(chunks).boxed()
-}
-
-fn write_archive(
-    to: ChunkWriter,
-    write: impl FnOnce(&mut ArchiveBuilder) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut archive = Builder::new(BufWriter::with_capacity(CHUNK_BYTES, to));
-    archive.follow_symlinks(false);
-    write(&mut archive)?;
+    archive.mode(mode);
+    add(&mut archive, path, name, mode)?;
     archive.into_inner()?.flush()
 }
 
@@ -256,17 +230,6 @@ mod tests {
             assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
         }
         assert!(!folder.path().join("file").exists());
-    }
-
-    #[tokio::test]
-    async fn several_files_travel_together_without_those_that_are_gone() {
-        let folder = tempfile::tempdir().expect("a directory");
-        fs::write(folder.path().join("one"), "1").expect("written");
-        let file = |from: &str, to: &str| (folder.path().join(from), PathBuf::from(to));
-        let archive = pack_all(vec![file("none", "a/none"), file("one", "a/b/one")]);
-        unpack(archive, to(folder.path(), false)).await.expect("copied");
-        assert_eq!(fs::read_to_string(folder.path().join("a/b/one")).expect("copied"), "1");
-        assert!(!folder.path().join("a/none").exists());
     }
 
     #[tokio::test]

@@ -127,15 +127,11 @@ impl SessionControl for Echo {
     }
 }
 
-fn started() -> Started {
-    Started { pid: None, addresses: Vec::new(), network: None, inspect: None }
-}
-
 #[async_trait]
 impl Containerizer for FakeContainerizer {
     async fn launch(&self, spec: LaunchSpec) -> Result<Started, LaunchFailure> {
         self.containers().insert(spec.container_id.clone(), Container { spec, exit: None });
-        Ok(started())
+        Ok(Started::default())
     }
 
     async fn cancel_launch(&self, container_id: ContainerId) -> Result<(), ContainerError> {
@@ -202,7 +198,7 @@ impl Containerizer for FakeContainerizer {
                 None => Some(Exit::Lost),
             };
             let ended = |exit| SurvivorState::Ended { exit, at: Timestamp::default(), out_of_memory: false };
-            let state = exit.map_or_else(|| SurvivorState::Running(started()), ended);
+            let state = exit.map_or_else(|| SurvivorState::Running(Started::default()), ended);
             Survivor { container_id: spec.container_id, state }
         });
         Ok(survivors.collect())

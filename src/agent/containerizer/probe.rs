@@ -2,9 +2,11 @@
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::process::Stdio;
 use std::time::Duration;
 
 use mesita_api::interfaces::ByteStream;
+use mesita_api::v1::CommandInfo;
 use mesita_base::future::BoxFuture;
 use mesita_crypto::http_check;
 use mesita_os::users;
@@ -34,7 +36,7 @@ impl Network for HostNetwork {
 pub(super) async fn run(spec: &LaunchSpec, probe: &Probe, timeout: Duration) -> ProbeResult {
     let work = async {
         match probe {
-            Probe::Command(command) => command_probe(spec, command).await,
+            Probe::Command(command) => command_probe(spec, command).await.unwrap_or_else(ProbeResult::Failed),
             over_network => connect(&HostNetwork, over_network).await,
         }
     };
@@ -91,15 +93,10 @@ async fn http(network: &dyn Network, address: SocketAddr, uses_tls: bool, path: 
 }
 
 /// Runs a command with the task's environment, working directory and user.
-async fn command_probe(spec: &LaunchSpec, command: &mesita_api::v1::CommandInfo) -> ProbeResult {
-    let account = match spec.user.as_deref().map(users::find).transpose() {
-        Ok(account) => account,
-        Err(error) => return ProbeResult::Failed(error.to_string()),
-    };
-    let sandbox = match OpenSandbox::open(&spec.sandbox) {
-        Ok(sandbox) => sandbox,
-        Err(error) => return ProbeResult::Failed(format!("{}: {error}", spec.sandbox.display())),
-    };
+async fn command_probe(spec: &LaunchSpec, command: &CommandInfo) -> Result<ProbeResult, String> {
+    let account = spec.user.as_deref().map(users::find).transpose().map_err(|error| error.to_string())?;
+    let sandbox =
+        OpenSandbox::open(&spec.sandbox).map_err(|error| format!("{}: {error}", spec.sandbox.display()))?;
     let value = command.value.clone().unwrap_or_default();
     let mut process = if command.shell.unwrap_or(true) {
         let mut shell = tokio::process::Command::new("/bin/sh");
@@ -117,27 +114,17 @@ async fn command_probe(spec: &LaunchSpec, command: &mesita_api::v1::CommandInfo)
         .env_clear()
         .envs(spec.environment.iter().map(|(name, value)| (name, value)))
         .current_dir(sandbox.path());
-    process
-        .stdin(std::process::Stdio::null())
-        .stdout(std::process::Stdio::null())
-        .stderr(std::process::Stdio::null());
+    process.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     process.process_group(0).kill_on_drop(true);
     if let Some(account) = account.filter(|account| *account != users::own()) {
         process.uid(account.uid).gid(account.gid);
     }
-    let mut child = match process.spawn() {
-        Ok(child) => child,
-        Err(error) => return ProbeResult::Failed(format!("{value:?} cannot be run: {error}")),
-    };
+    let not_run = |error: io::Error| format!("{value:?} cannot be run: {error}");
+    let mut child = process.spawn().map_err(not_run)?;
     // Kill the command's process group also when this future is dropped, because of a timeout or the agent's end.
     let _all = KillGroupOnDrop(child.id().and_then(|pid| i32::try_from(pid).ok()));
-    match child.wait().await {
-        Ok(status) => match status.code() {
-            Some(code) => ProbeResult::Command { code, output: String::new() },
-            None => ProbeResult::Failed("the command was ended by a signal".to_owned()),
-        },
-        Err(error) => ProbeResult::Failed(format!("{value:?} cannot be run: {error}")),
-    }
+    let code = child.wait().await.map_err(not_run)?.code().ok_or("the command was ended by a signal")?;
+    Ok(ProbeResult::Command { code, output: String::new() })
 }
 
 /// Kills a process group when it is dropped, so that a check leaves no process behind.

@@ -47,6 +47,14 @@ struct Schedule {
     next: Option<Mono>,
 }
 
+impl Schedule {
+    /// The times are in seconds, and have the defaults of Mesos.
+    fn new(probe: Probe, delay: Option<f64>, interval: Option<f64>, timeout: Option<f64>) -> Self {
+        let (delay, interval) = (seconds(delay, 15.0), seconds(interval, 10.0));
+        Self { probe, delay, interval, timeout: seconds(timeout, 20.0), next: None }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
 struct Health {
     schedule: Schedule,
@@ -128,21 +136,17 @@ impl Checks {
     pub(super) fn start(&mut self, now: Mono) {
         if let Some(health) = &mut self.health {
             health.started = now;
-            health.schedule.next = Some(now.after(health.schedule.delay));
         }
-        if let Some(check) = &mut self.check {
-            check.next = Some(now.after(check.delay));
-        }
+        self.schedules().for_each(|schedule| schedule.next = Some(now.after(schedule.delay)));
     }
 
     /// Stops all checks, because the task is being killed or has ended.
     pub(super) fn stop(&mut self) {
-        if let Some(health) = &mut self.health {
-            health.schedule.next = None;
-        }
-        if let Some(check) = &mut self.check {
-            check.next = None;
-        }
+        self.schedules().for_each(|schedule| schedule.next = None);
+    }
+
+    fn schedules(&mut self) -> impl Iterator<Item = &mut Schedule> {
+        self.health.iter_mut().map(|health| &mut health.schedule).chain(&mut self.check)
     }
 
     pub(super) fn next_deadline(&self) -> Option<Mono> {
@@ -325,18 +329,13 @@ fn health(check: &v1::HealthCheck, info: &v1::TaskInfo) -> Option<Health> {
         }
         Type::Unknown => return None,
     };
-    let interval = seconds(check.interval_seconds, 10.0);
+    let schedule = Schedule::new(probe, check.delay_seconds, check.interval_seconds, check.timeout_seconds);
+    let interval = schedule.interval;
     let start_interval = settings.as_ref().and_then(|settings| settings.start_interval);
     let limit = check.consecutive_failures.unwrap_or(3);
     let retries = settings.as_ref().and_then(|settings| settings.retries).unwrap_or(1);
     Some(Health {
-        schedule: Schedule {
-            probe,
-            delay: seconds(check.delay_seconds, 15.0),
-            interval,
-            timeout: seconds(check.timeout_seconds, 20.0),
-            next: None,
-        },
+        schedule,
         // Mesos kills at the first failure if the limit is 0. With the label, 0 means that the task is never killed.
         kill_after: if settings.is_some() && limit == 0 { None } else { Some(limit.max(1)) },
         unhealthy_after: if limit == 0 { retries } else { retries.min(limit) },
@@ -377,13 +376,7 @@ fn check(check: &v1::CheckInfo, info: &v1::TaskInfo) -> Option<Schedule> {
         Type::Tcp => Probe::Tcp { port: u16::try_from(check.tcp.as_ref()?.port).ok()?, ipv6: false },
         Type::Unknown => return None,
     };
-    Some(Schedule {
-        probe,
-        delay: seconds(check.delay_seconds, 15.0),
-        interval: seconds(check.interval_seconds, 10.0),
-        timeout: seconds(check.timeout_seconds, 20.0),
-        next: None,
-    })
+    Some(Schedule::new(probe, check.delay_seconds, check.interval_seconds, check.timeout_seconds))
 }
 
 fn http_probe(scheme: Option<&str>, port: u32, path: &str, protocol: Option<i32>) -> Option<Probe> {

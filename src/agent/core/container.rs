@@ -184,7 +184,7 @@ impl From<&v1::tty_info::WindowSize> for TerminalSize {
 }
 
 /// A container that has started.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Started {
     /// Host process id of the container's first process, when there is one.
     pub pid: Option<u32>,

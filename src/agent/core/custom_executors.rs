@@ -23,7 +23,7 @@ use super::state::Agent;
 use super::streams::NewStatus;
 use super::subscription::Subscription;
 use super::tasks::{KillRequest, TaskKey};
-use super::terminal_status::{ContainerEnd, killed_before_start};
+use super::terminal_status::killed_before_start;
 use super::updates::StatusUpdates;
 use super::writes::AfterWrite;
 use super::{executor_events, unsupported};
@@ -208,19 +208,6 @@ impl Agent {
             let change = checkpoint::container_times(container.owner(), container.recorded_times());
             self.persist(vec![change], Vec::new());
         }
-    }
-
-    /// Ends a custom executor that was shut down before its process ran.
-    pub(super) fn on_executor_never_started(&mut self, key: &ExecutorKey, cause: KillCause, now: Now) {
-        let is_partition_aware = self.frameworks.is_partition_aware(&key.0);
-        let message = "its executor was shut down before it started";
-        let last = killed_before_start(cause, message, is_partition_aware);
-        self.end_executor(key, &last, -1, now);
-    }
-
-    pub(super) fn on_executor_exited(&mut self, key: &ExecutorKey, end: &ContainerEnd, now: Now) {
-        let last = end.status_of_remaining_tasks(self.frameworks.is_partition_aware(&key.0));
-        self.end_executor(key, &last, end.wait_status(), now);
     }
 
     /// Removes a custom executor whose container has ended or will not start. Its remaining tasks end with `last`.

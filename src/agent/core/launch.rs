@@ -145,7 +145,11 @@ impl Agent {
                 let last = killed_before_start(cause, message, is_partition_aware);
                 self.end(&key, last, now);
             }
-            Owner::Executor(key) => self.on_executor_never_started(&key, cause, now),
+            Owner::Executor(key) => {
+                let message = "its executor was shut down before it started";
+                let last = killed_before_start(cause, message, self.frameworks.is_partition_aware(&key.0));
+                self.end_executor(&key, &last, -1, now);
+            }
             Owner::Operator(path) => {
                 let end = never_ran(Reason::TaskKilledDuringLaunch, message.to_owned());
                 self.end_operator_container(&path, end);
@@ -326,7 +330,10 @@ impl Agent {
                 }
                 self.end(&key, last, now);
             }
-            Owner::Executor(key) => self.on_executor_exited(&key, end, now),
+            Owner::Executor(key) => {
+                let last = end.status_of_remaining_tasks(self.frameworks.is_partition_aware(&key.0));
+                self.end_executor(&key, &last, end.wait_status(), now);
+            }
             Owner::Operator(path) => self.end_operator_container(&path, end.wait_response()),
         }
     }

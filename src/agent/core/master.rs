@@ -193,7 +193,7 @@ impl Agent {
         let id = AgentId::new(&registered.agent_id.value);
         let timeout =
             Some(registered.master_timeout_ms).filter(|millis| *millis > 0).map(Duration::from_millis);
-        self.link.set_master_hostname(registered.master_hostname.clone().unwrap_or_default());
+        self.link.master_hostname = registered.master_hostname.clone().unwrap_or_default();
         if self.link.register(&id, timeout) {
             self.persist(vec![checkpoint::agent(&id)], Vec::new());
         }
@@ -201,6 +201,7 @@ impl Agent {
         self.operator_drain = None;
         self.master_moves_services = registered.moves_services();
         self.send_draining(now);
+        // By default, masters assume enough disk space.
         if self.is_short {
             self.send_pausing(true);
         }

@@ -28,7 +28,7 @@ pub(super) struct MasterLink {
     term: u64,
     lower_term_since: Option<Mono>,
     /// Host name of the last master that admitted the agent. Masters of earlier versions do not send it.
-    master_hostname: String,
+    pub(super) master_hostname: String,
 }
 
 impl MasterLink {
@@ -75,14 +75,6 @@ impl MasterLink {
         let is_new = self.id.as_ref() != Some(id);
         self.id = Some(id.clone());
         is_new
-    }
-
-    pub(super) fn master_hostname(&self) -> &str {
-        &self.master_hostname
-    }
-
-    pub(super) fn set_master_hostname(&mut self, hostname: String) {
-        self.master_hostname = hostname;
     }
 
     /// Whether the agent accepts messages from a master of this term (see `Agent::accepts_term`).

@@ -39,6 +39,7 @@ pub(super) fn of_launch(
     let in_parent = in_task.map(|parent| (parent.sandbox.as_path(), parent.mounts.as_slice()));
     let sandboxes = Sandboxes { work_dir: &config.work_dir, own: &sandbox, parent: in_parent };
     let mounts = volumes::mounts(&[], container, &sandboxes)?;
+    // `check` has refused every container that `base` cannot convert.
     let run = ExecutorRun {
         agent_id: agent_id.clone(),
         framework: Arc::default(),

@@ -168,6 +168,7 @@ impl Agent {
 
     /// Ends a default executor that has no task any more.
     pub(super) fn end_default_executor(&mut self, key: &ExecutorKey) {
+        // The master hears of the end only after the last status update of the tasks is on its way.
         self.remove_executor(key, false, AfterWrite::ReportExit(key.clone(), self.link.connection()));
     }
 }

@@ -23,7 +23,7 @@ use super::handle::{Handle, stopped};
 use super::inbox::LoopRequest;
 use super::operator_calls::OperatorRequest;
 use super::sessions;
-use crate::containerizer::{AttachError, Attachment, InputWriter, Output, TerminalControl};
+use crate::containerizer::{AttachError, Attachment, ContainerError, InputWriter, Output, TerminalControl};
 use crate::core::container::{Signal as ContainerSignal, TerminalSize};
 use crate::core::{ContainerAnswer, ContainerCall, RunningContainer};
 
@@ -93,11 +93,7 @@ impl Handle {
             .map_err(|_| ApiError::Invalid(format!("there is no signal {number}")))?;
         let Some(kind) = kind else {
             let session = self.shared.sessions.get(&container_id)?;
-            return session
-                .control
-                .signal(signal)
-                .await
-                .map_err(|error| ApiError::Internal(error.to_string()));
+            return session.control.signal(signal).await.map_err(internal);
         };
         let containerizer = self.shared.containerizer(kind)?;
         let sent = match signal {
@@ -106,13 +102,17 @@ impl Handle {
             // As in Mesos, the first process of the container gets all other signals.
             _ => containerizer.signal_first(container_id, signal).await,
         };
-        sent.map_err(|error| ApiError::Internal(error.to_string()))
+        sent.map_err(internal)
     }
 }
 
 /// The error for an answer of the core that does not belong to the call.
 fn unexpected(answer: &ContainerAnswer) -> ApiError {
     ApiError::Internal(format!("unexpected answer of the agent: {answer:?}"))
+}
+
+fn internal(error: ContainerError) -> ApiError {
+    ApiError::Internal(error.to_string())
 }
 
 #[async_trait]
@@ -270,8 +270,5 @@ async fn resize(
         let problem = "TTY_INFO needs a window size, and a container with a terminal";
         return Err(ApiError::Invalid(problem.to_owned()));
     };
-    terminal
-        .resize(TerminalSize::from(&size).into())
-        .await
-        .map_err(|error| ApiError::Internal(error.to_string()))
+    terminal.resize(TerminalSize::from(&size).into()).await.map_err(internal)
 }

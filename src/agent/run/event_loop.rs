@@ -26,7 +26,7 @@ use super::outbox::Outbox;
 use super::sandboxes::Collector;
 use super::{cancellation, secrets, token_key, volumes};
 use crate::containerizer::Containerizer;
-use crate::core::container::{ContainerEvent, Kind, LaunchFailure, LaunchSpec, Probe, Survivor};
+use crate::core::container::{ContainerEvent, Kind, LaunchFailure, LaunchSpec, Survivor};
 use crate::core::{Agent, Config, Effect, Input};
 
 /// Maximum number of concurrent launches; a containerizer may allow fewer.
@@ -39,12 +39,12 @@ const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const DESTROY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct AgentLoop {
-    config: Config,
-    master: Arc<dyn MasterConnector>,
-    containerizers: BTreeMap<Kind, Arc<dyn Containerizer>>,
-    store: Arc<dyn Store>,
-    clock: Arc<SystemClock>,
-    shared: Arc<Shared>,
+    pub(super) config: Config,
+    pub(super) master: Arc<dyn MasterConnector>,
+    pub(super) containerizers: BTreeMap<Kind, Arc<dyn Containerizer>>,
+    pub(super) store: Arc<dyn Store>,
+    pub(super) clock: Arc<SystemClock>,
+    pub(super) shared: Arc<Shared>,
 }
 
 /// What the loop does after an event.
@@ -134,17 +134,6 @@ impl LoopState {
 }
 
 impl AgentLoop {
-    pub(super) fn new(
-        config: Config,
-        master: Arc<dyn MasterConnector>,
-        containerizers: BTreeMap<Kind, Arc<dyn Containerizer>>,
-        store: Arc<dyn Store>,
-        clock: Arc<SystemClock>,
-        shared: Arc<Shared>,
-    ) -> Self {
-        Self { config, master, containerizers, store, clock, shared }
-    }
-
     pub(super) async fn run(
         self,
         container_events: mpsc::UnboundedReceiver<ContainerEvent>,
@@ -242,7 +231,7 @@ impl AgentLoop {
         Ok(Next::Input(tokio::select! {
             write = inbox.writes.recv() => match write {
                 Some(Ok(seq)) => Input::Persisted { seq },
-                Some(Err(error)) => return Err(storage_failure(&error.to_string())),
+                Some(Err(error)) => return Err(storage_failure(error)),
                 None => return Err(storage_failure("the storage thread ended")),
             },
             Some(event) = inbox.events.recv() => match event {
@@ -311,10 +300,8 @@ impl AgentLoop {
         // Unbounded, because each sender sends one message: a finished launch, a probe result, a connection.
         let (events, events_receiver) = mpsc::unbounded_channel();
         let (persisted, writes) = mpsc::unbounded_channel::<Persisted>();
-        let writer = Writer::start(Arc::clone(&self.store), persisted)
-            .map_err(|error| storage_failure(&error.to_string()))?;
-        let token_key = token_key::load(self.store.as_ref(), &writer)
-            .map_err(|error| storage_failure(&error.to_string()))?;
+        let writer = Writer::start(Arc::clone(&self.store), persisted).map_err(storage_failure)?;
+        let token_key = token_key::load(self.store.as_ref(), &writer).map_err(storage_failure)?;
         let config = Config { token_key, ..self.config.clone() };
         let state = LoopState {
             agent: Agent::new(config, rand::random()),
@@ -338,8 +325,8 @@ impl AgentLoop {
 
     /// Restores the agent from its checkpoints and the containers that still exist.
     async fn recover(&self, state: &mut LoopState) -> Result<(), Fatal> {
-        let pairs = self.store.scan(b"").map_err(|error| storage_failure(&error.to_string()))?;
-        let known = state.agent.recover(&pairs).map_err(|problem| storage_failure(&problem))?;
+        let pairs = self.store.scan(b"").map_err(storage_failure)?;
+        let known = state.agent.recover(&pairs).map_err(storage_failure)?;
         self.shared.logs.recover(&known);
         let mut survivors: Vec<Survivor> = Vec::new();
         for (kind, containerizer) in &self.containerizers {
@@ -438,7 +425,10 @@ impl AgentLoop {
                     });
                 }
                 Effect::Probe { container_id, health, probe, timeout } => {
-                    self.probe(state, container_id, health, *probe, timeout);
+                    self.spawn(state, container_id, move |containerizer, container_id| async move {
+                        let result = containerizer.probe(container_id.clone(), *probe, timeout).await;
+                        Some(Input::Probed { container_id, health, result })
+                    });
                 }
                 Effect::Forget { container_id } => {
                     secrets::remove(&self.config.work_dir, &container_id);
@@ -522,20 +512,6 @@ impl AgentLoop {
             Kind::Process => "this agent runs only docker tasks: give the task an image",
         };
         self.containerizers.get(&spec.kind).cloned().ok_or_else(|| without.to_owned())
-    }
-
-    fn probe(
-        &self,
-        state: &LoopState,
-        container_id: ContainerId,
-        health: bool,
-        probe: Probe,
-        timeout: Duration,
-    ) {
-        self.spawn(state, container_id, move |containerizer, container_id| async move {
-            let result = containerizer.probe(container_id.clone(), probe, timeout).await;
-            Some(Input::Probed { container_id, health, result })
-        });
     }
 
     /// Runs a containerizer operation in the background. Its result becomes the next input.

@@ -3,7 +3,7 @@
 use mesita_base::spawn::Fatal;
 
 /// The agent cannot continue without its checkpoints.
-pub(super) fn storage_failure(problem: &str) -> Fatal {
+pub(super) fn storage_failure(problem: impl std::fmt::Display) -> Fatal {
     Fatal::new(
         format!("cannot read or write the agent's checkpoints: {problem}"),
         "The agent ends so that it reports nothing that a restart could lose",

@@ -137,7 +137,8 @@ impl Handle {
             launch_guard,
         });
         let work_dir = config.work_dir.clone();
-        let event_loop = AgentLoop::new(config, master, containerizers, store, clock, Arc::clone(&shared));
+        let event_loop =
+            AgentLoop { config, master, containerizers, store, clock, shared: Arc::clone(&shared) };
         let shutdown = jobs.shutdown();
         jobs.spawn("agent", event_loop.run(container_events, requests, shutdown));
         Arc::new(Self { shared, work_dir })

@@ -141,7 +141,7 @@ impl Shared {
         let (container_id, at) = (spec.container_id.clone(), self.clock.now().wall);
         // Sending fails if the agent has ended, and then the event does not matter.
         let _ = self.events.send(ContainerEvent::Exited { container_id, exit, at, out_of_memory: false });
-        Started { pid: None, addresses: Vec::new(), network: None, inspect: None }
+        Started::default()
     }
 
     /// Ends the container of a task at once, and returns when it has no processes. Removes it unless it outlives the task.

@@ -67,7 +67,7 @@ fn work(
         if ready.task_ends || tasks.has_ending() {
             let at = clock.now().wall.nanos();
             let mut ended = Vec::new();
-            tasks.reap(|end| ended.push(end.into_event(at)));
+            tasks.reap(at, |end| ended.push(LauncherEvent::from(end)));
             for event in ended {
                 write(socket, &event)?;
             }
@@ -91,27 +91,21 @@ fn handle_request(request: LauncherRequest, socket: &mut UnixStream, tasks: &mut
                 Ok((pid, _)) => LauncherEvent::Started { id: program.id, pid },
                 Err(problem) => LauncherEvent::Failed { id: program.id, problem },
             };
-            write(socket, &event)
+            write(socket, &event)?;
         }
         LauncherRequest::Signal { id, kill } => {
             tasks.signal(&id, if kill { Signal::SIGKILL } else { Signal::SIGTERM });
-            Ok(())
         }
         LauncherRequest::DestroyAll => {
             tasks.destroy_all();
-            write(socket, &LauncherEvent::Destroyed)
+            write(socket, &LauncherEvent::Destroyed)?;
         }
-        LauncherRequest::Attach { id, socket } => {
-            tasks.attach(&id, &socket);
-            Ok(())
-        }
-        LauncherRequest::Resize { id, size } => {
-            tasks.resize(&id, size);
-            Ok(())
-        }
+        LauncherRequest::Attach { id, socket } => tasks.attach(&id, &socket),
+        LauncherRequest::Resize { id, size } => tasks.resize(&id, size),
         LauncherRequest::List | LauncherRequest::Forget { .. } => {
             let problem = "this launcher ends with its agent and keeps no records of tasks".to_owned();
-            write(socket, &LauncherEvent::Unknown { problem })
+            write(socket, &LauncherEvent::Unknown { problem })?;
         }
     }
+    Ok(())
 }

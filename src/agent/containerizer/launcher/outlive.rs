@@ -259,13 +259,13 @@ impl Server {
         self.is_stopping |= self.signals.take().into_iter().any(|signal| signal != Signal::SIGCHLD);
         let at = self.clock.now().wall.nanos();
         let (exits, live, mut events) = (&mut self.exits, &mut self.live, Vec::new());
-        self.tasks.reap(|end| {
+        self.tasks.reap(at, |end| {
             let ended =
-                ExitRecord { stopping_boot: self.is_stopping.then(|| self.boot.clone()), ..end.record(at) };
+                ExitRecord { stopping_boot: self.is_stopping.then(|| self.boot.clone()), ..end.clone() };
             // If writing fails, the record is still in memory, and the agent still gets the event.
             log_failure("recording the end of a task", exits.add(ended));
             log_failure("recording the running tasks", live.remove(|task| task.id == end.id));
-            events.push(end.into_event(at));
+            events.push(LauncherEvent::from(end));
         });
         events.iter().for_each(|event| self.send(event));
     }

@@ -115,6 +115,12 @@ pub(in crate::containerizer) enum LauncherEvent {
     },
 }
 
+impl From<ExitRecord> for LauncherEvent {
+    fn from(ExitRecord { id, status, at, out_of_memory, .. }: ExitRecord) -> Self {
+        Self::Exited { id, status, at, out_of_memory }
+    }
+}
+
 /// Writes a message as one frame.
 pub(super) fn write<M: Serialize>(to: &mut impl Write, message: &M) -> io::Result<()> {
     to.write_all(&encode(message)?)

@@ -26,7 +26,7 @@ use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 
 use self::rest::KnownProcesses;
-use super::protocol::{LauncherEvent, Program};
+use super::protocol::Program;
 use super::pump::{Copied, Output, Pump};
 use super::records::ExitRecord;
 use super::terminal::Terminal;
@@ -100,32 +100,8 @@ impl Task {
 /// A task whose first process has ended, and whose other processes are killed but have not ended yet.
 struct EndingTask {
     task: Task,
-    end: EndedTask,
+    end: ExitRecord,
     deadline: Mono,
-}
-
-/// A task whose processes have all ended.
-pub(super) struct EndedTask {
-    pub(super) id: String,
-    pub(super) pid: i32,
-    pub(super) start: u64,
-    /// Raw wait status.
-    pub(super) status: i32,
-    /// See [`LauncherEvent::Exited`].
-    pub(super) out_of_memory: bool,
-}
-
-impl EndedTask {
-    /// The exit record, which the launcher keeps until the agent has recorded the end.
-    pub(super) fn record(&self, at: i64) -> ExitRecord {
-        let Self { pid, start, status, out_of_memory, .. } = *self;
-        ExitRecord { id: self.id.clone(), pid, start, status, at, out_of_memory, stopping_boot: None }
-    }
-
-    /// The event for the agent. `at` is in nanoseconds since 1970.
-    pub(super) fn into_event(self, at: i64) -> LauncherEvent {
-        LauncherEvent::Exited { id: self.id, status: self.status, at, out_of_memory: self.out_of_memory }
-    }
 }
 
 /// The kind of launcher, which is the parent of the tasks.
@@ -338,10 +314,11 @@ impl Tasks {
     /// Reaps all children that have ended, and calls `ended` for each task whose processes have all ended. Unless they
     /// are slow to end, it does so before it reaps the task's first process: until then the process id cannot be
     /// reused, and the exit status is not lost if the launcher dies.
-    pub(super) fn reap(&mut self, mut ended: impl FnMut(EndedTask)) {
+    /// `at` is the present time, in nanoseconds since 1970.
+    pub(super) fn reap(&mut self, at: i64, mut ended: impl FnMut(ExitRecord)) {
         while let Some((pid, status)) = self.find_ended_child() {
             if let Some(task) = self.running.remove(&pid) {
-                self.on_first_ended(pid, status, task).into_iter().for_each(&mut ended);
+                self.on_first_ended(pid, status, at, task).into_iter().for_each(&mut ended);
             }
             if status != LOST_STATUS {
                 // The process has ended, so this does not block.
@@ -358,14 +335,15 @@ impl Tasks {
                 tracing::warn!(task = ending.end.id, "processes of an ended task were killed and do not end");
             }
             ending.task.close();
-            ended(ending.end);
+            ended(ExitRecord { at, ..ending.end });
         }
     }
 
     /// Kills the other processes of a task. Returns the end of the task, unless they are slow to end.
-    fn on_first_ended(&mut self, pid: i32, status: i32, mut task: Task) -> Option<EndedTask> {
+    fn on_first_ended(&mut self, pid: i32, status: i32, at: i64, mut task: Task) -> Option<ExitRecord> {
         let out_of_memory = status != 0 && task.group.as_ref().is_some_and(TaskGroup::was_out_of_memory);
-        let end = EndedTask { id: task.id.clone(), pid, start: task.start, status, out_of_memory };
+        let (id, start) = (task.id.clone(), task.start);
+        let end = ExitRecord { id, pid, start, status, at, out_of_memory, stopping_boot: None };
         let until = self.clock.now().mono.after(QUICK_END_TIMEOUT);
         while !self.kill_rest((status != LOST_STATUS).then_some(pid), &mut task) {
             if self.clock.now().mono >= until {

@@ -208,9 +208,7 @@ impl ProcessContainerizer {
             state.running.insert(spec.container_id.clone(), spec);
         }
         match tokio::time::timeout(START_TIMEOUT, started).await {
-            Ok(Ok(Ok(pid))) => {
-                Ok(Started { pid: Some(pid), addresses: Vec::new(), network: None, inspect: None })
-            }
+            Ok(Ok(Ok(pid))) => Ok(Started { pid: Some(pid), ..Started::default() }),
             Ok(Ok(Err(problem))) => Err(LaunchFailure::Start(problem)),
             Ok(Err(_)) => Err(gone()),
             Err(_) => {
@@ -245,6 +243,7 @@ fn launch_request(
     if spec.terminal.is_some() && environment.iter().all(|(name, _)| name != "TERM") {
         environment.push(("TERM".to_owned(), TERMINAL_TYPE.to_owned()));
     }
+    let rlimits = spec.container.as_ref().map(crate::core::container::rlimits).transpose();
     Ok(Program {
         id: spec.container_id.to_string(),
         file,
@@ -255,13 +254,7 @@ fn launch_request(
         limits: limits::of(spec),
         rotation,
         terminal: spec.terminal.map(Into::into),
-        rlimits: spec
-            .container
-            .as_ref()
-            .map(crate::core::container::rlimits)
-            .transpose()
-            .map_err(LaunchFailure::Prepare)?
-            .unwrap_or_default(),
+        rlimits: rlimits.map_err(LaunchFailure::Prepare)?.unwrap_or_default(),
     })
 }
 

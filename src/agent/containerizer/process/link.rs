@@ -205,10 +205,7 @@ impl Shared {
         if let Err(error) = sweep.await {
             tracing::error!(%error, "cannot end the processes that a dead launcher left");
         }
-        for waiting in std::mem::take(&mut self.state().waiting_for_launcher_end) {
-            // The receiver is gone only if the agent is stopping.
-            let _ = waiting.send(());
-        }
+        self.state().waiting_for_launcher_end.clear();
         self.state().cancelled_launches.clear();
         for (_, waiting) in starting {
             // The receiver is gone only if the agent is stopping.
@@ -227,10 +224,7 @@ impl Shared {
         state.requests = None;
         state.waiting_for_destruction.clear();
         state.queries.retain(|query| query.answer.is_some());
-        for waiting in state.waiting_for_launcher_end.drain(..) {
-            // The caller may have stopped waiting.
-            let _ = waiting.send(());
-        }
+        state.waiting_for_launcher_end.clear();
         !state.closed
     }
 

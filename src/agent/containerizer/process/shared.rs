@@ -81,9 +81,9 @@ pub(super) struct State {
     /// Launches that the agent cancelled after the launcher had received them. The senders are dropped when the task
     /// has ended, which completes the waiting `cancel_launch` calls.
     pub(super) cancelled_launches: BTreeMap<ContainerId, Vec<oneshot::Sender<()>>>,
-    /// Callers that wait until the launcher has killed every task.
+    /// Callers that wait until the launcher has killed every task. Dropping a sender wakes its caller.
     pub(super) waiting_for_destruction: Vec<oneshot::Sender<()>>,
-    /// Callers that wait until the launcher has ended.
+    /// Callers that wait until the launcher has ended. Dropping a sender wakes its caller.
     pub(super) waiting_for_launcher_end: Vec<oneshot::Sender<()>>,
     /// Whether the launcher outlives the agent. The fields below are used only if it does.
     pub(super) outlives: bool,
@@ -170,12 +170,7 @@ impl Shared {
             LauncherEvent::Exited { id, status, at, out_of_memory } => {
                 self.on_exited(ContainerId::from(id), End::of(status, at, out_of_memory));
             }
-            LauncherEvent::Destroyed => {
-                for waiting in self.state().waiting_for_destruction.drain(..) {
-                    // The caller may have stopped waiting.
-                    let _ = waiting.send(());
-                }
-            }
+            LauncherEvent::Destroyed => self.state().waiting_for_destruction.clear(),
             LauncherEvent::Tasks { live, ended } => {
                 let live = live.into_iter().map(|task| (task.id, task.pid)).collect();
                 let ended = ended
@@ -231,12 +226,7 @@ impl Shared {
                     state.pids.insert(id.clone(), pid);
                     state.running.insert(id.clone(), with_secrets(spec, pid));
                     let pid = u32::try_from(pid).ok();
-                    SurvivorState::Running(Started {
-                        pid,
-                        addresses: Vec::new(),
-                        network: None,
-                        inspect: None,
-                    })
+                    SurvivorState::Running(Started { pid, ..Started::default() })
                 }
                 (None, end) => {
                     state.pids.remove(&id);

@@ -163,7 +163,7 @@ impl Agent {
         }
         Snapshot {
             info: self.info(),
-            master_hostname: self.link.master_hostname().to_owned(),
+            master_hostname: self.link.master_hostname.clone(),
             total: self.operations.total().clone(),
             operations: self.operations.messages(),
             drain: self.drain_config(),

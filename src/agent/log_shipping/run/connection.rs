@@ -13,7 +13,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket, UnixDatagram, lookup_host};
 use tokio::time::{Instant, timeout};
 
-use super::rotated_files::{self, FileRotation};
+use super::rotated_files::{self};
+use crate::containerizer::output::Rotation;
 use crate::log_shipping::core::{LogLine, gelf, journal, syslog};
 
 /// Where the journal of systemd accepts entries.
@@ -35,7 +36,7 @@ pub(super) enum Connection {
     Datagrams(UdpSocket, LogFormat, Instant),
     Stream(Box<dyn ServerStream>, LogFormat),
     Journal(UnixDatagram),
-    Files(PathBuf, FileRotation),
+    Files(PathBuf, Rotation),
 }
 
 impl Connection {
@@ -43,7 +44,7 @@ impl Connection {
     ///
     /// # Errors
     /// The receiver cannot be reached. The text says why.
-    pub(super) async fn open(target: &LogTarget, rotation: FileRotation) -> Result<Self, String> {
+    pub(super) async fn open(target: &LogTarget, rotation: Rotation) -> Result<Self, String> {
         let connecting = async {
             match target {
                 LogTarget::Network { format, transport, host, port } => {
@@ -191,7 +192,7 @@ mod tests {
         drop(socket);
         inherited.wait_until_closed();
         let config = LogReceiver::parse(&format!("syslog://{address}")).expect("valid");
-        let rotation = FileRotation { max_bytes: 1_000, older_files: 1 };
+        let rotation = Rotation { max_bytes: 1_000, older_files: 1 };
         let mut connection = Connection::open(&config.target, rotation).await.expect("UDP has no handshake");
         let lines = ["first", "second"].map(|text| {
             let (source, time) = (Arc::new(LogSource::default()), Timestamp::from_nanos(0));

@@ -9,5 +9,4 @@ mod sender;
 mod shipper;
 
 pub use followed_files::LoggedContainer;
-pub use rotated_files::FileRotation;
 pub use shipper::{LogShipper, ShipperSettings};

@@ -9,26 +9,18 @@ use std::sync::Arc;
 
 use mesita_api::config::APP_IN_PATH;
 
+use crate::containerizer::output::Rotation;
 use crate::log_shipping::core::{LogLine, json};
 
 /// Mode of the files: the group of the agent's user may read them.
 const FILE_MODE: u32 = 0o640;
-
-/// When a file is full, and how many older ones are kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FileRotation {
-    /// Size in bytes at which a file is rotated.
-    pub max_bytes: u64,
-    /// Number of older files that are kept. With 0, a full file is emptied.
-    pub older_files: u32,
-}
 
 /// Appends lines to their files. Each call opens the files anew, so other programs may rename them. Blocks.
 ///
 /// Returns how many lines are in their files, and the error that prevented more.
 pub(super) fn write(
     pattern: &Path,
-    rotation: FileRotation,
+    rotation: Rotation,
     lines: &[Arc<LogLine>],
 ) -> (usize, Result<(), String>) {
     let mut files: BTreeMap<PathBuf, (File, u64)> = BTreeMap::new();
@@ -44,7 +36,7 @@ pub(super) fn write(
 fn append(
     files: &mut BTreeMap<PathBuf, (File, u64)>,
     path: &Path,
-    rotation: FileRotation,
+    rotation: Rotation,
     line: &[u8],
 ) -> io::Result<()> {
     let (mut file, mut length) = match files.remove(path) {
@@ -106,7 +98,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a directory");
         let pattern = folder.path().join("logs/{app}.log");
         let size = u64::try_from(json::object(&line("/shop/web", "1")).len()).expect("small");
-        let rotation = FileRotation { max_bytes: 2 * size, older_files: 2 };
+        let rotation = Rotation { max_bytes: 2 * size, older_files: 2 };
         let mut lines: Vec<_> = (1..=7).map(|number| line("/shop/web", &number.to_string())).collect();
         lines.push(line("/db", "8"));
         let (first, rest) = lines.split_at(2);
@@ -125,7 +117,7 @@ mod tests {
         assert_eq!(texts("shop_web.log.2"), ["3", "4"]);
         assert!(texts("shop_web.log.3").is_empty());
         assert_eq!(texts("db.log"), ["8"]);
-        let none = FileRotation { older_files: 0, ..rotation };
+        let none = Rotation { older_files: 0, ..rotation };
         assert_eq!(write(&pattern, none, &lines[..5]), (5, Ok(())));
         assert_eq!(texts("shop_web.log"), ["4", "5"]);
     }
@@ -134,7 +126,7 @@ mod tests {
     fn the_lines_before_an_error_count_as_written() {
         let folder = tempfile::tempdir().expect("a directory");
         fs::create_dir(folder.path().join("db")).expect("made");
-        let rotation = FileRotation { max_bytes: 1_000, older_files: 1 };
+        let rotation = Rotation { max_bytes: 1_000, older_files: 1 };
         let lines = [line("/web", "1"), line("/db", "2"), line("/web", "3")];
         let (written, result) = write(&folder.path().join("{app}"), rotation, &lines);
         assert_eq!(written, 1);

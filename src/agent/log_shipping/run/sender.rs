@@ -7,13 +7,13 @@ use mesita_base::backoff::Backoff;
 
 use super::connection::Connection;
 use super::receiver::Receiver;
-use super::rotated_files::FileRotation;
+use crate::containerizer::output::Rotation;
 
 /// First and longest pause after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
 
 /// Sends lines until the caller drops this future.
-pub(super) async fn send_lines(receiver: Arc<Receiver>, rotation: FileRotation) {
+pub(super) async fn send_lines(receiver: Arc<Receiver>, rotation: Rotation) {
     let mut backoff = Backoff::new(RETRY_DELAYS.0, 2.0, RETRY_DELAYS.1);
     let mut connection: Option<Connection> = None;
     loop {
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
     use crate::log_shipping::core::{LogLine, LogSource, OutputKind};
 
-    const ROTATION: FileRotation = FileRotation { max_bytes: 1_000, older_files: 1 };
+    const ROTATION: Rotation = Rotation { max_bytes: 1_000, older_files: 1 };
 
     async fn add(receiver: &Receiver, text: &str) {
         let (output, time) = (OutputKind::Stdout, Timestamp::from_nanos(0));

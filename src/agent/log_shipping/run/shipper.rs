@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::followed_files::{FollowedContainers, LoggedContainer, Round};
 use super::receiver::Receiver;
-use super::rotated_files::FileRotation;
 use super::sender::send_lines;
+use crate::containerizer::output::Rotation;
 
 /// Interval at which the shipper looks for new output.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -36,7 +36,7 @@ pub struct ShipperSettings {
     /// The receivers of all output.
     pub receivers: Vec<LogReceiver>,
     /// When receivers that are files are full.
-    pub rotation: FileRotation,
+    pub rotation: Rotation,
     /// The work directory of the agent, which contains all sandboxes.
     pub work_dir: PathBuf,
     /// The private directory in which the shipper saves its positions.
@@ -76,9 +76,9 @@ impl LogShipper {
         let (changes, receiver) = mpsc::unbounded_channel();
         let work = ShipperLoop {
             receivers: receivers.clone(),
+            followed: Arc::new(Mutex::new(FollowedContainers::new(settings.work_dir.clone(), None))),
             settings,
             changes: receiver,
-            followed: Arc::default(),
             clock: SystemClock::new(),
             saved: Vec::new(),
             reported: vec![0; receivers.len()],
@@ -115,24 +115,15 @@ impl LogShipper {
 
 impl Metrics for LogShipper {
     fn write(&self, out: &mut Writer) {
-        let all: Vec<_> = self
-            .receivers
-            .iter()
-            .map(|receiver| {
-                // One guard for both numbers: a second one in the same expression would wait for the first for ever.
-                let queue = receiver.queue();
-                (receiver.config.url.as_str(), queue.forwarded(), queue.dropped())
-            })
-            .collect();
         let help = "Lines of output that were sent to a log receiver";
         out.own_family("forwarded_log_lines", Kind::Counter, help);
-        for (url, forwarded, _) in all.iter().copied() {
-            out.own_sample(&[("receiver", url)], forwarded);
+        for receiver in &self.receivers {
+            out.own_sample(&[("receiver", &receiver.config.url)], receiver.queue().forwarded());
         }
         let help = "Lines of output that a log receiver did not get, because it was too slow or gone";
         out.own_family("dropped_log_lines", Kind::Counter, help);
-        for (url, _, dropped) in all.iter().copied() {
-            out.own_sample(&[("receiver", url)], dropped);
+        for receiver in &self.receivers {
+            out.own_sample(&[("receiver", &receiver.config.url)], receiver.queue().dropped());
         }
     }
 }
@@ -143,7 +134,7 @@ struct ShipperLoop {
     settings: ShipperSettings,
     changes: mpsc::UnboundedReceiver<Change>,
     /// Shared with the thread that reads files.
-    followed: Arc<Mutex<Option<FollowedContainers>>>,
+    followed: Arc<Mutex<FollowedContainers>>,
     clock: SystemClock,
     /// The positions as they were saved last.
     saved: Vec<u8>,
@@ -197,9 +188,8 @@ impl ShipperLoop {
                 }
                 read => read.ok(),
             };
-            let mut new = FollowedContainers::new(work_dir, saved.as_deref());
-            containers.into_iter().for_each(|container| new.follow(container));
-            *followed = Some(new);
+            *followed = FollowedContainers::new(work_dir, saved.as_deref());
+            containers.into_iter().for_each(|container| followed.follow(container));
         })
         .await
         .is_some()
@@ -208,7 +198,6 @@ impl ShipperLoop {
     /// Applies a change. Returns whether the agent has stopped.
     fn apply(&self, change: Change) -> bool {
         let mut followed = self.followed.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(followed) = followed.as_mut() else { return true };
         match change {
             Change::Recovered(containers) => {
                 containers.into_iter().for_each(|container| followed.follow(container));
@@ -228,7 +217,7 @@ impl ShipperLoop {
     /// Works with the files on a thread that it may occupy for a while. `None` if the work panicked.
     async fn blocking<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Option<FollowedContainers>) -> T + Send + 'static,
+        work: impl FnOnce(&mut FollowedContainers) -> T + Send + 'static,
     ) -> Option<T> {
         let followed = Arc::clone(&self.followed);
         let work = move || work(&mut followed.lock().unwrap_or_else(PoisonError::into_inner));
@@ -239,8 +228,8 @@ impl ShipperLoop {
     /// Passes new output to all receivers. Returns whether there is more.
     async fn forward(&self) -> bool {
         let now = self.clock.now().wall;
-        let read = self.blocking(move |followed| followed.as_mut().map(|followed| followed.read(now))).await;
-        let Round { lines, has_more, .. } = read.flatten().unwrap_or_default();
+        let read = self.blocking(move |followed| followed.read(now)).await;
+        let Round { lines, has_more, .. } = read.unwrap_or_default();
         for line in lines {
             let line = Arc::new(line);
             for receiver in &self.receivers {
@@ -254,11 +243,7 @@ impl ShipperLoop {
     async fn save(&mut self) {
         let (saved, notes) = (std::mem::take(&mut self.saved), self.settings.notes.clone());
         let saving = self.blocking(move |followed| {
-            let positions = match followed {
-                Some(followed) => followed.positions(),
-                None => return saved,
-            };
-            let written = positions.and_then(|positions| {
+            let written = followed.positions().and_then(|positions| {
                 if positions != saved {
                     write_private(&notes, POSITIONS_FILE, &positions)?;
                 }
