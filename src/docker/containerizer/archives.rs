@@ -16,7 +16,7 @@ use mesita_api::interfaces::archives::{ArchiveSource, ClusterImage};
 use mesita_api::{ApiError, v1};
 use mesita_base::time::Clock as _;
 
-use super::containers::Shared;
+use super::containers::{Shared, TaskContext};
 use super::image::is_there;
 use crate::engine::{load_image, remove_older_pins, tag_image, tag_same_content};
 
@@ -25,19 +25,17 @@ pub(super) const FILES_DIRECTORY: &str = ".mesita-files";
 /// Interval between two reports about a copy that takes long.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-impl Shared {
+impl TaskContext<'_> {
     /// Loads an image into the engine that the masters keep. Returns false if they do not keep it.
-    pub(super) async fn load_from_masters(
-        &self,
-        client: &bollard::Docker,
-        spec: &LaunchSpec,
-        name: &str,
-    ) -> Result<bool, LaunchFailure> {
-        let Some(source) = &self.archives else { return Ok(false) };
-        load_kept_image(client, source.as_ref(), name, &self.reporter(spec, &format!("the image {name}")))
+    pub(super) async fn load_from_masters(self, name: &str) -> Result<bool, LaunchFailure> {
+        let Self { shared, client, spec } = self;
+        let Some(source) = &shared.archives else { return Ok(false) };
+        load_kept_image(client, source.as_ref(), name, &shared.reporter(spec, &format!("the image {name}")))
             .await
     }
+}
 
+impl Shared {
     /// Unpacks the files that the container mounts from archives, and mounts them from there.
     pub(super) async fn unpack_mounted_files(&self, spec: &mut LaunchSpec) -> Result<(), LaunchFailure> {
         let volumes = spec.container.iter().flat_map(|container| &container.volumes).enumerate();

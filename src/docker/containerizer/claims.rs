@@ -1,6 +1,6 @@
 //! Keeps other owners from starting a service of a compose project while this cluster runs it.
 //!
-//! Before each start, [`Shared::claim`] lists the containers of the project, and `ownership::judge` decides. That alone
+//! Before each start, [`TaskContext::claim`] lists the containers of the project, and `ownership::judge` decides. That alone
 //! would let two owners start at the same moment, and Docker Compose does not ask at all. But an engine gives each name
 //! to one container only. So for a service that writes data, the agent also creates *claims*: containers that never
 //! start, with the names that Compose gives to the service's first container. Then it lists the containers again. Of two
@@ -25,7 +25,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::id::ContainerId;
 use mesita_base::time::Clock as _;
 
-use super::containers::Shared;
+use super::containers::{Shared, TaskContext};
 use super::ownership::{self, NewContainer, ProjectContainer, Role, UsedData};
 use super::reap::Reaper;
 use super::{holder_image, labels};
@@ -130,62 +130,132 @@ impl Claims {
     }
 }
 
-impl Shared {
+impl TaskContext<'_> {
     /// Makes sure that no other owner runs the service of a new container, or starts it while the result is kept. `data`
     /// is what the container mounts. If the container outlives its task, also returns the containers of its project.
     ///
     /// # Errors
     /// Another owner has the service, or the engine does not answer. The text says what to do.
     pub(super) async fn claim(
-        self: &Arc<Self>,
-        client: &Docker,
-        spec: &LaunchSpec,
+        self,
         data: Vec<UsedData>,
     ) -> Result<(Option<ServiceGuard>, Vec<ProjectContainer>), String> {
+        let Self { shared, spec, .. } = self;
         let Some(service) = &spec.service else { return Ok((None, Vec::new())) };
         let Some(kept) = spec.kept() else {
-            return Ok((self.claim_names(client, spec, service, data).await?, Vec::new()));
+            return Ok((self.claim_names(service, data).await?, Vec::new()));
         };
-        let guard = self.keep_claims(spec, data.clone());
+        let guard = shared.keep_claims(spec, data.clone());
         // Docker Compose runs such twins, and so does the command that stands in for it.
         if kept.takes_over_before.is_none() {
-            self.claims.check_twin(&service.own, &spec.container_id)?;
+            shared.claims.check_twin(&service.own, &spec.container_id)?;
         }
-        Ok((guard, self.containers_beside(client, spec, service, &data).await?))
+        Ok((guard, self.containers_beside(service, &data).await?))
     }
 
     async fn claim_names(
-        self: &Arc<Self>,
-        client: &Docker,
-        spec: &LaunchSpec,
+        self,
         service: &TaskService,
         data: Vec<UsedData>,
     ) -> Result<Option<ServiceGuard>, String> {
-        let Some(guard) = self.keep_claims(spec, data.clone()) else {
-            return self.check_owners(client, spec, service, &data).await.map(|_| None);
+        let Self { shared, client, spec } = self;
+        let Some(guard) = shared.keep_claims(spec, data.clone()) else {
+            return self.check_owners(service, &data).await.map(|_| None);
         };
-        self.claims.check_twin(&service.own, &spec.container_id)?;
-        let changing = self.claims.lock_of(&service.own);
+        shared.claims.check_twin(&service.own, &spec.container_id)?;
+        let changing = shared.claims.lock_of(&service.own);
         let _changing = changing.lock().await;
-        if self.check_owners(client, spec, service, &data).await? {
+        if self.check_owners(service, &data).await? {
             return Ok(Some(guard));
         }
-        self.ensure_holder_image(client).await?;
+        shared.ensure_holder_image(client).await?;
         let mut has_claim = false;
         for name in compose_names(service) {
-            if self.create_claim(client, spec, &name, &data).await? {
+            if self.create_claim(&name, &data).await? {
                 has_claim = true;
             } else {
                 // The name may also belong to another project, or to a cluster that shares no data with this one.
-                has_claim |= self.check_owners(client, spec, service, &data).await?;
+                has_claim |= self.check_owners(service, &data).await?;
             }
         }
         if !has_claim {
-            self.create_claim(client, spec, &format!("mesita-claim-{}", spec.container_id), &data).await?;
+            self.create_claim(&format!("mesita-claim-{}", spec.container_id), &data).await?;
         }
-        self.check_owners(client, spec, service, &data).await.map(|_| Some(guard))
+        self.check_owners(service, &data).await.map(|_| Some(guard))
     }
 
+    /// As [`Self::containers_beside`], but returns whether this cluster has a claim.
+    async fn check_owners(self, service: &TaskService, data: &[UsedData]) -> Result<bool, String> {
+        let containers = self.containers_beside(service, data).await?;
+        let mut claims = containers.iter().filter(|found| found.role == Role::Claim);
+        Ok(claims.any(|found| {
+            found.is_of(&service.own.service) && found.is_of_framework(self.spec.framework_id.as_str())
+        }))
+    }
+
+    /// Refuses if another owner has the service, and removes what earlier owners have left. Returns the containers that
+    /// the project had before that.
+    pub(super) async fn containers_beside(
+        self,
+        service: &TaskService,
+        data: &[UsedData],
+    ) -> Result<Vec<ProjectContainer>, String> {
+        let Self { shared, client, spec } = self;
+        let (project, framework) = (&service.own.project, spec.framework_id.as_str());
+        let (name, is_one_off, now) =
+            (service.own.service.as_str(), service.is_one_off, seconds(&shared.clock));
+        let containers = of_project(client, project, now).await?;
+        let new_container =
+            NewContainer { node: &shared.config.owner, framework, service: name, is_one_off, data, now };
+        let before = spec.kept().and_then(|kept| kept.takes_over_before);
+        let rivals: Vec<_> =
+            containers.iter().filter(|found| !found.is_taken_over(before)).cloned().collect();
+        let verdict = ownership::judge(&new_container, &rivals, &ownership::state_of);
+        for obsolete in verdict.map_err(|holder| holder.refusal(project))? {
+            if obsolete.role == Role::Stopped {
+                tracing::warn!(container = %obsolete.name, "replacing a stopped container of another owner; its volumes stay");
+            }
+            // Without force, the engine refuses if the container has started in the meantime.
+            match client.remove_container(&obsolete.id, None).await {
+                Err(error) if is_absent(&error) => {}
+                Err(error) if is_conflict(&error) && obsolete.role == Role::Claim => {
+                    shared.end(&obsolete.id).await
+                }
+                Err(error) => {
+                    return Err(format!(
+                        "cannot replace the container {}: {}",
+                        obsolete.name,
+                        explain(&error)
+                    ));
+                }
+                Ok(()) => {}
+            }
+        }
+        Ok(containers)
+    }
+
+    /// Returns false if the name is taken.
+    async fn create_claim(self, name: &str, data: &[UsedData]) -> Result<bool, String> {
+        let Self { shared, client, spec } = self;
+        let data = serde_json::to_string(data).map_err(|error| error.to_string())?;
+        let body = ContainerCreateBody {
+            image: Some(holder_image::IMAGE.to_owned()),
+            cmd: Some(vec![holder_image::PROGRAM.to_owned()]),
+            labels: Some(labels::of_claim(spec, &shared.config.owner, shared.config.run_id.as_deref(), data)),
+            host_config: Some(HostConfig { network_mode: Some("none".to_owned()), ..HostConfig::default() }),
+            ..ContainerCreateBody::default()
+        };
+        let options = CreateContainerOptionsBuilder::new().name(name).build();
+        match client.create_container(Some(options), body).await {
+            Ok(_) => Ok(true),
+            // Podman has no status of its own for this.
+            Err(error) if is_conflict(&error) || explain(&error).contains("already in use") => Ok(false),
+            Err(error) => Err(format!("cannot reserve the container name {name}: {}", explain(&error))),
+        }
+    }
+}
+
+impl Shared {
     /// Keeps the claims that a container needs. `None` if it needs none.
     pub(super) fn keep_claims(
         self: &Arc<Self>,
@@ -207,88 +277,6 @@ impl Shared {
             container_id: spec.container_id.clone(),
             framework: spec.framework_id.to_string(),
         }))
-    }
-
-    /// As [`Self::containers_beside`], but returns whether this cluster has a claim.
-    async fn check_owners(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        service: &TaskService,
-        data: &[UsedData],
-    ) -> Result<bool, String> {
-        let containers = self.containers_beside(client, spec, service, data).await?;
-        let mut claims = containers.iter().filter(|found| found.role == Role::Claim);
-        Ok(claims.any(|found| {
-            found.is_of(&service.own.service) && found.is_of_framework(spec.framework_id.as_str())
-        }))
-    }
-
-    /// Refuses if another owner has the service, and removes what earlier owners have left. Returns the containers that
-    /// the project had before that.
-    pub(super) async fn containers_beside(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        service: &TaskService,
-        data: &[UsedData],
-    ) -> Result<Vec<ProjectContainer>, String> {
-        let (project, framework) = (&service.own.project, spec.framework_id.as_str());
-        let (name, is_one_off, now) =
-            (service.own.service.as_str(), service.is_one_off, seconds(&self.clock));
-        let containers = of_project(client, project, now).await?;
-        let new_container =
-            NewContainer { node: &self.config.owner, framework, service: name, is_one_off, data, now };
-        let before = spec.kept().and_then(|kept| kept.takes_over_before);
-        let rivals: Vec<_> =
-            containers.iter().filter(|found| !found.is_taken_over(before)).cloned().collect();
-        let verdict = ownership::judge(&new_container, &rivals, &ownership::state_of);
-        for obsolete in verdict.map_err(|holder| holder.refusal(project))? {
-            if obsolete.role == Role::Stopped {
-                tracing::warn!(container = %obsolete.name, "replacing a stopped container of another owner; its volumes stay");
-            }
-            // Without force, the engine refuses if the container has started in the meantime.
-            match client.remove_container(&obsolete.id, None).await {
-                Err(error) if is_absent(&error) => {}
-                Err(error) if is_conflict(&error) && obsolete.role == Role::Claim => {
-                    self.end(&obsolete.id).await
-                }
-                Err(error) => {
-                    return Err(format!(
-                        "cannot replace the container {}: {}",
-                        obsolete.name,
-                        explain(&error)
-                    ));
-                }
-                Ok(()) => {}
-            }
-        }
-        Ok(containers)
-    }
-
-    /// Returns false if the name is taken.
-    async fn create_claim(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        name: &str,
-        data: &[UsedData],
-    ) -> Result<bool, String> {
-        let data = serde_json::to_string(data).map_err(|error| error.to_string())?;
-        let body = ContainerCreateBody {
-            image: Some(holder_image::IMAGE.to_owned()),
-            cmd: Some(vec![holder_image::PROGRAM.to_owned()]),
-            labels: Some(labels::of_claim(spec, &self.config.owner, self.config.run_id.as_deref(), data)),
-            host_config: Some(HostConfig { network_mode: Some("none".to_owned()), ..HostConfig::default() }),
-            ..ContainerCreateBody::default()
-        };
-        let options = CreateContainerOptionsBuilder::new().name(name).build();
-        match client.create_container(Some(options), body).await {
-            Ok(_) => Ok(true),
-            // Podman has no status of its own for this.
-            Err(error) if is_conflict(&error) || explain(&error).contains("already in use") => Ok(false),
-            Err(error) => Err(format!("cannot reserve the container name {name}: {}", explain(&error))),
-        }
     }
 
     /// Removes the claims of this cluster on a service, unless one of its containers needs them. That may be a

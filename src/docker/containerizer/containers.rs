@@ -99,6 +99,14 @@ pub(super) struct Shared {
     state: Mutex<State>,
 }
 
+/// What every step needs that launches or recovers the container of a task.
+#[derive(Clone, Copy)]
+pub(super) struct TaskContext<'a> {
+    pub(super) shared: &'a Arc<Shared>,
+    pub(super) client: &'a bollard::Docker,
+    pub(super) spec: &'a LaunchSpec,
+}
+
 #[derive(Default)]
 pub(super) struct State {
     pub(super) agent_id: Option<AgentId>,

@@ -22,7 +22,7 @@ use mesita_base::id::ContainerId;
 use tokio::sync::watch;
 
 use super::container_plan::{ContainerPlan, name_of};
-use super::containers::Shared;
+use super::containers::{Shared, TaskContext};
 use super::networks::NetworkUse;
 use super::{holder_image, labels, start};
 use crate::engine::{explain, is_absent};
@@ -113,20 +113,16 @@ impl GroupMember {
     }
 }
 
-impl Shared {
+impl TaskContext<'_> {
     /// Lets a container use the network of its group, and starts the holder if there is none. Returns `None` for a
     /// container that needs no other one for its network.
     ///
     /// # Errors
     /// The engine does not start the holder, or the containers of the group describe different networks.
-    pub(super) async fn join_group(
-        self: &Arc<Self>,
-        client: &Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) -> Result<Option<GroupMember>, String> {
+    pub(super) async fn join_group(self, plan: &mut ContainerPlan) -> Result<Option<GroupMember>, String> {
+        let Self { shared, client, spec } = self;
         let Some(parent) = spec.parent.clone() else { return Ok(None) };
-        if self.state().running.contains_key(&parent) {
+        if shared.state().running.contains_key(&parent) {
             let name = name_of(parent.as_str());
             let owner = client.inspect_container(&name, None).await.map_err(|error| explain(&error))?;
             return GroupMember::of_owner(plan, owner, &name).map(Some);
@@ -135,7 +131,7 @@ impl Shared {
             return Ok(None);
         }
         let name = holder_of(&parent);
-        let (shared, client, holder) = (Arc::clone(self), client.clone(), self.plan_holder(spec, plan));
+        let (shared, client, holder) = (Arc::clone(shared), client.clone(), shared.plan_holder(spec, plan));
         // The engine completes a start even if the caller drops this future. So a separate task waits for it.
         let joining = tokio::spawn(async move {
             let name = holder_of(&parent);
@@ -147,17 +143,13 @@ impl Shared {
     }
 
     /// Finds the owner of the network that a running container uses, after a restart of the agent.
-    pub(super) async fn rejoin_group(
-        self: &Arc<Self>,
-        client: &Docker,
-        spec: &LaunchSpec,
-        found: &ContainerInspectResponse,
-    ) -> Option<GroupMember> {
+    pub(super) async fn rejoin_group(self, found: &ContainerInspectResponse) -> Option<GroupMember> {
+        let Self { shared, client, spec } = self;
         let owner = found.host_config.as_ref()?.network_mode.as_deref()?.strip_prefix("container:")?;
         let looking = async { client.inspect_container(owner, None).await.map_err(|error| explain(&error)) };
         let joined = match &spec.parent {
             Some(parent) => {
-                self.enter_group(parent, looking).await.map(|(member, owner)| (Some(member), owner))
+                shared.enter_group(parent, looking).await.map(|(member, owner)| (Some(member), owner))
             }
             None => looking.await.map(|owner| (None, owner)),
         };
@@ -169,7 +161,9 @@ impl Shared {
             }
         }
     }
+}
 
+impl Shared {
     /// Adds a container to a group. `holder` finds or starts the holder, while no other task removes it.
     async fn enter_group(
         self: &Arc<Self>,

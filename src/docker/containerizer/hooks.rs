@@ -28,7 +28,7 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::commands::ContainerCommands;
 use super::container_plan::{ContainerPlan, name_of};
-use super::containers::{Running, Shared};
+use super::containers::{Running, Shared, TaskContext};
 use super::start_permit::StartPermit;
 use super::{labels, logs, start};
 use crate::engine::{RegistryLogins, find_image, pull_for};
@@ -85,24 +85,23 @@ impl HookState {
     }
 }
 
-impl Shared {
+impl TaskContext<'_> {
     /// Runs the `pre_start` hooks for a created container, unless another one with the same definition runs.
     pub(super) async fn run_pre_start(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
+        self,
         plan: &ContainerPlan,
         container: &str,
         permit: &mut StartPermit<'_>,
     ) -> Result<(), LaunchFailure> {
+        let Self { shared, client, spec } = self;
         let Some(service) = &spec.service else { return Ok(()) };
         let hooks = &service.hooks;
         let mut all = hooks.pre_start.iter().chain(&hooks.post_start).chain(&hooks.pre_stop);
-        if !self.config.allowed.privileged && all.any(|hook| hook.privileged) {
+        if !shared.config.allowed.privileged && all.any(|hook| hook.privileged) {
             let problem = "this node allows no privileged hooks; its operator can set docker.privileged";
             return Err(LaunchFailure::Start(problem.to_owned()));
         }
-        if service.is_one_off || hooks.pre_start.is_empty() || self.runs_replica_of(spec) {
+        if service.is_one_off || hooks.pre_start.is_empty() || shared.runs_replica_of(spec) {
             return Ok(());
         }
         let name = format!("{}.hook", name_of(spec.container_id.as_str()));
@@ -116,19 +115,36 @@ impl Shared {
             }
             let starting = async {
                 let networks =
-                    start::create(client, &name, self.plan_hook(spec, plan, container, hook)).await?;
+                    start::create(client, &name, shared.plan_hook(spec, plan, container, hook)).await?;
                 start::start_created(client, &name, networks).await
             };
             let outcome = match Box::pin(starting).await {
-                Ok(_) => permit.wait_for(Box::pin(self.wait_for_hook(client, spec, &name))).await,
+                Ok(_) => permit.wait_for(Box::pin(self.wait_for_hook(&name))).await,
                 Err(problem) => Err(unstarted(problem)),
             };
-            self.end(&name).await;
+            shared.end(&name).await;
             outcome?.map_err(failed)?;
         }
         Ok(())
     }
 
+    /// Waits for the container of a hook. The error says how it has ended.
+    async fn wait_for_hook(self, name: &str) -> Result<(), String> {
+        let code = match self.shared.wait_for_end(&self.spec.container_id, name).await.0 {
+            Exit::Code(0) => return Ok(()),
+            Exit::Code(code) => code,
+            _ => return Err("was ended from outside".to_owned()),
+        };
+        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build();
+        let (mut entries, mut output) = (Box::pin(self.client.logs(name, Some(options))), Vec::new());
+        while let Some(Ok(entry)) = entries.next().await {
+            keep_end(&mut output, entry.as_ref());
+        }
+        Err(with_output(format!("exited with code {code}"), &output))
+    }
+}
+
+impl Shared {
     fn runs_replica_of(&self, spec: &LaunchSpec) -> bool {
         let definition = |spec: &LaunchSpec| {
             let service = spec.service.as_ref().filter(|service| !service.is_one_off)?;
@@ -182,21 +198,6 @@ impl Shared {
             platform,
             ..ContainerPlan::default()
         }
-    }
-
-    /// Waits for the container of a hook. The error says how it has ended.
-    async fn wait_for_hook(&self, client: &Docker, spec: &LaunchSpec, name: &str) -> Result<(), String> {
-        let code = match self.wait_for_end(&spec.container_id, name).await.0 {
-            Exit::Code(0) => return Ok(()),
-            Exit::Code(code) => code,
-            _ => return Err("was ended from outside".to_owned()),
-        };
-        let options = LogsOptionsBuilder::new().stdout(true).stderr(true).tail("10").build();
-        let (mut entries, mut output) = (Box::pin(client.logs(name, Some(options))), Vec::new());
-        while let Some(Ok(entry)) = entries.next().await {
-            keep_end(&mut output, entry.as_ref());
-        }
-        Err(with_output(format!("exited with code {code}"), &output))
     }
 
     /// Runs the `pre_stop` hooks of a container, once.

@@ -15,7 +15,7 @@ use mesita_base::time::{Clock, Mono};
 use mesita_os::beneath;
 
 use super::container_plan::{self, ContainerPlan};
-use super::containers::Shared;
+use super::containers::TaskContext;
 use super::labels;
 use crate::engine::{Engine, RegistryLogins, explain, find_image, find_image_for, pull_for};
 
@@ -36,21 +36,15 @@ type LastFailure = Arc<tokio::sync::Mutex<Option<(Mono, String)>>>;
 #[derive(Default)]
 pub(super) struct Pulls(Mutex<BTreeMap<String, LastFailure>>);
 
-impl Pulls {
+impl TaskContext<'_> {
     /// Gets the image of a task, and those that it mounts.
-    pub(super) async fn ensure(
-        &self,
-        client: &bollard::Docker,
-        spec: &LaunchSpec,
-        plan: &ContainerPlan,
-        shared: &Shared,
-    ) -> Result<(), LaunchFailure> {
-        let docker = container_plan::docker_info(spec).map_err(LaunchFailure::Prepare)?;
+    pub(super) async fn ensure_images(self, plan: &ContainerPlan) -> Result<(), LaunchFailure> {
+        let docker = container_plan::docker_info(self.spec).map_err(LaunchFailure::Prepare)?;
         let is_forced = docker.force_pull_image.unwrap_or(false);
-        self.ensure_one(client, spec, (&docker.image, plan.platform.as_deref()), is_forced, shared).await?;
+        self.ensure_image(&docker.image, plan.platform.as_deref(), is_forced).await?;
         for mount in plan.host.mounts.iter().flatten() {
             if let (Some(MountType::IMAGE), Some(name)) = (mount.typ, &mount.source) {
-                self.ensure_one(client, spec, (name, None), false, shared).await?;
+                self.ensure_image(name, None, false).await?;
             }
         }
         Ok(())
@@ -58,19 +52,18 @@ impl Pulls {
 
     /// Gets an image for a platform if the engine does not have it, or if the pull is forced: from the masters if they
     /// keep it, and otherwise from its registry.
-    async fn ensure_one(
-        &self,
-        client: &bollard::Docker,
-        spec: &LaunchSpec,
-        (name, platform): (&str, Option<&str>),
+    async fn ensure_image(
+        self,
+        name: &str,
+        platform: Option<&str>,
         is_forced: bool,
-        shared: &Shared,
     ) -> Result<(), LaunchFailure> {
+        let Self { shared, client, spec } = self;
         let clock = &shared.clock;
         if !is_forced && is_there_for(client, name, platform).await? {
             return Ok(());
         }
-        let pulls = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let pulls = || shared.pulls.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |(at, _): &(Mono, String)| clock.now().mono.since(*at) < PULL_RETRY_DELAY;
         // Forget old failures, so that the map does not grow for ever.
         pulls().retain(|_, failure| {
@@ -86,7 +79,7 @@ impl Pulls {
         if !is_forced && is_there_for(client, name, platform).await? {
             return Ok(());
         }
-        if shared.load_from_masters(client, spec, name).await? {
+        if self.load_from_masters(name).await? {
             return Ok(());
         }
         let recent = last_failure.as_ref().filter(|failure| is_recent(failure));

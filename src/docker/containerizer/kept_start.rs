@@ -9,14 +9,14 @@ use std::net::Ipv4Addr;
 
 use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, ContainerUpdateBody, NetworkDisconnectRequest};
-use mesita_agent::core::container::{Exit, LaunchFailure, LaunchSpec};
+use mesita_agent::core::container::{Exit, LaunchFailure};
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::kept_container::compose_labels::CONFIG_HASH;
 use mesita_api::task_labels::TaskService;
 use mesita_base::time::Timestamp;
 
 use super::container_plan::ContainerPlan;
-use super::containers::{Shared, is_running, started_at};
+use super::containers::{TaskContext, is_running, started_at};
 use super::ends::end_of;
 use super::kept_runs::{KeptRun, MountLink, finished_at};
 use super::logs::earlier_runs;
@@ -31,9 +31,7 @@ use crate::engine::{explain, is_absent};
 
 /// The start of one task.
 pub(super) struct KeptStart<'a> {
-    pub(super) shared: &'a Shared,
-    pub(super) client: &'a Docker,
-    pub(super) spec: &'a LaunchSpec,
+    pub(super) task: TaskContext<'a>,
     pub(super) service: &'a TaskService,
     pub(super) kept: &'a KeptContainer,
     /// The containers of the project at the beginning of the start.
@@ -53,7 +51,7 @@ impl KeptStart<'_> {
         links: Vec<MountLink>,
         permit: &mut StartPermit<'_>,
     ) -> Result<Result<StartedContainer, Exit>, LaunchFailure> {
-        let Self { shared, client, spec, kept, .. } = self;
+        let Self { task: TaskContext { shared, client, spec }, kept, .. } = self;
         // Only a user keeps the engine from restarting a container.
         let should_run =
             shared_engine::place_of(spec).is_some_and(|place| shared.state().restarting.remove(&place));
@@ -97,7 +95,7 @@ impl KeptStart<'_> {
             client.update_container(&id, update).await.map_err(|error| refused(explain(&error)))?;
         }
         let restart = match is_restarting(&found) {
-            true => permit.wait_for(shared.await_restart(client, spec, &found)).await?.map_err(refused)?,
+            true => permit.wait_for(self.task.await_restart(&found)).await?.map_err(refused)?,
             false => RestartOutcome::Done,
         };
         if let RestartOutcome::Stopped(code) = restart {
@@ -106,7 +104,7 @@ impl KeptStart<'_> {
         // The engine or its user may have started the container. Then the task adopts it.
         let is_stopped = !is_running(&found) || restart == RestartOutcome::Failed;
         if is_stopped {
-            Box::pin(shared.run_pre_start(client, spec, &plan, &id, permit)).await?;
+            Box::pin(self.task.run_pre_start(&plan, &id, permit)).await?;
         }
         permit.check()?;
         Box::pin(self.start(&id, plan, is_stopped)).await.map(Ok).map_err(refused)
@@ -119,7 +117,7 @@ impl KeptStart<'_> {
         permit: &mut StartPermit<'_>,
     ) -> Result<(ContainerInspectResponse, bool), LaunchFailure> {
         if let Some(earlier) = self.others.iter().find(|other| self.can_start_again(other)) {
-            match self.client.inspect_container(&earlier.id, None).await {
+            match self.task.client.inspect_container(&earlier.id, None).await {
                 Ok(found) if !is_running(&found) && local_ports::has_outdated_address(&found, plan) => {}
                 Ok(found) => return Ok((found, false)),
                 Err(error) if is_absent(&error) => {}
@@ -144,10 +142,10 @@ impl KeptStart<'_> {
         let is_awaited = self.kept.one_off.is_some() && has(CONFIG_HASH, &self.kept.hash);
         self.is_in_place(other)
             && (has(labels::KEPT, &self.digest) || is_awaited)
-            && has(labels::AGENT, self.spec.agent_id.as_str())
-            && other.is_of_framework(self.spec.framework_id.as_str())
+            && has(labels::AGENT, self.task.spec.agent_id.as_str())
+            && other.is_of_framework(self.task.spec.framework_id.as_str())
             && !is_set_aside(&other.name, &other.id)
-            && !self.shared.is_held(&other.id)
+            && !self.task.shared.is_held(&other.id)
     }
 
     /// Attaches to the container and starts it. Connects it anew if its networks were replaced or its address was taken
@@ -158,7 +156,7 @@ impl KeptStart<'_> {
         mut plan: ContainerPlan,
         is_stopped: bool,
     ) -> Result<StartedContainer, String> {
-        let (client, has_terminal) = (self.client, plan.body.tty == Some(true));
+        let (client, has_terminal) = (self.task.client, plan.body.tty == Some(true));
         let mut gives_up_addresses = [false, true].into_iter();
         loop {
             // Attach before the start, so that no output is missed.

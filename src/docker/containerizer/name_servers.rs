@@ -5,60 +5,43 @@
 
 use std::collections::HashMap;
 
-use bollard::Docker;
 use bollard::models::{NetworkInspect, NetworkSettings};
-use mesita_agent::core::container::LaunchSpec;
 use mesita_api::interfaces::{ContainerNameServers, ServiceGuard};
 
 use super::container_plan::ContainerPlan;
-use super::containers::Shared;
+use super::containers::TaskContext;
 use super::services::describe;
 use crate::engine::{explain, is_podman};
 
 /// The option of a bridge that says whether its hosts may talk to each other.
 const INTER_CONTAINER_TRAFFIC: &str = "com.docker.network.bridge.enable_icc";
 
-impl Shared {
+impl TaskContext<'_> {
     /// Adds the DNS servers to the plan of a new container.
-    pub(super) async fn add_name_servers(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) -> Option<ServiceGuard> {
+    pub(super) async fn add_name_servers(self, plan: &mut ContainerPlan) -> Option<ServiceGuard> {
         let network = plan.endpoints.first().map(|first| &first.name).or(plan.host.network_mode.as_ref());
         let network = network.filter(|_| plan.host.dns.is_none())?;
-        let servers = self.name_servers(client, spec, network).await?;
+        let servers = self.name_servers(network).await?;
         plan.name_servers = Some(servers.addresses.iter().map(ToString::to_string).collect());
         Some(servers.guard)
     }
 
     /// Keeps the DNS server in the networks of a running container, after a restart of the agent. The engine does not say
     /// which of them was the first.
-    pub(super) async fn keep_name_servers(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        settings: Option<&NetworkSettings>,
-    ) -> Vec<ServiceGuard> {
+    pub(super) async fn keep_name_servers(self, settings: Option<&NetworkSettings>) -> Vec<ServiceGuard> {
         let networks = settings.and_then(|settings| settings.networks.as_ref());
         let mut guards = Vec::new();
         for network in networks.into_iter().flat_map(HashMap::keys) {
-            guards.extend(self.name_servers(client, spec, network).await.map(|servers| servers.guard));
+            guards.extend(self.name_servers(network).await.map(|servers| servers.guard));
         }
         guards
     }
 
-    async fn name_servers(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        network: &str,
-    ) -> Option<ContainerNameServers> {
-        let dns = self.config.dns.as_ref().filter(|_| spec.service.is_none())?;
+    async fn name_servers(self, network: &str) -> Option<ContainerNameServers> {
+        let dns = self.shared.config.dns.as_ref().filter(|_| self.spec.service.is_none())?;
         // The machine itself reaches the default bridge.
         let network = if network == "host" { "bridge" } else { network };
-        match client.inspect_network(network, None).await {
+        match self.client.inspect_network(network, None).await {
             Ok(found) => {
                 let network = describe(&found).filter(|_| !is_isolated(&found))?;
                 // Podman creates a bridge with its first container, and does not remove one that has a port of ours.

@@ -11,7 +11,7 @@ use mesita_api::docker::OtherContainer;
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 
 use super::container_plan::ContainerPlan;
-use super::containers::Shared;
+use super::containers::TaskContext;
 use super::labels;
 use crate::engine::all_containers;
 
@@ -22,17 +22,13 @@ struct Found {
     name: String,
 }
 
-impl Shared {
+impl TaskContext<'_> {
     /// Puts the other containers into the engine's description of a new one.
     ///
     /// # Errors
     /// A service that the plan names has no container on this machine.
-    pub(super) async fn find_other_containers(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) -> Result<(), String> {
+    pub(super) async fn find_other_containers(self, plan: &mut ContainerPlan) -> Result<(), String> {
+        let Self { client, spec, .. } = self;
         let others = std::mem::take(&mut plan.others);
         let host = &mut plan.host;
         let namespaces = [
@@ -43,9 +39,7 @@ impl Shared {
             let owner = match other {
                 None => continue,
                 Some(OtherContainer::Named(name)) => name,
-                Some(OtherContainer::Service(service)) => {
-                    self.container_of_service(client, spec, &service, what).await?.1
-                }
+                Some(OtherContainer::Service(service)) => self.container_of_service(&service, what).await?.1,
             };
             *mode = Some(format!("container:{owner}"));
         }

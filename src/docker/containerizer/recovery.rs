@@ -13,7 +13,7 @@ use mesita_os::users;
 use tokio::sync::watch;
 
 use super::container_plan::name_of;
-use super::containers::{RETRY_DELAYS, Shared};
+use super::containers::{RETRY_DELAYS, Shared, TaskContext};
 use super::engine_absence::RECOVERY_PATIENCE;
 use super::group_network::{JoinedNetworks, is_holder};
 use super::logs::{self, Copier};
@@ -112,14 +112,15 @@ impl Shared {
         if state.running == Some(true) {
             let has_terminal = found.config.as_ref().is_some_and(|config| config.tty == Some(true));
             let attached = logs::attach(client, &name, false, has_terminal).await;
-            let group = self.rejoin_group(client, &spec, &found).await;
+            let task = TaskContext { shared: &self, client, spec: &spec };
+            let group = task.rejoin_group(&found).await;
             let of_group = group.as_ref().and_then(|group| group.settings.as_ref());
             let settings = of_group.or(found.network_settings.as_ref());
             let joined = settings.and_then(|settings| settings.networks.as_ref());
             let uses = self.networks.keep(joined.into_iter().flat_map(HashMap::keys));
-            let mut services = Box::pin(self.find_services_again(client, &spec, &found)).await;
+            let mut services = Box::pin(task.find_services_again(&found)).await;
             services.extend(self.reserve_ports(&spec, found.host_config.as_ref()).await);
-            services.extend(Box::pin(self.keep_name_servers(client, &spec, settings)).await);
+            services.extend(Box::pin(task.keep_name_servers(settings)).await);
             services.extend(
                 found.host_config.as_ref().and_then(|host| self.keep_claims(&spec, binds::data_of(host))),
             );

@@ -14,7 +14,7 @@ use mesita_agent::core::container::LaunchFailure;
 use mesita_api::kept_container::compose_labels;
 
 use super::container_plan::ContainerPlan;
-use super::containers::is_running;
+use super::containers::{TaskContext, is_running};
 use super::kept_start::KeptStart;
 use super::ownership::{ContainerOwner, ProjectContainer, Role};
 use super::start::{self, refused};
@@ -58,7 +58,7 @@ impl KeptStart<'_> {
         mut plan: ContainerPlan,
         permit: &mut StartPermit<'_>,
     ) -> Result<ContainerInspectResponse, LaunchFailure> {
-        let (client, name) = (self.client, kept_plan::name(self.service, self.kept));
+        let (client, name) = (self.task.client, kept_plan::name(self.service, self.kept));
         let image = find_image(client, plan.body.image.as_deref().unwrap_or_default()).await;
         let mut image = image.map_err(|error| refused(error.to_string()))?.unwrap_or_default();
         if let Some(restored) =
@@ -109,14 +109,14 @@ impl KeptStart<'_> {
         };
         if let Err(failure) = removed.and_then(|removed| removed.map_err(LaunchFailure::Prepare)) {
             // The next task must not start this container beside its predecessor.
-            self.shared.end(created.id.as_deref().unwrap_or_default()).await;
+            self.task.shared.end(created.id.as_deref().unwrap_or_default()).await;
             return Err(failure);
         }
         Ok(created)
     }
 
     fn is_own(&self, other: &ProjectContainer) -> bool {
-        other.is_of_framework(self.spec.framework_id.as_str())
+        other.is_of_framework(self.task.spec.framework_id.as_str())
     }
 
     /// Whether another container goes when this one is created.
@@ -130,7 +130,7 @@ impl KeptStart<'_> {
         let is_taken_over = other.is_taken_over(self.kept.takes_over_before);
         let is_surplus = other.number().zip(self.service.count).is_some_and(|(number, count)| number > count);
         // A cluster that ends with its command leaves the stopped containers of others alone, unless they share data.
-        let is_left = other.role == Role::Stopped && !self.shared.config.owner.is_temporary;
+        let is_left = other.role == Role::Stopped && !self.task.shared.config.owner.is_temporary;
         self.is_in_place(other) && (self.is_own(other) || is_taken_over || is_left)
             || is_taken_over && is_surplus && self.service.number == 1
     }
@@ -153,7 +153,7 @@ impl KeptStart<'_> {
         mut name: String,
         plan: ContainerPlan,
     ) -> Result<ContainerInspectResponse, String> {
-        let Self { shared, client, spec, service, .. } = *self;
+        let Self { task: TaskContext { shared, client, spec }, service, .. } = *self;
         let mut attempts = 0;
         let more_networks = loop {
             attempts += 1;
@@ -169,7 +169,7 @@ impl KeptStart<'_> {
                 }
                 NameConflict::Fail => {
                     // If the holder is another owner of the service, this names it and the remedy.
-                    shared.containers_beside(client, spec, service, &binds::data_of(&plan.host)).await?;
+                    self.task.containers_beside(service, &binds::data_of(&plan.host)).await?;
                     return Err(problem);
                 }
             }
@@ -179,7 +179,7 @@ impl KeptStart<'_> {
             let data = binds::data_of(&plan.host);
             if data.iter().any(|data| data.is_written) {
                 // Of two owners that race, at least one sees the container of the other.
-                shared.containers_beside(client, spec, service, &data).await?;
+                self.task.containers_beside(service, &data).await?;
             }
             client.inspect_container(&name, None).await.map_err(|error| explain(&error))
         };
@@ -191,34 +191,35 @@ impl KeptStart<'_> {
     }
 
     async fn resolve_conflict(&self, name: &str) -> Result<NameConflict, String> {
-        let Some(holder) = if_present(self.client.inspect_container(name, None).await)? else {
+        let Some(holder) = if_present(self.task.client.inspect_container(name, None).await)? else {
             return Ok(NameConflict::Retry);
         };
         let id = holder.id.as_deref().unwrap_or_default();
         let label = |name: &str| holder.config.as_ref()?.labels.as_ref()?.get(name).map(String::as_str);
-        let is_own = label(labels::FRAMEWORK) == Some(self.spec.framework_id.as_str());
+        let is_own = label(labels::FRAMEWORK) == Some(self.task.spec.framework_id.as_str());
         let is_of_project = label(compose_labels::PROJECT) == Some(self.service.own.project.as_str());
-        let is_stopped = !is_running(&holder) && !self.shared.is_held(id);
+        let is_stopped = !is_running(&holder) && !self.task.shared.is_held(id);
         // The name has moved to this service from one that is gone. Two services with one name remain an error.
         let is_of_instance = label(labels::ONE_OFF).is_none() && self.kept.one_off.is_none();
         if is_own && (label(labels::CLAIM).is_some() || is_of_project && is_stopped && is_of_instance) {
-            remove(self.client, id, false).await?;
+            remove(self.task.client, id, false).await?;
             return Ok(NameConflict::Retry);
         }
         // Tests start one project many times at once, each in a temporary cluster.
         let is_apart = label(labels::TEMPORARY) == Some("") || is_of_project && is_stopped;
-        let evades = self.shared.config.owner.is_temporary && !is_own && is_apart;
+        let evades = self.task.shared.config.owner.is_temporary && !is_own && is_apart;
         Ok(if evades { NameConflict::Evade } else { NameConflict::Fail })
     }
 
     async fn remove_replaced(&self, other: &ProjectContainer) -> Result<(), String> {
-        let client = self.client;
+        let client = self.task.client;
         let failed = |problem: String| format!("cannot replace the container {}: {problem}", other.name);
         if other.is_taken_over(self.kept.takes_over_before) {
             return stop_and_remove(client, &other.id).await.map_err(failed);
         }
-        let is_of_other_agent = matches!(&other.owner, ContainerOwner::Mesita { agent, .. } if agent != self.spec.agent_id.as_str());
-        if self.shared.is_held(&other.id) || self.is_own(other) && is_of_other_agent && other.is_running {
+        let is_of_other_agent = matches!(&other.owner, ContainerOwner::Mesita { agent, .. } if agent != self.task.spec.agent_id.as_str());
+        if self.task.shared.is_held(&other.id) || self.is_own(other) && is_of_other_agent && other.is_running
+        {
             // Its task goes on. The new name tells its agent to remove it afterwards.
             let is_renamed = other.name == kept_plan::name(self.service, self.kept)
                 || is_set_aside(&other.name, &other.id);

@@ -10,7 +10,6 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::Docker;
 use bollard::models::ContainerInspectResponse;
 use mesita_agent::core::container::LaunchSpec;
 use mesita_api::docker::Parameter;
@@ -19,7 +18,7 @@ use mesita_base::id::ContainerId;
 
 use super::claims;
 use super::container_plan::{ContainerPlan, docker_info};
-use super::containers::{Shared, is_running, started_at};
+use super::containers::{Shared, TaskContext, is_running, started_at};
 use super::group_network::GroupMember;
 use super::ownership::ProjectContainer;
 use crate::engine::{explain, is_absent, is_conflict};
@@ -28,36 +27,30 @@ use crate::engine::{explain, is_absent, is_conflict};
 /// the container within this time, and then no task is lost.
 const CUT_OFF_DELAY: Duration = Duration::from_secs(2);
 
-impl Shared {
+impl TaskContext<'_> {
     /// Lets a container use the network of the service that its definition names. Returns `None` if it names none.
     ///
     /// # Errors
     /// No container of that service runs on this machine, or the definition also describes a network of its own.
-    pub(super) async fn join_service(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) -> Result<Option<GroupMember>, String> {
+    pub(super) async fn join_service(self, plan: &mut ContainerPlan) -> Result<Option<GroupMember>, String> {
         let Some(service) = plan.network_of.take() else { return Ok(None) };
-        let (owner, name) = self.container_of_service(client, spec, &service, "network").await?;
+        let (owner, name) = self.container_of_service(&service, "network").await?;
         GroupMember::of_owner(plan, owner, &name).map(Some)
     }
 
     /// The container of another service whose namespace a new container uses, and the name by which it refers to that. A
     /// container that outlives its task goes by its id, so that the plans of its users change when it is replaced.
     pub(super) async fn container_of_service(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
+        self,
         service: &str,
         what: &str,
     ) -> Result<(ContainerInspectResponse, String), String> {
+        let Self { shared, client, spec } = self;
         let mut names: Vec<String> =
-            self.containers_of_sibling(spec, service).iter().map(|id| self.engine_name(id)).collect();
+            shared.containers_of_sibling(spec, service).iter().map(|id| shared.engine_name(id)).collect();
         let is_create_only = spec.kept().is_some_and(|kept| kept.is_create_only);
         if let Some(own) = spec.service.as_ref().filter(|_| is_create_only && names.is_empty()) {
-            let found = claims::of_project(client, &own.own.project, claims::seconds(&self.clock)).await?;
+            let found = claims::of_project(client, &own.own.project, claims::seconds(&shared.clock)).await?;
             let is_wanted = |other: &ProjectContainer| {
                 let is_instance = other.is_kept() && !other.is_one_off && other.service == service;
                 is_instance && other.is_of_framework(spec.framework_id.as_str())
@@ -84,7 +77,9 @@ impl Shared {
             format!("the container uses the {what} of the service {service:?}, of which no container runs on this machine")
         })
     }
+}
 
+impl Shared {
     /// Ends the containers that use the network of an ended container of a service, if the service has another one.
     /// `changed` is a container of that service that has just started or ended.
     pub(super) fn end_cut_off_containers(self: &Arc<Self>, changed: &LaunchSpec) {

@@ -2,7 +2,7 @@
 //!
 //! The engine knows only the containers of this machine. So the node gives each other service an address in the
 //! networks of the container, and the container gets the names with these addresses in its `/etc/hosts`
-//! ([`Shared::find_services`]). `later_services` adds those that appear after its start.
+//! ([`TaskContext::find_services`]). `later_services` adds those that appear after its start.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,28 +19,22 @@ use mesita_os::users;
 use nix::net::if_::if_nametoindex;
 
 use super::container_plan::ContainerPlan;
-use super::containers::Shared;
+use super::containers::{Shared, TaskContext};
 use super::later_services::added_services;
 use super::networks::BRIDGE_NAME;
 use super::probe::ProbeTarget;
 use crate::engine::explain;
 
-impl Shared {
-    /// The proxy, if a container needs it.
-    fn service_network(&self, spec: &LaunchSpec) -> Option<&Arc<dyn ServiceNetwork>> {
-        self.config.services.as_ref().or_else(|| role_names(spec).next().and(self.config.roles.as_ref()))
-    }
-
+impl TaskContext<'_> {
     /// Adds the other services of its project to the hosts that a new container knows. `defined` has the names of its
     /// networks in the definition of the app; in the plan, they have those of the engine.
     pub(super) async fn find_services(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
+        self,
         defined: &[String],
         plan: &mut ContainerPlan,
     ) -> Vec<ServiceGuard> {
-        let (Some(node), Some(service)) = (self.service_network(spec), &spec.service) else {
+        let Self { shared, client, spec } = self;
+        let (Some(node), Some(service)) = (shared.service_network(spec), &spec.service) else {
             return Vec::new();
         };
         let ContainerPlan { host, endpoints, .. } = plan;
@@ -62,13 +56,9 @@ impl Shared {
     }
 
     /// Keeps the addresses that a running container knows, after a restart of the agent.
-    pub(super) async fn find_services_again(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        found: &ContainerInspectResponse,
-    ) -> Vec<ServiceGuard> {
-        let (Some(node), Some(service)) = (self.service_network(spec), &spec.service) else {
+    pub(super) async fn find_services_again(self, found: &ContainerInspectResponse) -> Vec<ServiceGuard> {
+        let Self { shared, client, spec } = self;
+        let (Some(node), Some(service)) = (shared.service_network(spec), &spec.service) else {
             return Vec::new();
         };
         let find = |name: &str| service.names.values().find_map(|names| names.get(name));
@@ -94,14 +84,10 @@ impl Shared {
 
     /// Takes the published TCP ports of a service out of its plan if the node listens there itself. The engine would send
     /// all clients of this machine to the one container, also before it is ready and after it has left the rotation.
-    pub(super) async fn leave_ports_to_node(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) {
-        let Some(node) = self.config.services.as_ref().filter(|_| is_instance(spec)) else { return };
-        let ports = forwardable_ports(spec, &plan.host, self.config.publish_projects);
+    pub(super) async fn leave_ports_to_node(self, plan: &mut ContainerPlan) {
+        let Self { shared, client, spec } = self;
+        let Some(node) = shared.config.services.as_ref().filter(|_| is_instance(spec)) else { return };
+        let ports = forwardable_ports(spec, &plan.host, shared.config.publish_projects);
         let Some(endpoint) = plan.endpoints.first().filter(|_| !ports.is_empty()) else { return };
         // The node does not reach the containers of an engine that is rootless, or in a virtual machine.
         let network = engine_network(client, &endpoint.name).await;
@@ -110,6 +96,13 @@ impl Shared {
         if is_reachable && node.owns_published_ports().await {
             unbind(&mut plan.host, &ports);
         }
+    }
+}
+
+impl Shared {
+    /// The proxy, if a container needs it.
+    fn service_network(&self, spec: &LaunchSpec) -> Option<&Arc<dyn ServiceNetwork>> {
+        self.config.services.as_ref().or_else(|| role_names(spec).next().and(self.config.roles.as_ref()))
     }
 
     /// Frees the host ports of a container. The node may listen there for an instance on another machine.

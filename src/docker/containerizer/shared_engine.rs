@@ -4,14 +4,13 @@
 //!   stopped. The engine's events tell such an end from a crash ([`Shared::wait_for_shared_end`]).
 //! - A container with an endless restart policy has that policy in the engine, which starts it after a reboot
 //!   ([`Shared::restart_policy`]). So the engine also restarts it after a crash. The task then ends with [`Exit::Restarting`],
-//!   and the next one waits for the engine ([`Shared::await_restart`]).
+//!   and the next one waits for the engine ([`TaskContext::await_restart`]).
 //!
 //! The agent launches nothing by itself. The process of the cluster asks for a task when the user starts a container.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bollard::Docker;
 use bollard::models::{ContainerInspectResponse, RestartPolicy, RestartPolicyNameEnum};
 use bollard::query_parameters::EventsOptions;
 use futures_util::StreamExt as _;
@@ -23,7 +22,7 @@ use mesita_base::id::ContainerId;
 use mesita_base::time::{Clock as _, Timestamp};
 use nix::sys::signal::Signal;
 
-use super::containers::{RETRY_DELAYS, Shared, is_running, started_at};
+use super::containers::{RETRY_DELAYS, Shared, TaskContext, is_running, started_at};
 use crate::engine::{explain, is_absent, is_podman, time_parameter};
 
 /// Time that the events about the end of a container get to arrive, after the engine has reported that end.
@@ -150,36 +149,6 @@ impl Shared {
             .then_some(RestartPolicy { name: Some(name), maximum_retry_count: None })
     }
 
-    /// Waits until the engine has restarted a container.
-    ///
-    /// # Errors
-    /// The engine does not answer.
-    pub(super) async fn await_restart(
-        &self,
-        client: &Docker,
-        spec: &LaunchSpec,
-        before: &ContainerInspectResponse,
-    ) -> Result<RestartOutcome, String> {
-        let (container_id, code) = (spec.container_id.clone(), exit_code(before));
-        let message =
-            format!("its container exited with status {code}, and the engine restarts it after a delay");
-        // Sending fails if the agent has ended, and then the event does not matter.
-        let _ = self.events.send(ContainerEvent::LaunchProgress { container_id, message });
-        loop {
-            tokio::time::sleep(RESTART_POLL_INTERVAL).await;
-            match client.inspect_container(before.id.as_deref().unwrap_or_default(), None).await {
-                Ok(found) if !is_running(&found) && !has_start_error(&found) => {
-                    return Ok(RestartOutcome::Stopped(code));
-                }
-                Ok(found) if !is_running(&found) => return Ok(RestartOutcome::Failed),
-                Ok(found) if started_at(&found) != started_at(before) => return Ok(RestartOutcome::Done),
-                Ok(_) => {}
-                Err(error) if is_absent(&error) => return Ok(RestartOutcome::Stopped(code)),
-                Err(error) => return Err(explain(&error)),
-            }
-        }
-    }
-
     /// As [`Self::wait_for_end`], but also returns when the engine restarts the container, and says if a user has stopped it.
     pub(super) async fn wait_for_shared_end(
         &self,
@@ -287,6 +256,36 @@ impl Shared {
             exit == Exit::Lost
         };
         if stays_down { Exit::Stopped(exit_code(found)) } else { exit }
+    }
+}
+
+impl TaskContext<'_> {
+    /// Waits until the engine has restarted a container.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub(super) async fn await_restart(
+        self,
+        before: &ContainerInspectResponse,
+    ) -> Result<RestartOutcome, String> {
+        let (container_id, code) = (self.spec.container_id.clone(), exit_code(before));
+        let message =
+            format!("its container exited with status {code}, and the engine restarts it after a delay");
+        // Sending fails if the agent has ended, and then the event does not matter.
+        let _ = self.shared.events.send(ContainerEvent::LaunchProgress { container_id, message });
+        loop {
+            tokio::time::sleep(RESTART_POLL_INTERVAL).await;
+            match self.client.inspect_container(before.id.as_deref().unwrap_or_default(), None).await {
+                Ok(found) if !is_running(&found) && !has_start_error(&found) => {
+                    return Ok(RestartOutcome::Stopped(code));
+                }
+                Ok(found) if !is_running(&found) => return Ok(RestartOutcome::Failed),
+                Ok(found) if started_at(&found) != started_at(before) => return Ok(RestartOutcome::Done),
+                Ok(_) => {}
+                Err(error) if is_absent(&error) => return Ok(RestartOutcome::Stopped(code)),
+                Err(error) => return Err(explain(&error)),
+            }
+        }
     }
 }
 

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use super::commands::ContainerCommands;
 use super::container_plan::{self, ContainerPlan, name_of};
-use super::containers::Shared;
+use super::containers::{Shared, TaskContext};
 use super::group_network::JoinedNetworks;
 use super::kept_start::KeptStart;
 use super::networks::NetworkUse;
@@ -63,26 +63,24 @@ impl Shared {
         sandbox::prepare(&spec, account).await?;
         // Pull first, because that can take long: another agent of this machine may remove a network that no container
         // has joined yet.
-        self.pulls.ensure(client, &spec, &plan, &self).await?;
+        TaskContext { shared: &self, client, spec: &spec }.ensure_images(&plan).await?;
         self.unpack_mounted_files(&mut spec).await?;
         if spec.container.as_ref().is_some_and(|container| container.mesos.is_some()) {
             mesos_image::complete(client, &mut plan).await.map_err(LaunchFailure::Prepare)?;
         }
+        let task = TaskContext { shared: &self, client, spec: &spec };
         let defined: Vec<String> = plan.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
-        let (uses, chosen) =
-            self.join_networks(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?;
-        let mut services = Box::pin(self.find_services(client, &spec, &defined, &mut plan)).await;
+        let (uses, chosen) = task.join_networks(&mut plan).await.map_err(LaunchFailure::Prepare)?;
+        let mut services = Box::pin(task.find_services(&defined, &mut plan)).await;
         super::services::check_role_names(&spec, &plan.host).map_err(LaunchFailure::Prepare)?;
-        Box::pin(self.leave_ports_to_node(client, &spec, &mut plan)).await;
+        Box::pin(task.leave_ports_to_node(&mut plan)).await;
         services.extend(self.reserve_ports(&spec, Some(&plan.host)).await);
-        services.extend(Box::pin(self.add_name_servers(client, &spec, &mut plan)).await);
-        Box::pin(self.find_other_containers(client, &spec, &mut plan))
-            .await
-            .map_err(LaunchFailure::Prepare)?;
-        let shared = Box::pin(self.join_service(client, &spec, &mut plan)).await;
+        services.extend(Box::pin(task.add_name_servers(&mut plan)).await);
+        Box::pin(task.find_other_containers(&mut plan)).await.map_err(LaunchFailure::Prepare)?;
+        let shared = Box::pin(task.join_service(&mut plan)).await;
         let group = match shared.map_err(LaunchFailure::Prepare)? {
             Some(member) => Some(member),
-            None => self.join_group(client, &spec, &mut plan).await.map_err(LaunchFailure::Prepare)?,
+            None => task.join_group(&mut plan).await.map_err(LaunchFailure::Prepare)?,
         };
         let networks = JoinedNetworks { uses, group, services };
         // The engine completes a start even if the caller drops this future. So a separate task waits for it.
@@ -107,28 +105,6 @@ impl Shared {
         starting.await.unwrap_or_else(|error| Err(LaunchFailure::Prepare(error.to_string())))
     }
 
-    /// Creates the networks that the task defines, and replaces the names in the plan by those in the engine. Also
-    /// returns the addresses that it has chosen for the container.
-    async fn join_networks(
-        &self,
-        client: &bollard::Docker,
-        spec: &LaunchSpec,
-        plan: &mut ContainerPlan,
-    ) -> Result<(Vec<NetworkUse>, Vec<Ipv4Addr>), String> {
-        let (mut uses, mut chosen) = (Vec::new(), Vec::new());
-        for endpoint in &mut plan.endpoints {
-            let Some(settings) = spec.networks.get(&endpoint.name) else { continue };
-            let (name, mut network) = self.networks.join(client, spec, &endpoint.name, settings).await?;
-            if endpoint.ipv4.is_none() {
-                endpoint.ipv4 = network.choose_address(client, spec, &name).await?;
-                chosen.extend(endpoint.ipv4);
-            }
-            endpoint.name = name;
-            uses.push(network);
-        }
-        Ok((uses, chosen))
-    }
-
     async fn start(
         self: Arc<Self>,
         prepared: Prepared,
@@ -143,7 +119,8 @@ impl Shared {
         let links = kept_plan::adapt_binds(&spec, &mut binds, &self.config.log_checkpoint_dir);
         let selinux = spec.service.as_ref().map(|service| service.selinux_labels.clone()).unwrap_or_default();
         binds::add(binds, &selinux, &plan.bind_options, &mut plan.host).map_err(LaunchFailure::Start)?;
-        let claim = Box::pin(self.claim(client, &spec, binds::data_of(&plan.host))).await;
+        let task = TaskContext { shared: &self, client, spec: &spec };
+        let claim = Box::pin(task.claim(binds::data_of(&plan.host))).await;
         let (guard, others) = claim.map_err(LaunchFailure::Prepare)?;
         networks.services.extend(guard);
         let digest = kept_plan::complete(&spec, &mut plan, &chosen);
@@ -160,11 +137,10 @@ impl Shared {
         let running = async {
             let started = match spec.service.as_ref().zip(spec.kept()).zip(digest) {
                 Some(((service, kept), digest)) => {
-                    let (shared, spec) = (&*self, &spec);
-                    let start = KeptStart { shared, client, spec, service, kept, others, chosen, digest };
+                    let start = KeptStart { task, service, kept, others, chosen, digest };
                     Box::pin(start.run(plan, links, &mut permit)).await?
                 }
-                None => Ok(Box::pin(self.run_container(client, &spec, plan, &chosen, &mut permit)).await?),
+                None => Ok(Box::pin(task.run_container(plan, &chosen, &mut permit)).await?),
             };
             let Ok((found, _)) = &started else { return Ok(started) };
             mounts.check(found).map_err(LaunchFailure::Start)?;
@@ -192,16 +168,38 @@ impl Shared {
         drop(turn);
         outcome
     }
+}
+
+impl TaskContext<'_> {
+    /// Creates the networks that the task defines, and replaces the names in the plan by those in the engine. Also
+    /// returns the addresses that it has chosen for the container.
+    async fn join_networks(
+        self,
+        plan: &mut ContainerPlan,
+    ) -> Result<(Vec<NetworkUse>, Vec<Ipv4Addr>), String> {
+        let Self { shared, client, spec } = self;
+        let (mut uses, mut chosen) = (Vec::new(), Vec::new());
+        for endpoint in &mut plan.endpoints {
+            let Some(settings) = spec.networks.get(&endpoint.name) else { continue };
+            let (name, mut network) = shared.networks.join(client, spec, &endpoint.name, settings).await?;
+            if endpoint.ipv4.is_none() {
+                endpoint.ipv4 = network.choose_address(client, spec, &name).await?;
+                chosen.extend(endpoint.ipv4);
+            }
+            endpoint.name = name;
+            uses.push(network);
+        }
+        Ok((uses, chosen))
+    }
 
     /// Creates a container, attaches to its output and starts it. Gives up the `chosen` addresses if they stay in use.
     async fn run_container(
-        &self,
-        client: &bollard::Docker,
-        spec: &LaunchSpec,
+        self,
         mut plan: ContainerPlan,
         chosen: &[Ipv4Addr],
         permit: &mut StartPermit<'_>,
     ) -> Result<StartedContainer, LaunchFailure> {
+        let Self { shared, client, spec } = self;
         let mut is_first_attempt = true;
         let name = &name_of(spec.container_id.as_str());
         let mut delays = ADDRESS_DELAYS.into_iter().filter(|_| !chosen.is_empty());
@@ -209,7 +207,7 @@ impl Shared {
             let more_networks = create(client, name, plan.clone()).await.map_err(refused)?;
             Box::pin(user_access::grant(client, name, spec)).await;
             if std::mem::take(&mut is_first_attempt) {
-                Box::pin(self.run_pre_start(client, spec, &plan, name, permit)).await?;
+                Box::pin(self.run_pre_start(&plan, name, permit)).await?;
             }
             permit.check()?;
             // Attach before the start, so that no output is missed.
@@ -221,7 +219,7 @@ impl Shared {
             let Some(delay) = delays.next().filter(|_| is_address_taken(&problem)) else {
                 return Err(refused(problem));
             };
-            self.end(name).await;
+            shared.end(name).await;
             tokio::time::sleep(delay).await;
             if delay.is_zero() {
                 tracing::warn!(%problem, container = %name, "a service gets another address");
