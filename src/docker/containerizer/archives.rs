@@ -17,8 +17,7 @@ use mesita_api::{ApiError, v1};
 use mesita_base::time::Clock as _;
 
 use super::containers::{Shared, TaskContext};
-use super::image::is_there;
-use crate::engine::{load_image, remove_older_pins, tag_image, tag_same_content};
+use crate::engine::{find_image, load_image, remove_older_pins, tag_image, tag_same_content};
 
 /// Directory in the sandbox for the files that the container mounts.
 pub(super) const FILES_DIRECTORY: &str = ".mesita-files";
@@ -28,10 +27,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 impl TaskContext<'_> {
     /// Loads an image into the engine that the masters keep. Returns false if they do not keep it.
     pub(super) async fn load_from_masters(self, name: &str) -> Result<bool, LaunchFailure> {
-        let Self { shared, client, spec } = self;
-        let Some(source) = &shared.archives else { return Ok(false) };
-        load_kept_image(client, source.as_ref(), name, &shared.reporter(spec, &format!("the image {name}")))
-            .await
+        let Some(source) = &self.shared.archives else { return Ok(false) };
+        let what = format!("the image {name}");
+        load_kept_image(self.client, source.as_ref(), name, &self.shared.reporter(self.spec, &what)).await
     }
 }
 
@@ -121,17 +119,14 @@ pub(super) async fn load_kept_image(
         }
     }
     if pinned != name {
-        tag_image(client, &pinned, name).await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
+        tag_image(client, &pinned, name).await?;
     }
     Ok(true)
 }
 
 /// Whether the engine has a pinned image. Several images can share one archive, which has the name of the first one.
 async fn has_content(client: &bollard::Docker, pinned: &str) -> Result<bool, LaunchFailure> {
-    Ok(is_there(client, pinned).await?
-        || tag_same_content(client, pinned)
-            .await
-            .map_err(|error| LaunchFailure::Prepare(error.to_string()))?)
+    Ok(find_image(client, pinned).await?.is_some() || tag_same_content(client, pinned).await?)
 }
 
 /// The image to load, from the answer of the masters. `None` if the engine should ask a registry.

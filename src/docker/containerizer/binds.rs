@@ -48,6 +48,12 @@ pub(super) fn absolute(path: &str) -> String {
     if path.starts_with('/') { path.to_owned() } else { format!("{SANDBOX_PATH}/{path}") }
 }
 
+/// Mounts a path of the host, which must exist.
+pub(super) fn bind_mount(source: String, target: Option<String>, is_read_only: bool) -> Mount {
+    let (source, read_only) = (Some(source), Some(is_read_only));
+    Mount { typ: Some(MountType::BIND), source, target, read_only, ..Mount::default() }
+}
+
 /// Adds mounts to the description of a container. `selinux` says which of them the engine labels.
 ///
 /// # Errors

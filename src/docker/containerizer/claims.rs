@@ -328,9 +328,7 @@ impl Reaper {
     /// # Errors
     /// The engine does not list its containers.
     pub async fn project_containers(&self, project: &str) -> Result<Vec<ProjectContainer>, EngineError> {
-        self.find_in_project(project, |container| container.role == Role::Active)
-            .await
-            .map_err(EngineError::Request)
+        self.find_in_project(project, |container| container.role == Role::Active).await
     }
 
     /// The stopped containers of Docker Compose that agents replace when they start the same services on the same data.
@@ -338,18 +336,17 @@ impl Reaper {
     /// # Errors
     /// The engine does not list its containers.
     pub async fn replaceable_containers(&self, project: &str) -> Result<Vec<ProjectContainer>, EngineError> {
-        self.find_in_project(project, ProjectContainer::may_be_replaced).await.map_err(EngineError::Request)
+        self.find_in_project(project, ProjectContainer::may_be_replaced).await
     }
 
     async fn find_in_project(
         &self,
         project: &str,
         is_wanted: fn(&ProjectContainer) -> bool,
-    ) -> Result<Vec<ProjectContainer>, String> {
+    ) -> Result<Vec<ProjectContainer>, EngineError> {
         let Some(client) = self.client_for("containers").await else { return Ok(Vec::new()) };
-        let mut found = of_project(client, project, seconds(&SystemClock::new())).await?;
-        found.retain(is_wanted);
-        Ok(found)
+        let found = of_project(client, project, seconds(&SystemClock::new())).await;
+        Ok(found.map_err(EngineError::Request)?.into_iter().filter(is_wanted).collect())
     }
 }
 

@@ -40,7 +40,7 @@ use super::networks::Networks;
 use super::probe::{self, ProbeTarget};
 use super::shared_engine::{ContainerPlace, is_restarting, place_of};
 use super::{secrets, terminal_stream, volumes};
-use crate::engine::{Engine, explain, is_absent, is_conflict};
+use crate::engine::{Engine, if_applicable};
 
 /// Containers per core that start at the same time. With more, none starts faster.
 const STARTS_PER_CORE: usize = 2;
@@ -356,11 +356,8 @@ impl Shared {
         self.state().running.entry(container_id.clone()).and_modify(|running| running.is_signalled = true);
         let options = KillContainerOptionsBuilder::new().signal(name).build();
         let client = self.engine.client().await?;
-        match client.kill_container(&self.engine_name(container_id), Some(options)).await {
-            // The container has ended in the meantime.
-            Err(error) if is_absent(&error) || is_conflict(&error) => Ok(()),
-            other => other.map_err(|error| explain(&error)),
-        }
+        // The container may have ended in the meantime.
+        Ok(if_applicable(client.kill_container(&self.engine_name(container_id), Some(options)).await)?)
     }
 
     /// The way into a running container.

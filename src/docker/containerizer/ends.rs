@@ -11,7 +11,7 @@ use mesita_base::time::{Clock as _, Timestamp};
 
 use super::containers::{RETRY_DELAYS, Shared};
 use super::engine_absence::ProcessWatch;
-use crate::engine::{explain, is_absent, is_conflict};
+use crate::engine::{explain, if_applicable, is_absent};
 
 impl Shared {
     /// Waits until a container has ended, also if the engine restarts meanwhile.
@@ -25,19 +25,15 @@ impl Shared {
         let mut was_absent = false;
         loop {
             let problem = match self.engine.client().await {
-                Ok(client) => match wait_once(client, name).await {
-                    Ok(()) => match self.inspect_end(client, name, was_absent).await {
-                        Ok(Some((exit, out_of_memory))) => {
-                            return (exit, out_of_memory, self.clock.now().wall);
-                        }
-                        Ok(None) => {
-                            // It has another process now.
-                            process = ProcessWatch::default();
-                            "it runs again".to_owned()
-                        }
-                        Err(error) if is_absent(&error) => return (Exit::Lost, false, self.clock.now().wall),
-                        Err(error) => explain(&error),
-                    },
+                Ok(client) => match self.await_exit(client, name, was_absent).await {
+                    Ok(Some((exit, out_of_memory))) => {
+                        return (exit, out_of_memory, self.clock.now().wall);
+                    }
+                    Ok(None) => {
+                        // It has another process now.
+                        process = ProcessWatch::default();
+                        "it runs again".to_owned()
+                    }
                     Err(error) if is_absent(&error) => return (Exit::Lost, false, self.clock.now().wall),
                     Err(error) => explain(&error),
                 },
@@ -54,13 +50,14 @@ impl Shared {
         }
     }
 
-    /// How a container ended, and whether it ran out of memory. `None` if it still runs.
-    async fn inspect_end(
+    /// Waits for the end of a container. Returns it, and whether memory ran out; `None` if it runs again.
+    async fn await_exit(
         &self,
         client: &bollard::Docker,
         name: &str,
         was_absent: bool,
     ) -> Result<Option<(Exit, bool)>, Error> {
+        wait_once(client, name).await?;
         let found = client.inspect_container(name, None).await?;
         if was_absent { self.end_after_absence(client, &found).await } else { Ok(end_of(&found)) }
     }
@@ -68,11 +65,8 @@ impl Shared {
     /// Removes a container, running or not, with its anonymous volumes.
     pub(super) async fn remove(&self, name: &str) -> Result<(), String> {
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-        match self.engine.client().await?.remove_container(name, Some(options)).await {
-            // The container is already removed, or is being removed.
-            Err(error) if is_absent(&error) || is_conflict(&error) => Ok(()),
-            other => other.map_err(|error| explain(&error)),
-        }
+        // The container may be gone already, or its removal may be in progress.
+        Ok(if_applicable(self.engine.client().await?.remove_container(name, Some(options)).await)?)
     }
 
     /// Removes a container, and returns when the engine no longer has it.

@@ -22,10 +22,10 @@ use mesita_base::id::ContainerId;
 use tokio::sync::watch;
 
 use super::container_plan::{ContainerPlan, name_of};
-use super::containers::{Shared, TaskContext};
+use super::containers::{Shared, TaskContext, is_running};
 use super::networks::NetworkUse;
 use super::{holder_image, labels, start};
-use crate::engine::{explain, is_absent};
+use crate::engine::{explain, if_present};
 
 /// End of the name of a holder, after the name that the container of its group's parent has, or would have.
 const HOLDER_SUFFIX: &str = ".network";
@@ -235,14 +235,11 @@ impl Shared {
         name: &str,
         plan: ContainerPlan,
     ) -> Result<ContainerInspectResponse, String> {
-        match client.inspect_container(name, None).await {
-            Ok(found) if found.state.as_ref().is_some_and(|state| state.running == Some(true)) => {
-                return Ok(found);
-            }
+        match if_present(client.inspect_container(name, None).await)? {
+            Some(found) if is_running(&found) => return Ok(found),
             // A user or the engine has stopped the holder.
-            Ok(_) => self.end(name).await,
-            Err(error) if is_absent(&error) => {}
-            Err(error) => return Err(explain(&error)),
+            Some(_) => self.end(name).await,
+            None => {}
         }
         self.ensure_holder_image(client).await?;
         let started = async {

@@ -33,8 +33,8 @@ use super::start_permit::StartPermit;
 use super::{labels, logs, start};
 use crate::engine::{RegistryLogins, find_image, pull_for};
 
-/// How much of the end of a hook's output the message about its failure has, in bytes.
-const MAX_OUTPUT_BYTES: usize = 500;
+/// How much of the end of the output of a command the message about its failure has, in bytes.
+pub(super) const MAX_OUTPUT_BYTES: usize = 500;
 /// How long SIGKILL waits for `pre_stop` hooks that are still running when the grace period is over.
 const PRE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -311,7 +311,8 @@ async fn ensure_image(client: &Docker, image: &str) -> Result<(), String> {
     pulled.map_err(|error| format!("{error}. {}", error.remedy))
 }
 
-fn keep_end(output: &mut Vec<u8>, more: &[u8]) {
+/// Appends to an output, and keeps only its last [`MAX_OUTPUT_BYTES`].
+pub(super) fn keep_end(output: &mut Vec<u8>, more: &[u8]) {
     output.extend_from_slice(more);
     output.drain(..output.len().saturating_sub(MAX_OUTPUT_BYTES));
 }

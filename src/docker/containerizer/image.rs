@@ -17,7 +17,7 @@ use mesita_os::beneath;
 use super::container_plan::{self, ContainerPlan};
 use super::containers::TaskContext;
 use super::labels;
-use crate::engine::{Engine, RegistryLogins, explain, find_image, find_image_for, pull_for};
+use crate::engine::{Engine, RegistryLogins, explain, find_image_for, pull_for};
 
 /// How long the agent waits after a failed pull before it tries to pull the same image again.
 const PULL_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -60,7 +60,7 @@ impl TaskContext<'_> {
     ) -> Result<(), LaunchFailure> {
         let Self { shared, client, spec } = self;
         let clock = &shared.clock;
-        if !is_forced && is_there_for(client, name, platform).await? {
+        if !is_forced && find_image_for(client, name, platform).await?.is_some() {
             return Ok(());
         }
         let pulls = || shared.pulls.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -76,7 +76,7 @@ impl TaskContext<'_> {
         let pull_of_name = Arc::clone(pulls().entry(key.clone()).or_default());
         let mut last_failure = pull_of_name.lock().await;
         // The image may have been pulled for another task in the meantime.
-        if !is_forced && is_there_for(client, name, platform).await? {
+        if !is_forced && find_image_for(client, name, platform).await?.is_some() {
             return Ok(());
         }
         if self.load_from_masters(name).await? {
@@ -126,23 +126,6 @@ async fn login_of(spec: &LaunchSpec) -> Result<Option<Vec<u8>>, LaunchFailure> {
         Some(login)
     });
     reading.await.map_err(|error| LaunchFailure::Prepare(error.to_string()))
-}
-
-/// Whether the engine has an image.
-pub(super) async fn is_there(client: &bollard::Docker, name: &str) -> Result<bool, LaunchFailure> {
-    Ok(find_image(client, name).await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?.is_some())
-}
-
-/// Whether the engine has an image for a platform. Without one, any platform is right.
-async fn is_there_for(
-    client: &bollard::Docker,
-    name: &str,
-    platform: Option<&str>,
-) -> Result<bool, LaunchFailure> {
-    Ok(find_image_for(client, name, platform)
-        .await
-        .map_err(|error| LaunchFailure::Prepare(error.to_string()))?
-        .is_some())
 }
 
 /// Finds running tasks of the local engine whose image was rebuilt since they started, so that its name now means

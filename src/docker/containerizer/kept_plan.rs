@@ -13,7 +13,7 @@ use mesita_api::kept_container::{COMPOSE_VERSION, EngineHealthCheck, KeptContain
 use mesita_api::task_labels::{SERVICE, TaskService};
 use ring::digest::SHA256;
 
-use super::binds::Bind;
+use super::binds::{Bind, bind_mount};
 use super::container_plan::{ContainerPlan, SANDBOX_PATH};
 use super::kept_runs::MountLink;
 use super::ownership::is_anonymous;
@@ -72,15 +72,7 @@ fn require_mounted_files(host: &mut HostConfig) {
         let is_file = source.starts_with('/')
             && Path::new(source).symlink_metadata().is_ok_and(|found| found.is_file());
         if is_file {
-            let (source, target) = (Some(source.to_owned()), Some(target.to_owned()));
-            let mount = Mount {
-                typ: Some(MountType::BIND),
-                source,
-                target,
-                read_only: Some(true),
-                ..Mount::default()
-            };
-            mounts.get_or_insert_default().push(mount);
+            mounts.get_or_insert_default().push(bind_mount(source.to_owned(), Some(target.to_owned()), true));
         }
         !is_file
     });

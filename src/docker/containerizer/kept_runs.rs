@@ -20,7 +20,7 @@ use super::container_plan::name_of;
 use super::containers::{RETRY_DELAYS, Shared, is_running};
 use super::ends::wait_once;
 use super::replacement::is_set_aside;
-use crate::engine::{explain, is_absent};
+use crate::engine::{explain, if_present, is_absent};
 
 /// One task in a container that outlives it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -115,7 +115,7 @@ impl Shared {
     /// The agent cannot write to its directory.
     pub(super) fn begin_run(&self, container_id: &ContainerId, run: KeptRun) -> Result<(), String> {
         let path = self.run_file(container_id);
-        let written = write(&self.config.log_checkpoint_dir, &path, &run);
+        let written = write_json(&path, &run);
         self.state().kept.insert(container_id.clone(), run);
         written.map_err(|error| format!("cannot write {}: {error}", path.display()))
     }
@@ -190,21 +190,18 @@ impl Shared {
         if run.removes_container {
             return Ok(Some(run.engine_id));
         }
-        match self.engine.client().await?.inspect_container(&run.engine_id, None).await {
-            // Its successor uses its unnamed volumes, so the engine keeps them.
-            Ok(found) => {
-                Ok(found.name.filter(|name| is_set_aside(name, &run.engine_id)).map(|_| run.engine_id))
-            }
-            Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(explain(&error)),
-        }
+        let found = if_present(self.engine.client().await?.inspect_container(&run.engine_id, None).await)?;
+        let name = found.and_then(|found| found.name);
+        // Its successor uses its unnamed volumes, so the engine keeps them.
+        Ok(name.filter(|name| is_set_aside(name, &run.engine_id)).map(|_| run.engine_id))
     }
 }
 
 /// Replaces the file as a whole.
-fn write(folder: &Path, path: &Path, run: &KeptRun) -> io::Result<()> {
+pub(super) fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    let folder = path.parent().unwrap_or_else(|| Path::new("/"));
     private_directory(folder)?;
     let file = tempfile::NamedTempFile::new_in(folder)?;
-    fs::write(file.path(), serde_json::to_vec(run)?)?;
+    fs::write(file.path(), serde_json::to_vec(value)?)?;
     file.persist(path).map(drop).map_err(|error| error.error)
 }

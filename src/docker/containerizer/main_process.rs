@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::commands::{ContainerCommands, DETACH_KEYS, plain_output};
 use super::logs::read_ahead::{EngineProcess, read_ahead};
 use super::terminal_stream;
-use crate::engine::{RawConnection, explain, is_absent, is_conflict};
+use crate::engine::{RawConnection, explain, if_applicable};
 
 /// How a client connects to the program of a container.
 #[derive(Clone, Copy, Debug)]
@@ -95,13 +95,8 @@ impl TerminalControl for MainProcess {
 impl SessionControl for MainProcess {
     async fn signal(&self, signal: Signal) -> Result<(), ContainerError> {
         let options = KillContainerOptionsBuilder::new().signal(signal.as_str()).build();
-        match self.container.client.kill_container(&self.container.name, Some(options)).await {
-            // The other errors mean that the container has just ended.
-            Err(error) if !is_conflict(&error) && !is_absent(&error) => {
-                Err(ContainerError::Engine(explain(&error)))
-            }
-            _ => Ok(()),
-        }
+        // The container may just have ended.
+        Ok(if_applicable(self.container.client.kill_container(&self.container.name, Some(options)).await)?)
     }
 
     /// Returns 0 at once if a person has left the terminal, and the container goes on.

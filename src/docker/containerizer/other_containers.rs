@@ -4,9 +4,7 @@
 
 use std::cmp::Reverse;
 
-use bollard::Docker;
 use bollard::models::ContainerSummary;
-use mesita_agent::core::container::LaunchSpec;
 use mesita_api::docker::OtherContainer;
 use mesita_api::kept_container::compose_labels::CONTAINER_NUMBER;
 
@@ -28,7 +26,6 @@ impl TaskContext<'_> {
     /// # Errors
     /// A service that the plan names has no container on this machine.
     pub(super) async fn find_other_containers(self, plan: &mut ContainerPlan) -> Result<(), String> {
-        let Self { client, spec, .. } = self;
         let others = std::mem::take(&mut plan.others);
         let host = &mut plan.host;
         let namespaces = [
@@ -44,12 +41,11 @@ impl TaskContext<'_> {
             *mode = Some(format!("container:{owner}"));
         }
         for (other, is_read_only) in others.volumes {
-            let (id, mode) =
-                (find(client, spec, other, "volume").await?.id, if is_read_only { "ro" } else { "rw" });
+            let (id, mode) = (find(self, other, "volume").await?.id, if is_read_only { "ro" } else { "rw" });
             host.volumes_from.get_or_insert_default().push(format!("{id}:{mode}"));
         }
         for (other, alias) in others.links {
-            let name = find(client, spec, other, "a link").await?.name;
+            let name = find(self, other, "a link").await?.name;
             host.links.get_or_insert_default().push(format!("{name}:{alias}"));
         }
         if let Some(name) = others.network {
@@ -66,12 +62,8 @@ impl TaskContext<'_> {
 }
 
 /// Finds another container, which need not run. Of a service, this is the newest one with the lowest number.
-async fn find(
-    client: &Docker,
-    spec: &LaunchSpec,
-    other: OtherContainer,
-    shared: &str,
-) -> Result<Found, String> {
+async fn find(task: TaskContext<'_>, other: OtherContainer, shared: &str) -> Result<Found, String> {
+    let TaskContext { client, spec, .. } = task;
     let service = match other {
         OtherContainer::Named(name) => return Ok(Found { id: name.clone(), name }),
         OtherContainer::Service(service) => service,

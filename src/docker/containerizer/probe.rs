@@ -26,6 +26,7 @@ use mesita_os::{processes, users};
 use nix::sys::signal::Signal;
 use tokio::net::{TcpSocket, TcpStream};
 
+use super::hooks::keep_end;
 use super::labels;
 use crate::engine::{Engine, connect_inside, explain};
 
@@ -33,8 +34,6 @@ use crate::engine::{Engine, connect_inside, explain};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the engine may take to find the container of a task.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Length of the output of a check that the agent keeps for messages, in bytes.
-const MAX_OUTPUT_BYTES: usize = 500;
 
 /// What a probe needs to reach a container.
 #[derive(Clone, Debug)]
@@ -228,19 +227,9 @@ pub(super) async fn run(
     probe: &Probe,
     timeout: Duration,
 ) -> ProbeResult {
-    if let Probe::Command(command) = probe {
-        return exec(client, name, target, command, timeout).await;
-    }
-    with_timeout(timeout, connect(&ContainerNetwork { client, target }, probe)).await
-}
-
-async fn exec(
-    client: &bollard::Docker,
-    name: &str,
-    target: &ProbeTarget,
-    command: &CommandInfo,
-    timeout: Duration,
-) -> ProbeResult {
+    let Probe::Command(command) = probe else {
+        return with_timeout(timeout, connect(&ContainerNetwork { client, target }, probe)).await;
+    };
     let options = CreateExecOptions {
         cmd: Some(words(command)),
         env: command.environment.as_ref().map(|environment| {
@@ -301,13 +290,6 @@ async fn finish(client: &bollard::Docker, id: &str) -> ProbeResult {
     }
 }
 
-/// Appends to the output of a check, and keeps only its last [`MAX_OUTPUT_BYTES`].
-fn keep_end(said: &mut Vec<u8>, more: &[u8]) {
-    said.extend_from_slice(more);
-    let excess = said.len().saturating_sub(MAX_OUTPUT_BYTES);
-    said.drain(..excess);
-}
-
 /// Kills the command of a failed check and its descendants, because the engine's API has no call for it.
 async fn end(client: &bollard::Docker, target: &ProbeTarget, id: &str) {
     let Ok(found) = client.inspect_exec(id).await else { return };
@@ -324,6 +306,7 @@ async fn end(client: &bollard::Docker, target: &ProbeTarget, id: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::containerizer::hooks::MAX_OUTPUT_BYTES;
 
     #[test]
     fn a_command_without_a_shell_runs_as_it_is_given() {

@@ -21,7 +21,7 @@ use super::container_plan::{ContainerPlan, docker_info};
 use super::containers::{Shared, TaskContext, is_running, started_at};
 use super::group_network::GroupMember;
 use super::ownership::ProjectContainer;
-use crate::engine::{explain, is_absent, is_conflict};
+use crate::engine::{explain, if_applicable, if_present, is_absent};
 
 /// How long the agent leaves a container without its network. A deployment that replaced the owner of the network ends
 /// the container within this time, and then no task is lost.
@@ -59,12 +59,10 @@ impl TaskContext<'_> {
         }
         let mut candidates = Vec::new();
         for name in names {
-            match client.inspect_container(&name, None).await {
-                Ok(found) if is_running(&found) || is_create_only => candidates.push((found, name)),
-                Err(error) if !is_absent(&error) => return Err(explain(&error)),
-                // It has ended in the meantime.
-                _ => {}
-            }
+            // It may have ended in the meantime.
+            let found = if_present(client.inspect_container(&name, None).await)?;
+            let found = found.filter(|found| is_running(found) || is_create_only);
+            candidates.extend(found.map(|found| (found, name)));
         }
         // During an update, the old container can still run beside the new one. Among numbered ones, the choice must be the
         // same for each task.
@@ -136,9 +134,6 @@ impl Shared {
             None => return Ok(()),
         }
         tracing::info!(container = %container_id, "ending a container whose network has ended with another service");
-        match client.stop_container(&self.engine_name(container_id), None).await {
-            Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(explain(&error)),
-            _ => Ok(()),
-        }
+        Ok(if_applicable(client.stop_container(&self.engine_name(container_id), None).await)?)
     }
 }

@@ -57,7 +57,7 @@ impl Shared {
         }
         let account = spec.user.as_deref().map(users::find).transpose();
         let account = account.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
-        let client = self.engine.client().await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
+        let client = self.engine.client().await?;
         // The agent may own networks from now on, which it removes at its end.
         self.state().used = true;
         sandbox::prepare(&spec, account).await?;
@@ -112,7 +112,7 @@ impl Shared {
     ) -> Result<Started, LaunchFailure> {
         let Prepared { spec, account, mut plan, mut networks, chosen } = prepared;
         let mut permit = StartPermit::acquire(&self.starts, cancelled).await?;
-        let client = self.engine.client().await.map_err(|error| LaunchFailure::Prepare(error.to_string()))?;
+        let client = self.engine.client().await?;
         let (mut binds, mut mounts) = policy::check(&spec, std::mem::take(&mut plan.guarded), &self.config)
             .await
             .map_err(LaunchFailure::Start)?;

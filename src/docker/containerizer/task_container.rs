@@ -65,11 +65,8 @@ impl TaskContainer {
             let own = container.labels.unwrap_or_default();
             let is_of_app = labels::is_kept_for_app_of(&own, &location.task_id);
             let Some(engine_id) = container.id.filter(|_| is_of_app) else { continue };
-            let pid = match client.inspect_container(&engine_id, None).await {
-                Ok(found) => found.state.and_then(|state| u32::try_from(state.pid?).ok()),
-                Err(error) if is_absent(&error) => continue,
-                Err(error) => return Err(explain(&error)),
-            };
+            let Some(found) = if_present(client.inspect_container(&engine_id, None).await)? else { continue };
+            let pid = found.state.and_then(|state| u32::try_from(state.pid?).ok());
             if own.get(labels::TASK) == Some(&location.task_id) || pid.is_some() && pid == location.pid {
                 return Ok(Some(Self::with_id(client, &engine_id)));
             }

@@ -59,19 +59,12 @@ impl fmt::Debug for Credentials {
 impl Credentials {
     /// Returns them as the engine's API takes them.
     pub(super) fn for_engine(self, registry: &str) -> DockerCredentials {
-        let serveraddress = Some(registry.to_owned());
+        let server = DockerCredentials { serveraddress: Some(registry.to_owned()), ..Default::default() };
         match self {
-            Self::Password { username, password } => DockerCredentials {
-                username: Some(username),
-                password: Some(password),
-                serveraddress,
-                ..DockerCredentials::default()
-            },
-            Self::IdentityToken(token) => DockerCredentials {
-                identitytoken: Some(token),
-                serveraddress,
-                ..DockerCredentials::default()
-            },
+            Self::Password { username, password } => {
+                DockerCredentials { username: Some(username), password: Some(password), ..server }
+            }
+            Self::IdentityToken(token) => DockerCredentials { identitytoken: Some(token), ..server },
         }
     }
 }

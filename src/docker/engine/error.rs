@@ -1,6 +1,7 @@
 //! Why a request to the engine has failed.
 
 use mesita_agent::containerizer::ContainerError;
+use mesita_agent::core::container::LaunchFailure;
 
 use super::explain;
 
@@ -33,6 +34,12 @@ impl From<bollard::errors::Error> for EngineError {
 impl From<EngineError> for ContainerError {
     fn from(error: EngineError) -> Self {
         Self::Engine(error.to_string())
+    }
+}
+
+impl From<EngineError> for LaunchFailure {
+    fn from(error: EngineError) -> Self {
+        Self::Prepare(error.to_string())
     }
 }
 

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use bollard::models::ContainerSummary;
-use bollard::query_parameters::{InspectNetworkOptions, ListContainersOptionsBuilder};
+use bollard::query_parameters::ListContainersOptionsBuilder;
 
-use super::EngineError;
 use super::connection::{Engine, is_absent};
+use super::{EngineError, is_conflict};
 
 /// Whether the engine has a volume with this name.
 ///
@@ -21,8 +21,7 @@ pub async fn has_volume(engine: &Engine, name: &str) -> Result<bool, EngineError
 /// # Errors
 /// The engine does not answer.
 pub async fn has_network(engine: &Engine, name: &str) -> Result<bool, EngineError> {
-    Ok(if_present(engine.client().await?.inspect_network(name, None::<InspectNetworkOptions>).await)?
-        .is_some())
+    Ok(if_present(engine.client().await?.inspect_network(name, None).await)?.is_some())
 }
 
 /// The containers that match the filters, running or not.
@@ -40,5 +39,13 @@ pub(crate) fn if_present<T>(answer: Result<T, bollard::errors::Error>) -> Result
     match answer {
         Err(error) if is_absent(&error) => Ok(None),
         answer => Ok(Some(answer?)),
+    }
+}
+
+/// The outcome of a request that is needless if its object is absent, or in a state that conflicts with it.
+pub(crate) fn if_applicable<T>(answer: Result<T, bollard::errors::Error>) -> Result<(), EngineError> {
+    match answer {
+        Err(error) if !is_absent(&error) && !is_conflict(&error) => Err(error.into()),
+        _ => Ok(()),
     }
 }

@@ -44,7 +44,7 @@ pub use credentials::{Credentials, LoginError, RegistryLogins};
 pub use descriptions::ImageDescriptions;
 pub use error::EngineError;
 pub use events::{PastEvent, past_events, time_parameter};
-pub(crate) use existing::{all_containers, if_present};
+pub(crate) use existing::{all_containers, if_applicable, if_present};
 pub use existing::{has_network, has_volume};
 pub use origin::{ImageOrigin, digest_in_registry, origin_of};
 pub use platform::{find_image_for, platform_of};

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use bollard::Docker;
 use mesita_api::task_labels::PROJECT;
 
-use super::{EngineError, is_absent};
+use super::{EngineError, if_present};
 
 /// The driver of a volume that names none.
 const LOCAL_DRIVER: &str = "local";
@@ -66,14 +66,9 @@ impl ExistingVolume {
     /// # Errors
     /// The engine does not answer.
     pub async fn find(client: &Docker, name: &str) -> Result<Option<Self>, EngineError> {
-        match client.inspect_volume(name).await {
-            Ok(volume) => {
-                let settings = VolumeSettings::new(Some(volume.driver), volume.options);
-                Ok(Some(Self { settings, labels: volume.labels }))
-            }
-            Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        let Some(volume) = if_present(client.inspect_volume(name).await)? else { return Ok(None) };
+        let settings = VolumeSettings::new(Some(volume.driver), volume.options);
+        Ok(Some(Self { settings, labels: volume.labels }))
     }
 
     /// Whether a compose project can remove the volume and create it again without losing data, once no container uses

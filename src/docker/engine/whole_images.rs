@@ -14,8 +14,7 @@ use mesita_api::archives::pin_of;
 use mesita_api::docker::{repository, with_tag};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::EngineError;
-use super::connection::{is_absent, is_conflict};
+use super::{EngineError, if_applicable};
 
 /// How long the engine may take before it begins to answer. It first writes a whole image to its disk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -84,10 +83,7 @@ pub async fn remove_older_pins(client: &bollard::Docker, image: &str) -> Result<
     let images = client.list_images(Some(options)).await?;
     let names = images.iter().flat_map(|image| &image.repo_tags);
     for name in names.filter(|name| is_older_pin(name, image)) {
-        match client.remove_image(name, None::<RemoveImageOptions>, None).await {
-            Err(error) if !is_absent(&error) && !is_conflict(&error) => return Err(error.into()),
-            _ => {}
-        }
+        if_applicable(client.remove_image(name, None::<RemoveImageOptions>, None).await)?;
     }
     Ok(())
 }

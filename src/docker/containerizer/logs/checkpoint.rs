@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::{fs, io};
 
-use mesita_os::files::private_directory;
 use serde::{Deserialize, Serialize};
+
+use crate::containerizer::kept_runs::write_json;
 
 /// The number of bytes of each stream in the log entries before a certain second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,10 +28,6 @@ impl LogCheckpoint {
 
     /// Replaces the file as a whole, because an incomplete checkpoint would be worse than an old one.
     pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        let folder = path.parent().unwrap_or_else(|| Path::new("/"));
-        private_directory(folder)?;
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        serde_json::to_writer(&mut file, self)?;
-        file.persist(path).map(drop).map_err(|error| error.error)
+        write_json(path, self)
     }
 }

@@ -17,6 +17,7 @@ pub(super) const PIECE_BYTES: usize = 16 * 1024;
 const TIME_TO_SECOND: usize = 19;
 
 /// One output stream of a container: its file, and how much of the log the file already has.
+#[derive(Default)]
 pub(super) struct Stream {
     /// None if this reading only updates the checkpoint.
     file: Option<OutputFile>,
@@ -37,29 +38,17 @@ impl Stream {
     /// Continues a file. The reading begins after the first `before_checkpoint` bytes of the stream.
     pub(super) fn from_checkpoint(file: OutputFile, before_checkpoint: u64) -> Self {
         let skip = file.written().saturating_sub(before_checkpoint);
-        Self::new(Some(file), skip)
+        Self { file: Some(file), skip, ..Self::default() }
     }
 
     /// Appends everything to a file, because all of it is new.
     pub(super) fn from_now(file: OutputFile) -> Self {
-        Self::new(Some(file), 0)
+        Self { file: Some(file), ..Self::default() }
     }
 
     /// Writes nothing, and only counts the bytes for the checkpoint.
     pub(super) fn only_count() -> Self {
-        Self::new(None, u64::MAX)
-    }
-
-    fn new(file: Option<OutputFile>, skip: u64) -> Self {
-        Self {
-            file,
-            skip,
-            pending: Vec::new(),
-            has_grown: false,
-            seconds: BTreeMap::new(),
-            is_mid_line: false,
-            maybe_lost_newline_at: None,
-        }
+        Self { skip: u64::MAX, ..Self::default() }
     }
 
     pub(super) fn add(&mut self, bytes: &[u8]) {
@@ -102,6 +91,7 @@ impl Stream {
 }
 
 /// One reading of a container's log.
+#[derive(Default)]
 pub(super) struct Reading {
     pub(super) stdout: Stream,
     pub(super) stderr: Stream,
@@ -125,15 +115,7 @@ impl Reading {
         };
         let stdout = open("stdout", checkpoint.stdout)?;
         let stderr = open("stderr", checkpoint.stderr)?;
-        Ok(Self {
-            stdout,
-            stderr,
-            checkpoint,
-            last_time: None,
-            newest: i64::MIN,
-            since_checkpoint: 0,
-            is_clock_back: false,
-        })
+        Ok(Self { stdout, stderr, checkpoint, newest: i64::MIN, ..Self::default() })
     }
 
     /// Adds a log entry, which consists of a timestamp, a space and the output.

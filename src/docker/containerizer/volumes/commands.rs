@@ -13,10 +13,10 @@ use futures_util::{Stream, StreamExt as _};
 use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::sync::mpsc;
 
+use crate::containerizer::hooks::keep_end;
+
 /// Pause between two attempts of a check.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes at the end of an output that an error repeats.
-const SHOWN_OUTPUT_BYTES: usize = 500;
 /// Bytes of an input that are read at once.
 const INPUT_BUFFER_BYTES: usize = 256 << 10;
 /// Runs its argument so that a pipeline fails with any of its commands. The `sh` of Debian 12 cannot do that.
@@ -99,12 +99,11 @@ pub(super) async fn last_output(
             (Ok(LogOutput::StdOut { message }), Some(to)) => {
                 to.send(message).await.map_err(std::io::Error::other)?
             }
-            (Ok(part), _) => said.extend(part.into_bytes()),
+            (Ok(part), _) => keep_end(&mut said, part.as_ref()),
             // The engine resets the connection if the command leaves input unread. Its exit code decides.
             (Err(_), None) => break,
             (Err(error), Some(_)) => return Err(error),
         }
-        said.drain(..said.len().saturating_sub(SHOWN_OUTPUT_BYTES));
     }
     let words = String::from_utf8_lossy(&said).split_whitespace().collect::<Vec<_>>().join(" ");
     Ok(if words.is_empty() { words } else { format!(": {words}") })

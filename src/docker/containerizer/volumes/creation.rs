@@ -9,7 +9,7 @@ use mesita_api::task_labels::PROJECT;
 use super::remove_one;
 use crate::containerizer::labels::KEPT;
 use crate::engine::volumes::{ExistingVolume, VolumeSettings};
-use crate::engine::{all_containers, explain, is_absent, is_conflict};
+use crate::engine::{all_containers, explain, if_applicable};
 
 /// Creates the volumes of a container that have options. Replaces a volume of its project that has other options, holds no
 /// data itself, and is not in use. Returns the paths in the container whose volumes keep their earlier options.
@@ -74,10 +74,7 @@ pub(super) async fn remove_with_stopped_users(client: &Docker, name: &str) -> Re
     let users =
         all_containers(client, &[("volume", &[name]), ("label", &[KEPT]), ("status", &stopped)]).await?;
     for id in users.into_iter().filter_map(|user| user.id) {
-        match client.remove_container(&id, None).await {
-            Err(error) if !is_absent(&error) && !is_conflict(&error) => return Err(explain(&error)),
-            _ => {}
-        }
+        if_applicable(client.remove_container(&id, None).await)?;
     }
     remove_one(client, name).await
 }

@@ -13,7 +13,7 @@ use super::creation::remove_with_stopped_users;
 use crate::containerizer::archives::load_kept_image;
 use crate::containerizer::labels;
 use crate::engine::volumes::VolumeSettings;
-use crate::engine::{Engine, RegistryLogins, explain, find_image, if_present, is_absent, pull_for};
+use crate::engine::{Engine, RegistryLogins, explain, find_image, if_present, pull_for};
 
 /// The volumes of the engine that the `docker` command would use.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) fn no_answer(error: &bollard::errors::Error) -> TransferError {
 
 impl EngineVolumes {
     pub(super) async fn client(&self) -> Result<&bollard::Docker, TransferError> {
-        self.engine.client().await.map_err(|error| TransferError::passing(error.to_string()))
+        self.engine.client().await.map_err(TransferError::passing)
     }
 
     /// The directory with the files of a volume. `None` if there is no such volume.
@@ -39,11 +39,8 @@ impl EngineVolumes {
         if !is_name(name) {
             return Err(TransferError::lasting(format!("{name:?} is not the name of a volume")));
         }
-        match self.client().await?.inspect_volume(name).await {
-            Ok(volume) => directory_of(volume).map(Some),
-            Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(no_answer(&error)),
-        }
+        let found = if_present(self.client().await?.inspect_volume(name).await);
+        found.map_err(TransferError::passing)?.map(directory_of).transpose()
     }
 
     /// Like [`Self::find`], but creates a missing volume with these labels.
@@ -135,11 +132,7 @@ impl EngineVolumes {
         masters: Option<&dyn ArchiveSource>,
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
-        if find_image(client, name)
-            .await
-            .map_err(|error| TransferError::passing(error.to_string()))?
-            .is_some()
-        {
+        if find_image(client, name).await.map_err(TransferError::passing)?.is_some() {
             return Ok(());
         }
         if let Some(masters) = masters

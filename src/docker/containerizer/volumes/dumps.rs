@@ -52,7 +52,7 @@ impl EngineVolumes {
         output: mpsc::Sender<Bytes>,
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
-        let found = writer(client, &[volume]).await.map_err(|error| no_answer(&error))?;
+        let found = writer(client, &[volume]).await.map_err(TransferError::passing)?;
         let settings = found.filter(is_running).ok_or_else(no_writer)?;
         let (id, streams) =
             (settings.id.as_deref().unwrap_or_default(), Streams { stdin: None, stdout: Some(output) });
@@ -88,7 +88,7 @@ impl EngineVolumes {
         let (client, mut service) =
             (self.client().await?, in_directory(directory, DumpedService::open).await?);
         let settings = &mut service.container.settings;
-        match writer(client, &[volume]).await.map_err(|error| no_answer(&error))? {
+        match writer(client, &[volume]).await.map_err(TransferError::passing)? {
             Some(present) => *settings = present,
             None if settings.mounts.iter().flatten().all(|mount| mount.name.as_deref() != Some(volume)) => {
                 return Err(TransferError::lasting(

@@ -1,7 +1,7 @@
 //! Tries a service on the data of a backup, in a copy of its container that can change nothing else.
 
-use std::collections::{BTreeMap, HashMap};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use bollard::Docker;
@@ -10,18 +10,18 @@ use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, Mount, MountPoint, MountType,
 };
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, ListContainersOptionsBuilder, LogsOptionsBuilder,
-    RemoveContainerOptionsBuilder,
+    CreateContainerOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder,
 };
 use mesita_api::kept_container::compose_labels;
 use mesita_api::volume_orders::TransferError;
 use mesita_os::port_holder;
 
 use super::commands::{CHECK_INTERVAL, Streams, last_output, run, shell};
-use super::data::{EngineVolumes, no_answer};
+use super::data::EngineVolumes;
+use crate::containerizer::binds::bind_mount;
 use crate::containerizer::containers::is_running;
 use crate::containerizer::labels;
-use crate::engine::{explain, if_present};
+use crate::engine::{EngineError, all_containers, explain, if_present};
 
 /// Time in which the service must pass. The leader gives a transfer up after ten minutes without progress.
 const TIMEOUT: Duration = Duration::from_secs(9 * 60);
@@ -56,8 +56,7 @@ impl EngineVolumes {
     ) -> Result<(), TransferError> {
         let client = self.client().await?;
         let names: Vec<&str> = volumes.keys().map(String::as_str).collect();
-        let original =
-            writer(client, &names).await.map_err(|error| no_answer(&error))?.ok_or_else(no_writer)?;
+        let original = writer(client, &names).await.map_err(TransferError::passing)?.ok_or_else(no_writer)?;
         let mut checks = health_check(&original).into_iter().chain(command.map(shell));
         let first = checks.next().ok_or_else(|| {
             TransferError::lasting(
@@ -144,13 +143,9 @@ pub(super) fn no_writer() -> TransferError {
 pub(super) async fn writer(
     client: &Docker,
     volumes: &[&str],
-) -> Result<Option<ContainerInspectResponse>, Error> {
-    let filters = HashMap::from([("volume", volumes.to_vec())]);
+) -> Result<Option<ContainerInspectResponse>, EngineError> {
     let mut all = Vec::new();
-    for listed in client
-        .list_containers(Some(ListContainersOptionsBuilder::new().all(true).filters(&filters).build()))
-        .await?
-    {
+    for listed in all_containers(client, &[("volume", volumes)]).await? {
         let has = |label: &str| listed.labels.as_ref().is_some_and(|own| own.contains_key(label));
         if has(labels::AGENT) && !has(labels::ONE_OFF) && !has(labels::CLAIM) {
             all.push(client.inspect_container(&listed.id.unwrap_or_default(), None).await?);
@@ -243,34 +238,16 @@ fn scratch_mounts(
         let subpath = options.and_then(|options| options.subpath.as_deref()).unwrap_or_default();
         let (source, read_only) = match point.name.as_ref().map(|name| volumes.get(name)) {
             // A link in the backup must not lead to a directory of the machine.
-            Some(Some(root)) => (
-                root.join(subpath)
-                    .canonicalize()
-                    .ok()
-                    .filter(|path| root.canonicalize().is_ok_and(|root| path.starts_with(root)))?,
-                false,
-            ),
+            Some(Some(root)) => {
+                let is_inside = |path: &PathBuf| root.canonicalize().is_ok_and(|root| path.starts_with(root));
+                (root.join(subpath).canonicalize().ok().filter(is_inside)?, false)
+            }
             // The backup lacks this volume, so the service must do without.
             Some(None) if point.rw == Some(true) => return None,
             // A socket takes requests even if it is read-only.
-            _ => (
-                point
-                    .source
-                    .as_deref()
-                    .map(Path::new)
-                    .filter(|path| path.is_file() || path.is_dir())?
-                    .to_owned(),
-                true,
-            ),
+            _ => (point.source.map(PathBuf::from).filter(|path| path.is_file() || path.is_dir())?, true),
         };
-        let (source, read_only) = (Some(source.display().to_string()), Some(read_only));
-        Some(Mount {
-            typ: Some(MountType::BIND),
-            source,
-            target: point.destination,
-            read_only,
-            ..Mount::default()
-        })
+        Some(bind_mount(source.display().to_string(), point.destination, read_only))
     });
     mounts.chain(typed.iter().filter(|mount| mount.typ == Some(MountType::TMPFS)).cloned()).collect()
 }
