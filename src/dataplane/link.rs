@@ -234,7 +234,7 @@ impl Link {
                     is_known = self.begin_if_known(&changes, &mut directory).await;
                     Vec::new()
                 },
-                () = self.has_changed_for(is_current) => {
+                () = self.has_changed.notified(), if is_current => {
                     let unsent = self.state().unsent.as_mut().map(std::mem::take).unwrap_or_default();
                     unsent.into_iter().map(|request| (request, Vec::new())).collect()
                 }
@@ -243,10 +243,6 @@ impl Link {
                 protocol::write(&mut to, frame).await?;
             }
         }
-    }
-
-    async fn has_changed_for(&self, is_current: bool) {
-        if is_current { self.has_changed.notified().await } else { std::future::pending().await }
     }
 
     /// The directory of a node that has just started is empty, and must not replace what the data plane knows. When a

@@ -103,11 +103,8 @@ pub fn make_private(path: &Path) -> io::Result<bool> {
     let was_open = restrict(path, &metadata, 0)?;
     if metadata.is_dir() {
         for entry in fs::read_dir(path)? {
-            match make_private(&entry?.path()) {
-                // Another process may have removed the entry.
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            // Another process may have removed the entry.
+            ignore_missing(make_private(&entry?.path()).map(drop))?;
         }
     }
     Ok(was_open)

@@ -26,7 +26,7 @@ pub struct Host {
 pub fn detect(work_dir: &Path) -> Host {
     let cpus = u32::try_from(processors()).unwrap_or(1);
     let mem = system::host::memory().map_or(1_024, |memory| keep(memory.total / MIB, 1_024));
-    let disk = total_disk_mib(work_dir).map_or(10_240, |total| keep(total, 5_120));
+    let disk = disk::space(work_dir).map_or(10_240, |space| keep(space.total / MIB, 5_120));
     Host { cpus, mem_mib: mem, disk_mib: disk }
 }
 
@@ -88,10 +88,6 @@ pub fn open_files() -> usize {
 /// Subtracts the part that the system keeps: `kept`, but never more than half.
 fn keep(total: u64, kept: u64) -> u64 {
     if total >= 2 * kept { total - kept } else { total / 2 }
-}
-
-fn total_disk_mib(path: &Path) -> Option<u64> {
-    Some(disk::space(path)?.total / MIB)
 }
 
 #[cfg(test)]

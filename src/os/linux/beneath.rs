@@ -2,12 +2,11 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
-use nix::sys::stat::Mode;
 
 use crate::beneath::Opened;
 
@@ -20,7 +19,6 @@ pub fn identify(root: &Path, path: &Path) -> io::Result<(u64, u64)> {
     let folder = File::open(root)?;
     let how = OpenHow::new()
         .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
-        .mode(Mode::empty())
         .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     let found = File::from(openat2(&folder, path, how)?).metadata()?;
     Ok((found.dev(), found.ino()))
@@ -28,29 +26,21 @@ pub fn identify(root: &Path, path: &Path) -> io::Result<(u64, u64)> {
 
 /// Opens a file for reading, and follows only links that stay below `root`.
 pub(crate) fn open(root: &Path, relative: &Path) -> io::Result<Opened> {
-    let folder = File::open(root)?;
-    let how = OpenHow::new()
-        // Without NONBLOCK opening a FIFO would wait for its writer.
-        .flags(OFlag::O_RDONLY | OFlag::O_CLOEXEC | OFlag::O_NONBLOCK | OFlag::O_NOCTTY)
-        .mode(Mode::empty())
-        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-    let path = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
-    Ok(with_path(openat2(&folder, path, how)?))
+    // Without NONBLOCK opening a FIFO would wait for its writer.
+    let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
+    open_beneath(root, relative, flags, ResolveFlag::RESOLVE_NO_MAGICLINKS)
 }
 
 /// Opens a directory, and follows no links below `root`.
 pub(crate) fn open_directory(root: &Path, relative: &Path) -> io::Result<Opened> {
-    let folder = File::open(root)?;
-    let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
-        .mode(Mode::empty())
-        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
-    let path = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
-    Ok(with_path(openat2(&folder, path, how)?))
+    open_beneath(root, relative, OFlag::O_PATH | OFlag::O_DIRECTORY, ResolveFlag::RESOLVE_NO_SYMLINKS)
 }
 
-fn with_path(file: OwnedFd) -> Opened {
-    Opened { path: PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())), file: file.into() }
+fn open_beneath(root: &Path, relative: &Path, flags: OFlag, links: ResolveFlag) -> io::Result<Opened> {
+    let how = OpenHow::new().flags(flags | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH | links);
+    let path = if relative.as_os_str().is_empty() { Path::new(".") } else { relative };
+    let file = openat2(File::open(root)?, path, how)?;
+    Ok(Opened { path: PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd())), file: file.into() })
 }
 
 #[cfg(test)]

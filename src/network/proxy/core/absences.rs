@@ -20,32 +20,10 @@ const GRACE_TICKS: u32 = 5;
 /// The agents and tasks that the directory has ended and the proxy keeps, each with its remaining ticks.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
-    agents: BTreeMap<AgentId, u32>,
-    tasks: BTreeMap<TaskKey, u32>,
+    pub(super) agents: BTreeMap<AgentId, u32>,
+    pub(super) tasks: BTreeMap<TaskKey, u32>,
     /// The agents that may return. Others were removed, or have left.
-    unreachable: Arc<[AgentId]>,
-}
-
-impl Absences {
-    pub(super) fn set_unreachable(&mut self, agents: Arc<[AgentId]>) {
-        self.unreachable = agents;
-    }
-
-    pub(super) fn agent_returned(&mut self, id: &AgentId) {
-        self.agents.remove(id);
-    }
-
-    pub(super) fn task_returned(&mut self, key: &TaskKey) {
-        self.tasks.remove(key);
-    }
-
-    pub(super) fn has_task(&self, key: &TaskKey) -> bool {
-        self.tasks.contains_key(key)
-    }
-
-    pub(super) fn has_tasks(&self) -> bool {
-        !self.tasks.is_empty()
-    }
+    pub(super) unreachable: Arc<[AgentId]>,
 }
 
 impl Proxy {

@@ -16,14 +16,6 @@ pub(super) struct NetworkAddresses {
 }
 
 impl NetworkAddresses {
-    pub(super) fn new(subnet: Subnet) -> Self {
-        Self { subnet, used: BTreeMap::new() }
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.used.is_empty()
-    }
-
     /// Gives a container the address of a service. It stays the same while a container knows it; `known` is the one
     /// that this container already knows. `node` keeps several nodes at the same engine apart. Returns `None` if the
     /// address that it knows meanwhile belongs to something else, or if there is none left.
@@ -82,11 +74,11 @@ pub(super) struct Networks(BTreeMap<String, NetworkAddresses>);
 impl Networks {
     /// The addresses in a network.
     pub(super) fn of(&mut self, network: &EngineNetwork) -> &mut NetworkAddresses {
-        let known = self.0.entry(network.bridge.clone());
-        let known = known.or_insert_with(|| NetworkAddresses::new(network.subnet));
+        let new = || NetworkAddresses { subnet: network.subnet, used: BTreeMap::new() };
+        let known = self.0.entry(network.bridge.clone()).or_insert_with(new);
         // The engine may have removed the network and created another one with this name.
-        if known.is_empty() && known.subnet != network.subnet {
-            *known = NetworkAddresses::new(network.subnet);
+        if known.used.is_empty() {
+            known.subnet = network.subnet;
         }
         known
     }
@@ -98,7 +90,7 @@ impl Networks {
 
     /// Forgets a network in which no container knows an address any more. Returns whether this is so.
     pub(super) fn forget_if_empty(&mut self, bridge: &str) -> bool {
-        let is_empty = self.0.get(bridge).is_some_and(NetworkAddresses::is_empty);
+        let is_empty = self.0.get(bridge).is_some_and(|known| known.used.is_empty());
         if is_empty {
             self.0.remove(bridge);
         }

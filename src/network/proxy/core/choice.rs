@@ -87,7 +87,7 @@ impl Proxy {
     fn rank(&self, key: &TaskKey, task: &Endpoint) -> Rank {
         if !task.is_ready {
             Rank::NotReady
-        } else if self.absences.has_task(key) {
+        } else if self.absences.tasks.contains_key(key) {
             Rank::Absent
         } else if self.nodes.of_task(task).is_some_and(|node| self.is_silent(node)) {
             Rank::Silent
@@ -98,7 +98,7 @@ impl Proxy {
 
     /// Shows ready tasks as not ready in the view while a task of the same app has a better rank.
     pub(super) fn update_passed_over(&mut self) {
-        if self.passed_over.is_empty() && !self.absences.has_tasks() && !self.nodes.some_are_silent() {
+        if self.passed_over.is_empty() && self.absences.tasks.is_empty() && !self.nodes.some_are_silent() {
             return;
         }
         let ready = || self.tasks.iter().filter(|(_, task)| task.is_ready);

@@ -48,7 +48,7 @@ impl Proxy {
             // A replica whose checks have ended or do not arrive cannot take its claim back.
             let is_stale = task.is_stopping
                 || is_silent(task)
-                || self.absences.has_task(key)
+                || self.absences.tasks.contains_key(key)
                 || before.deposed.as_ref() == Some(key);
             match task.role() {
                 Some(Role::Primary) if !is_stale => fresh.push(key),

@@ -134,7 +134,7 @@ impl Proxy {
             }
             DirectoryChange::Agent(mut agent) => {
                 self.unconfirmed.agents.remove(&agent.agent_id);
-                self.absences.agent_returned(&agent.agent_id);
+                self.absences.agents.remove(&agent.agent_id);
                 if agent.node_id.is_none() || self.serves_only_replicas {
                     // The cluster has only this node.
                     Arc::make_mut(&mut agent).node_id = Some(self.nodes.own);
@@ -150,7 +150,7 @@ impl Proxy {
                 self.needs_port_check = true;
             }
             DirectoryChange::Unreachable(agents) => {
-                self.absences.set_unreachable(Arc::clone(&agents));
+                self.absences.unreachable = Arc::clone(&agents);
                 self.view.push(DirectoryChange::Unreachable(agents));
             }
             change @ DirectoryChange::Ingress(_) => self.view.push(change),
@@ -330,15 +330,11 @@ impl Proxy {
         let task = self.tasks.get(&port.task).ok_or(Refusal::NotHere)?;
         let own_port = Port { number: port.number, protocol };
         let target = Target { port: own_port, is_host_port: port.is_host_port };
+        let may_reach_host = || task.ingress.routes_to(port) || self.nodes.is_master(peer);
         match self.nodes.find(task, target, &self.published) {
+            // Routes and health checks use no UDP.
             Err(Refusal::NoSuchPort)
-                if port.is_host_port && protocol == Protocol::Tcp && task.ingress.routes_to(port) =>
-            {
-                self.nodes.find_checked(task, port.number)
-            }
-            // Health checks use no UDP.
-            Err(Refusal::NoSuchPort)
-                if port.is_host_port && protocol == Protocol::Tcp && self.nodes.is_master(peer) =>
+                if port.is_host_port && protocol == Protocol::Tcp && may_reach_host() =>
             {
                 self.nodes.find_checked(task, port.number)
             }
@@ -424,7 +420,7 @@ impl Proxy {
 
     fn put_task(&mut self, task: Arc<Endpoint>) {
         let key = task.key();
-        self.absences.task_returned(&key);
+        self.absences.tasks.remove(&key);
         self.passed_over.remove(&key);
         self.view.push(DirectoryChange::Task(Arc::clone(&task)));
         self.unconfirmed.tasks.remove(&key);
