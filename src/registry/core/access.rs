@@ -6,8 +6,6 @@ use mesita_api::access::{ADMIN, Permissions};
 use mesita_api::registry as wire;
 use mesita_base::time::Timestamp;
 
-use super::command::Reply;
-
 /// Maximum number of API tokens.
 const MAX_API_TOKENS: usize = 1_000;
 /// Maximum length of a token's name.
@@ -137,35 +135,31 @@ pub(super) struct ApiAccess {
 }
 
 impl ApiAccess {
-    pub(super) fn apply(&mut self, change: AccessChange, now: Timestamp) -> Reply {
+    pub(super) fn apply(&mut self, change: AccessChange, now: Timestamp) -> Result<(), String> {
         match change {
             AccessChange::PutToken { name, token } => self.put(name, token, now),
             AccessChange::RemoveToken { name } => self.remove(&name),
             AccessChange::Require => {
                 self.is_required = true;
-                Reply::Done
+                Ok(())
             }
         }
     }
 
-    fn put(&mut self, name: String, token: ApiToken, now: Timestamp) -> Reply {
+    fn put(&mut self, name: String, token: ApiToken, now: Timestamp) -> Result<(), String> {
         self.tokens.retain(|_, token| token.is_valid(now));
         if self.tokens.contains_key(&name) {
-            return Reply::Refused(format!(
-                "there is a token {name}; revoke it first, or choose another name"
-            ));
+            return Err(format!("there is a token {name}; revoke it first, or choose another name"));
         }
         if self.tokens.len() >= MAX_API_TOKENS {
-            return Reply::Refused(format!("there are {MAX_API_TOKENS} API tokens; revoke some of them"));
+            return Err(format!("there are {MAX_API_TOKENS} API tokens; revoke some of them"));
         }
         self.tokens.insert(name, token);
-        Reply::Done
+        Ok(())
     }
 
-    fn remove(&mut self, name: &str) -> Reply {
-        match self.tokens.remove(name) {
-            Some(_) => Reply::Done,
-            None => Reply::Refused(format!("there is no token {name}; mesita cluster token ls lists them")),
-        }
+    fn remove(&mut self, name: &str) -> Result<(), String> {
+        let unknown = || format!("there is no token {name}; mesita cluster token ls lists them");
+        self.tokens.remove(name).map(drop).ok_or_else(unknown)
     }
 }

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use mesita_api::registry as wire;
+pub use mesita_api::registry::ReplacedAuthority;
 use mesita_base::id::NodeId;
 
-use super::command::{DecodeError, Reply};
+use super::command::DecodeError;
 use super::masters::node_id;
 
 /// The certificate authority of the cluster: it signs the certificates of nodes.
@@ -31,29 +32,6 @@ impl Authority {
 
     pub(super) fn from_wire(authority: wire::Authority) -> Self {
         Self { certificate: authority.certificate, key: authority.key }
-    }
-}
-
-/// An authority that is being replaced. Nodes accept its certificates until every node has a new one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplacedAuthority {
-    /// PEM of its certificate.
-    pub certificate: String,
-    /// PEM of the new authority's certificate, signed by the replaced authority. Through it, nodes that know only the
-    /// replaced authority accept new certificates.
-    pub cross_signed: String,
-}
-
-impl ReplacedAuthority {
-    pub(super) fn to_wire(&self) -> wire::ReplacedAuthority {
-        wire::ReplacedAuthority {
-            certificate: self.certificate.clone(),
-            cross_signed: self.cross_signed.clone(),
-        }
-    }
-
-    pub(super) fn from_wire(replaced: wire::ReplacedAuthority) -> Self {
-        Self { certificate: replaced.certificate, cross_signed: replaced.cross_signed }
     }
 }
 
@@ -93,7 +71,7 @@ impl AuthorityChange {
         match self {
             Self::Replace { authority, replaced } => Wire::ReplaceAuthority(wire::ReplaceAuthority {
                 authority: authority.to_wire(),
-                replaced: replaced.to_wire(),
+                replaced: replaced.clone(),
             }),
             Self::Certify { id, key_digest } => {
                 Wire::CertifyNode(wire::CertifyNode { node_id: id.get(), applicant: key_digest.clone() })
@@ -123,19 +101,19 @@ impl Replacement {
         self.confirmed.contains(&id)
     }
 
-    pub(super) fn certify(&mut self, id: NodeId, key_digest: Vec<u8>) -> Reply {
+    pub(super) fn certify(&mut self, id: NodeId, key_digest: Vec<u8>) -> Result<(), String> {
         if self.certified.get(&id).is_some_and(|known| *known != key_digest) {
-            return Reply::Refused(format!(
+            return Err(format!(
                 "another key already has a new certificate for the node {id}. If this node did not request it, an attacker has the key of the replaced authority. Remove the node with mesita cluster remove, and let it join again with an empty data directory"
             ));
         }
         self.certified.insert(id, key_digest);
-        Reply::Done
+        Ok(())
     }
 
-    pub(super) fn confirm(&mut self, id: NodeId) -> Reply {
+    pub(super) fn confirm(&mut self, id: NodeId) -> Result<(), String> {
         self.confirmed.insert(id);
-        Reply::Done
+        Ok(())
     }
 
     pub(super) fn certified_to_wire(&self) -> Vec<wire::CertifyNode> {
@@ -151,13 +129,13 @@ impl Replacement {
     }
 
     pub(super) fn from_wire(
-        replaced: wire::ReplacedAuthority,
+        replaced: ReplacedAuthority,
         certified: Vec<wire::CertifyNode>,
         confirmed: Vec<u64>,
     ) -> Result<Self, DecodeError> {
         let certified = certified.into_iter().map(|node| Ok((node_id(node.node_id)?, node.applicant)));
         Ok(Self {
-            replaced: ReplacedAuthority::from_wire(replaced),
+            replaced,
             certified: certified.collect::<Result<_, DecodeError>>()?,
             confirmed: confirmed.into_iter().map(node_id).collect::<Result<_, _>>()?,
         })

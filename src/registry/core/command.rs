@@ -8,7 +8,7 @@ use mesita_base::time::Timestamp;
 use prost::Message as _;
 
 use super::access::AccessChange;
-use super::authority::{Authority, AuthorityChange, ReplacedAuthority};
+use super::authority::{Authority, AuthorityChange};
 use super::deactivation::{self, DeactivationChange};
 use super::joining::{TokenEntry, token_from_wire, token_to_wire};
 use super::maintenance::MaintenanceChange;
@@ -322,7 +322,7 @@ impl Change {
             Wire::RequireApiTokens(_) => Self::Access(AccessChange::Require),
             Wire::ReplaceAuthority(replace) => Self::Authority(AuthorityChange::Replace {
                 authority: Authority::from_wire(replace.authority),
-                replaced: ReplacedAuthority::from_wire(replace.replaced),
+                replaced: replace.replaced,
             }),
             Wire::CertifyNode(certify) => Self::Authority(AuthorityChange::Certify {
                 id: node_id(certify.node_id)?,

@@ -6,7 +6,6 @@ use mesita_api::registry as wire;
 use mesita_base::time::Timestamp;
 
 use super::authority::{Authority, AuthorityChange, Replacement};
-use super::command::Reply;
 
 /// Maximum number of join tokens.
 const MAX_JOIN_TOKENS: usize = 1_000;
@@ -54,86 +53,67 @@ pub(super) struct Joining {
 }
 
 impl Joining {
-    pub(super) fn set_authority(&mut self, authority: Authority) -> Reply {
+    pub(super) fn set_authority(&mut self, authority: Authority) -> Result<(), String> {
         if self.authority.is_some() {
-            return Reply::Refused("the cluster has an authority".to_owned());
+            return Err("the cluster has an authority".to_owned());
         }
         self.authority = Some(authority);
-        Reply::Done
+        Ok(())
     }
 
-    pub(super) fn change_authority(&mut self, change: AuthorityChange) -> Reply {
+    pub(super) fn change_authority(&mut self, change: AuthorityChange) -> Result<(), String> {
         match (change, &mut self.replacement) {
             (AuthorityChange::Replace { replaced, .. }, _)
                 if self.authority.as_ref().is_none_or(|now| now.certificate != replaced.certificate) =>
             {
-                Reply::Refused("the authority to be replaced is not the cluster's".to_owned())
+                Err("the authority to be replaced is not the cluster's".to_owned())
             }
             (AuthorityChange::Replace { .. }, Some(_)) => {
-                Reply::Refused("the authority is being replaced already".to_owned())
+                Err("the authority is being replaced already".to_owned())
             }
             (AuthorityChange::Replace { authority, replaced }, None) => {
                 self.authority = Some(authority);
                 self.replacement = Some(Replacement::new(replaced));
                 self.tokens.clear();
-                Reply::Done
+                Ok(())
             }
-            (_, None) => Reply::Refused("the authority is not being replaced".to_owned()),
+            (_, None) => Err("the authority is not being replaced".to_owned()),
             (AuthorityChange::Certify { id, key_digest }, Some(replacement)) => {
                 replacement.certify(id, key_digest)
             }
             (AuthorityChange::Confirm { id }, Some(replacement)) => replacement.confirm(id),
             (AuthorityChange::Finish, Some(_)) => {
                 self.replacement = None;
-                Reply::Done
+                Ok(())
             }
         }
     }
 
-    pub(super) fn put_token(&mut self, digest: Vec<u8>, entry: TokenEntry, now: Timestamp) -> Reply {
+    pub(super) fn put_token(
+        &mut self,
+        digest: Vec<u8>,
+        entry: TokenEntry,
+        now: Timestamp,
+    ) -> Result<(), String> {
         self.tokens.retain(|_, entry| entry.expires.is_none_or(|expires| expires > now));
         if self.tokens.len() >= MAX_JOIN_TOKENS && !self.tokens.contains_key(&digest) {
-            return Reply::Refused(format!(
-                "there are {MAX_JOIN_TOKENS} join tokens; let some of them expire"
-            ));
+            return Err(format!("there are {MAX_JOIN_TOKENS} join tokens; let some of them expire"));
         }
         self.tokens.insert(digest, entry);
-        Reply::Done
+        Ok(())
     }
 
-    pub(super) fn spend(&mut self, digest: &[u8], now: Timestamp) -> Reply {
-        let Some(entry) = self.tokens.get_mut(digest) else {
-            return Reply::Refused("the join token is not known".to_owned());
-        };
-        if let Err(reason) = entry.check(now) {
-            return Reply::Refused(reason.to_owned());
-        }
+    pub(super) fn spend(&mut self, digest: &[u8], now: Timestamp) -> Result<(), String> {
+        let entry = self.tokens.get_mut(digest).ok_or("the join token is not known")?;
+        entry.check(now)?;
         entry.spent = entry.once;
-        Reply::Done
+        Ok(())
     }
 
     pub(super) fn note_joined(&mut self, join_request_digest: Vec<u8>) {
         self.joined.push_back(join_request_digest);
         if self.joined.len() > MAX_REMEMBERED_JOINS {
             self.joined.pop_front();
-        }
-    }
-
-    pub(super) fn tokens_to_wire(&self) -> Vec<wire::Token> {
-        self.tokens.iter().map(|(digest, entry)| token_to_wire(digest, entry)).collect()
-    }
-
-    pub(super) fn from_wire(
-        authority: Option<wire::Authority>,
-        replacement: Option<Replacement>,
-        tokens: Vec<wire::Token>,
-        joined: Vec<Vec<u8>>,
-    ) -> Self {
-        Self {
-            authority: authority.map(Authority::from_wire),
-            replacement,
-            tokens: tokens.into_iter().map(token_from_wire).collect(),
-            joined: joined.into(),
         }
     }
 }

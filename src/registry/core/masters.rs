@@ -6,7 +6,7 @@ use mesita_api::registry as wire;
 use mesita_base::address::is_loopback;
 use mesita_base::id::NodeId;
 
-use super::command::{DecodeError, Reply};
+use super::command::DecodeError;
 
 /// The registry remembers at most this many removed nodes, so that it can refuse them.
 const MAX_REMOVED_NODES: usize = 1_000;
@@ -80,24 +80,24 @@ pub(super) struct Masters {
 }
 
 impl Masters {
-    pub(super) fn put(&mut self, masters: Vec<(NodeId, MasterEntry)>) -> Reply {
+    pub(super) fn put(&mut self, masters: Vec<(NodeId, MasterEntry)>) -> Result<(), String> {
         if let Some((id, _)) = masters.iter().find(|(id, _)| self.removed.contains(id)) {
-            return Reply::Refused(format!("the master {id} was removed from the cluster"));
+            return Err(format!("the master {id} was removed from the cluster"));
         }
         self.present.extend(masters);
-        Reply::Done
+        Ok(())
     }
 
-    pub(super) fn remove(&mut self, id: NodeId) -> Reply {
+    pub(super) fn remove(&mut self, id: NodeId) -> Result<(), String> {
         if !self.present.contains_key(&id) {
-            return Reply::Refused(format!("the master {id} is not known"));
+            return Err(format!("the master {id} is not known"));
         }
         if self.present.len() == 1 {
-            return Reply::Refused(format!("the master {id} is the last one"));
+            return Err(format!("the master {id} is the last one"));
         }
         self.present.remove(&id);
         self.refuse(id);
-        Reply::Done
+        Ok(())
     }
 
     /// Refuses a node from now on. The node need not have been a master.

@@ -235,60 +235,56 @@ impl State {
 
     /// Applies a command.
     pub fn apply(&mut self, command: Command) -> Reply {
-        let time = command.time;
-        match command.change {
-            Change::CreateCluster { cluster_id, version } => self.create(cluster_id, version),
-            Change::AdmitAgent { info, node } => self.admit(info, node, time),
-            Change::UpdateAgent { info, node } => self.update_agent(info, node),
-            Change::RemoveAgent { agent_id } => self.remove_agent(&agent_id),
-            Change::MarkUnreachable { agent_id } => self.mark(&agent_id, Standing::Unreachable, time),
-            Change::MarkGone { agent_id } => self.mark(&agent_id, Standing::Gone, time),
-            Change::MarkReachable { info, node } => self.mark_reachable(info, node, time),
-            Change::Deactivation { agent_id, change } => self.change_deactivation(&agent_id, change, time),
-            Change::ForgetAgents { agent_ids } => self.forget_agents(&agent_ids),
-            Change::AddFramework { info } => self.add_framework(info, time),
-            Change::SetFrameworkDeadline { framework_id, deadline } => {
-                self.set_deadline(&framework_id, deadline)
-            }
-            Change::RemoveFramework { framework_id } => self.remove_framework(&framework_id, time),
-            Change::PutMasters { masters } => Arc::make_mut(&mut self.masters).put(masters),
-            Change::RemoveMaster { id } => Arc::make_mut(&mut self.masters).remove(id),
-            Change::RemoveNode { id } => self.remove_node(id, time),
-            Change::SetAuthority(authority) => Arc::make_mut(&mut self.joining).set_authority(authority),
-            Change::Authority(change) => Arc::make_mut(&mut self.joining).change_authority(change),
-            Change::PutToken { digest, entry } => {
-                Arc::make_mut(&mut self.joining).put_token(digest, entry, time)
-            }
-            Change::SpendToken { digest } => Arc::make_mut(&mut self.joining).spend(&digest, time),
-            Change::Join { token, join_request_digest, master } => {
-                self.join(&token, join_request_digest, master, time)
-            }
-            Change::Access(change) => Arc::make_mut(&mut self.access).apply(change, time),
-            Change::Sharing(change) => {
-                Arc::make_mut(&mut self.sharing).apply(&change).map_or_else(Reply::Refused, |()| Reply::Done)
-            }
-            Change::Maintenance(change) => {
-                self.maintenance.after(&change).map_or_else(Reply::Refused, |new| {
-                    self.maintenance = Arc::new(new);
-                    Reply::Done
-                })
-            }
-            Change::Service(command) => self.apply_to_service(command, time),
-            Change::RaiseVersion(version) => {
-                self.version = self.version.max(version);
-                Reply::Done
-            }
-        }
+        self.try_apply(command).unwrap_or_else(Reply::Refused)
     }
 
-    fn create(&mut self, cluster_id: String, version: u32) -> Reply {
+    /// The error is the reason for a refusal.
+    fn try_apply(&mut self, command: Command) -> Result<Reply, String> {
+        let time = command.time;
+        match command.change {
+            Change::CreateCluster { cluster_id, version } => self.create(cluster_id, version)?,
+            Change::AdmitAgent { info, node } => self.admit(info, node, time)?,
+            Change::UpdateAgent { info, node } => self.update_agent(info, node)?,
+            Change::RemoveAgent { agent_id } => self.remove_agent(&agent_id)?,
+            Change::MarkUnreachable { agent_id } => self.mark(&agent_id, Standing::Unreachable, time)?,
+            Change::MarkGone { agent_id } => self.mark(&agent_id, Standing::Gone, time)?,
+            Change::MarkReachable { info, node } => self.mark_reachable(info, node, time)?,
+            Change::Deactivation { agent_id, change } => self.change_deactivation(&agent_id, change, time)?,
+            Change::ForgetAgents { agent_ids } => self.forget_agents(&agent_ids),
+            Change::AddFramework { info } => self.add_framework(info, time)?,
+            Change::SetFrameworkDeadline { framework_id, deadline } => {
+                self.live_framework(&framework_id)?.deadline = deadline;
+            }
+            Change::RemoveFramework { framework_id } => self.remove_framework(&framework_id, time)?,
+            Change::PutMasters { masters } => Arc::make_mut(&mut self.masters).put(masters)?,
+            Change::RemoveMaster { id } => Arc::make_mut(&mut self.masters).remove(id)?,
+            Change::RemoveNode { id } => self.remove_node(id, time)?,
+            Change::SetAuthority(authority) => Arc::make_mut(&mut self.joining).set_authority(authority)?,
+            Change::Authority(change) => Arc::make_mut(&mut self.joining).change_authority(change)?,
+            Change::PutToken { digest, entry } => {
+                Arc::make_mut(&mut self.joining).put_token(digest, entry, time)?
+            }
+            Change::SpendToken { digest } => Arc::make_mut(&mut self.joining).spend(&digest, time)?,
+            Change::Join { token, join_request_digest, master } => {
+                self.join(&token, join_request_digest, master, time)?
+            }
+            Change::Access(change) => Arc::make_mut(&mut self.access).apply(change, time)?,
+            Change::Sharing(change) => Arc::make_mut(&mut self.sharing).apply(&change)?,
+            Change::Maintenance(change) => self.maintenance = Arc::new(self.maintenance.after(&change)?),
+            Change::Service(command) => return Ok(self.apply_to_service(command, time)),
+            Change::RaiseVersion(version) => self.version = self.version.max(version),
+        }
+        Ok(Reply::Done)
+    }
+
+    fn create(&mut self, cluster_id: String, version: u32) -> Result<(), String> {
         if !self.cluster_id.is_empty() {
-            return Reply::Refused(format!("the cluster is already called {}", self.cluster_id));
+            return Err(format!("the cluster is already called {}", self.cluster_id));
         }
         self.cluster_id = cluster_id;
         self.version = version;
         Arc::make_mut(&mut self.access).is_required = version >= KNOWS_API_TOKENS;
-        Reply::Done
+        Ok(())
     }
 
     fn join(
@@ -297,82 +293,71 @@ impl State {
         join_request_digest: Vec<u8>,
         master: Option<(NodeId, MasterEntry)>,
         now: Timestamp,
-    ) -> Reply {
+    ) -> Result<(), String> {
         if self.has_joined(&join_request_digest) {
-            return Reply::Done;
+            return Ok(());
         }
         if let Some((id, _)) = &master
             && (self.masters.is_removed(*id) || self.masters.present.contains_key(id))
         {
-            return Reply::Refused(format!("the node {id} has joined before"));
+            return Err(format!("the node {id} has joined before"));
         }
         let joining = Arc::make_mut(&mut self.joining);
-        let spent = joining.spend(token, now);
-        if spent != Reply::Done {
-            return spent;
-        }
+        joining.spend(token, now)?;
         joining.note_joined(join_request_digest);
-        master.map_or(Reply::Done, |master| Arc::make_mut(&mut self.masters).put(vec![master]))
+        master.map_or(Ok(()), |master| Arc::make_mut(&mut self.masters).put(vec![master]))
     }
 
-    fn admit(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>, since: Timestamp) -> Reply {
-        let Some(id) = agent_id(&info) else { return Reply::Refused("the agent has no id".to_owned()) };
+    fn admit(
+        &mut self,
+        info: Arc<v1::AgentInfo>,
+        node: Option<NodeId>,
+        since: Timestamp,
+    ) -> Result<(), String> {
+        let id = agent_id(&info).ok_or("the agent has no id")?;
         if self.agents.contains_key(&id) {
-            return Reply::Refused(format!("the agent {id} was admitted before"));
+            return Err(format!("the agent {id} was admitted before"));
         }
-        if let Some(refusal) = self.refuse_removed_node(node) {
-            return refusal;
-        }
+        self.refuse_removed_node(node)?;
         let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation: None };
         self.agents.insert(id, entry);
-        Reply::Done
+        Ok(())
     }
 
-    fn update_agent(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>) -> Reply {
+    fn update_agent(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>) -> Result<(), String> {
         let id = agent_id(&info);
         let entry = id.and_then(|id| self.agents.get_mut(&id));
-        match entry.filter(|entry| entry.standing == Standing::Admitted) {
-            Some(entry) => {
-                entry.info = info;
-                entry.node = node.or(entry.node);
-                Reply::Done
-            }
-            None => Reply::Refused("the agent is not admitted".to_owned()),
-        }
+        let admitted = entry.filter(|entry| entry.standing == Standing::Admitted);
+        let entry = admitted.ok_or("the agent is not admitted")?;
+        entry.info = info;
+        entry.node = node.or(entry.node);
+        Ok(())
     }
 
-    fn remove_agent(&mut self, id: &AgentId) -> Reply {
-        match self.agents.remove(id) {
-            Some(_) => Reply::Done,
-            None => Reply::Refused(format!("the agent {id} is not known")),
-        }
+    fn remove_agent(&mut self, id: &AgentId) -> Result<(), String> {
+        self.agents.remove(id).map(drop).ok_or_else(|| format!("the agent {id} is not known"))
     }
 
-    fn forget_agents(&mut self, ids: &[AgentId]) -> Reply {
+    fn forget_agents(&mut self, ids: &[AgentId]) {
         let agents = &mut self.agents;
         for id in ids {
             if agents.get(id).is_some_and(|entry| entry.standing != Standing::Admitted) {
                 agents.remove(id);
             }
         }
-        Reply::Done
     }
 
-    fn mark(&mut self, id: &AgentId, standing: Standing, since: Timestamp) -> Reply {
-        match self.agents.get_mut(id) {
-            Some(entry) if entry.standing == Standing::Gone => {
-                Reply::Refused(format!("the agent {id} is gone"))
-            }
-            Some(entry) => {
-                entry.standing = standing;
-                entry.since = since;
-                if standing == Standing::Gone {
-                    self.forget_reservations(id);
-                }
-                Reply::Done
-            }
-            None => Reply::Refused(format!("the agent {id} is not known")),
+    fn mark(&mut self, id: &AgentId, standing: Standing, since: Timestamp) -> Result<(), String> {
+        let entry = self.agents.get_mut(id).ok_or_else(|| format!("the agent {id} is not known"))?;
+        if entry.standing == Standing::Gone {
+            return Err(format!("the agent {id} is gone"));
         }
+        entry.standing = standing;
+        entry.since = since;
+        if standing == Standing::Gone {
+            self.forget_reservations(id);
+        }
+        Ok(())
     }
 
     /// The nodes whose masters should not vote: a migration has emptied them, and they are still out of use.
@@ -411,61 +396,59 @@ impl State {
         Reply::Service(reply)
     }
 
-    fn mark_reachable(&mut self, info: Arc<v1::AgentInfo>, node: Option<NodeId>, since: Timestamp) -> Reply {
-        let Some(id) = agent_id(&info) else { return Reply::Refused("the agent has no id".to_owned()) };
+    fn mark_reachable(
+        &mut self,
+        info: Arc<v1::AgentInfo>,
+        node: Option<NodeId>,
+        since: Timestamp,
+    ) -> Result<(), String> {
+        let id = agent_id(&info).ok_or("the agent has no id")?;
         #[cfg(planted)]
         if planted::has(Bug::ResurrectGone) {
             self.agents.remove(&id);
         }
         if self.agents.get(&id).is_some_and(|entry| entry.standing == Standing::Gone) {
-            return Reply::Refused(format!("the agent {id} is gone"));
+            return Err(format!("the agent {id} is gone"));
         }
-        if let Some(refusal) = self.refuse_removed_node(node) {
-            return refusal;
-        }
+        self.refuse_removed_node(node)?;
         let known = self.agents.get(&id);
         let node = node.or_else(|| known?.node);
         let deactivation = known.and_then(|known| known.deactivation);
         let entry = AgentEntry { info, standing: Standing::Admitted, since, node, deactivation };
         self.agents.insert(id, entry);
-        Reply::Done
+        Ok(())
     }
 
-    fn change_deactivation(&mut self, id: &AgentId, change: DeactivationChange, time: Timestamp) -> Reply {
-        let entry = self.agents.get_mut(id);
-        let Some(entry) = entry.filter(|entry| entry.standing != Standing::Gone) else {
-            return Reply::Refused(format!("the agent {id} is not known"));
-        };
-        match change.apply(entry.deactivation, time) {
-            Ok(deactivation) => {
-                entry.deactivation = deactivation;
-                Reply::Done
-            }
-            Err(problem) => Reply::Refused(problem.to_owned()),
-        }
+    fn change_deactivation(
+        &mut self,
+        id: &AgentId,
+        change: DeactivationChange,
+        time: Timestamp,
+    ) -> Result<(), String> {
+        let entry = self.agents.get_mut(id).filter(|entry| entry.standing != Standing::Gone);
+        let entry = entry.ok_or_else(|| format!("the agent {id} is not known"))?;
+        entry.deactivation = change.apply(entry.deactivation, time)?;
+        Ok(())
     }
 
     /// Refuses an agent whose node was removed from the cluster.
-    fn refuse_removed_node(&self, node: Option<NodeId>) -> Option<Reply> {
-        let node = node.filter(|node| self.is_removed_node(*node))?;
-        Some(Reply::Refused(format!("the node {node} was removed from the cluster")))
+    fn refuse_removed_node(&self, node: Option<NodeId>) -> Result<(), String> {
+        let removed = node.filter(|node| self.is_removed_node(*node));
+        removed.map_or(Ok(()), |node| Err(format!("the node {node} was removed from the cluster")))
     }
 
-    fn remove_node(&mut self, id: NodeId, since: Timestamp) -> Reply {
+    fn remove_node(&mut self, id: NodeId, since: Timestamp) -> Result<(), String> {
         let has_agents = self.agents.values().any(|entry| entry.node == Some(id));
         let masters = Arc::make_mut(&mut self.masters);
         if masters.present.contains_key(&id) {
-            let reply = masters.remove(id);
-            if reply != Reply::Done {
-                return reply;
-            }
+            masters.remove(id)?;
         } else if has_agents {
             masters.refuse(id);
         } else {
-            return Reply::Refused(format!("the node {id} is not known"));
+            return Err(format!("the node {id} is not known"));
         }
         self.mark_agents_gone(id, since);
-        Reply::Done
+        Ok(())
     }
 
     /// Marks the agents of a removed node as gone.
@@ -482,14 +465,12 @@ impl State {
         }
     }
 
-    fn add_framework(&mut self, info: Arc<v1::FrameworkInfo>, time: Timestamp) -> Reply {
-        let Some(id) = info.id.as_ref().map(|id| FrameworkId::new(&id.value)) else {
-            return Reply::Refused("the framework has no id".to_owned());
-        };
+    fn add_framework(&mut self, info: Arc<v1::FrameworkInfo>, time: Timestamp) -> Result<(), String> {
+        let id = FrameworkId::new(&info.id.as_ref().ok_or("the framework has no id")?.value);
         let frameworks = &mut self.frameworks;
         match frameworks.get_mut(&id) {
             Some(entry) if entry.removed.is_some() => {
-                return Reply::Refused("Framework has been removed".to_owned());
+                return Err("Framework has been removed".to_owned());
             }
             Some(entry) => {
                 entry.info = info;
@@ -500,33 +481,27 @@ impl State {
                     .insert(id, FrameworkEntry { info, registered: time, deadline: None, removed: None });
             }
         }
-        Reply::Done
+        Ok(())
     }
 
-    fn set_deadline(&mut self, id: &FrameworkId, deadline: Option<Timestamp>) -> Reply {
-        match self.frameworks.get_mut(id) {
-            Some(entry) if entry.removed.is_none() => {
-                entry.deadline = deadline;
-                Reply::Done
-            }
-            _ => Reply::Refused(format!("the framework {id} is not known")),
-        }
+    /// A framework that was not removed.
+    fn live_framework(&mut self, id: &FrameworkId) -> Result<&mut FrameworkEntry, String> {
+        let entry = self.frameworks.get_mut(id).filter(|entry| entry.removed.is_none());
+        entry.ok_or_else(|| format!("the framework {id} is not known"))
     }
 
-    fn remove_framework(&mut self, id: &FrameworkId, time: Timestamp) -> Reply {
-        let frameworks = &mut self.frameworks;
-        let Some(entry) = frameworks.get_mut(id).filter(|entry| entry.removed.is_none()) else {
-            return Reply::Refused(format!("the framework {id} is not known"));
-        };
+    fn remove_framework(&mut self, id: &FrameworkId, time: Timestamp) -> Result<(), String> {
+        let entry = self.live_framework(id)?;
         entry.removed = Some(time);
         entry.info = tombstone(id);
+        let frameworks = &mut self.frameworks;
         let removed = frameworks.iter().filter_map(|(id, entry)| entry.removed.map(|at| (at, id.clone())));
         let mut removed: Vec<_> = removed.collect();
         removed.sort();
         for (_, id) in removed.iter().take(removed.len().saturating_sub(MAX_REMOVED_FRAMEWORKS)) {
             frameworks.remove(id);
         }
-        Reply::Done
+        Ok(())
     }
 }
 

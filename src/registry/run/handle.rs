@@ -18,7 +18,6 @@ use mesita_consensus::run::{
 use mesita_storage::{Shortage, Store, StoreDiskSpace};
 use tokio::sync::watch;
 
-use super::arc_cell::ArcCell;
 use super::cluster_recorder::{ClusterRecorder, first_change};
 use super::in_order::PendingCommit;
 use crate::core::{Change, Command, DecodeError, MasterEntry, Reply, State};
@@ -113,7 +112,7 @@ pub struct Registry {
     id: NodeId,
     has_others: bool,
     handle: Handle<Reply>,
-    state: Arc<ArcCell<State>>,
+    state: watch::Receiver<Arc<State>>,
     applied: watch::Receiver<u64>,
     leadership: watch::Receiver<Leadership>,
     disk_space: Option<StoreDiskSpace>,
@@ -135,10 +134,9 @@ impl Registry {
         others: Option<Others>,
         clock: Arc<SystemClock>,
     ) -> Result<Self, RegistryError> {
-        let state = Arc::new(ArcCell::new(State::default()));
+        let (shared, state) = watch::channel(Arc::default());
         let (applied_sender, applied) = watch::channel(0);
         let (leadership_sender, mut leadership) = watch::channel(Leadership::Follower { leader: None });
-        let shared = Arc::clone(&state);
         let core = Config {
             id: config.id.get(),
             election_ticks: usize::try_from(ELECTION_TICKS).unwrap_or(usize::MAX),
@@ -147,12 +145,11 @@ impl Registry {
             snapshot_every: SNAPSHOT_EVERY,
         };
         let member = MemberConfig { core, tick: config.election_timeout / ELECTION_TICKS };
-        let (link, announced_masters) =
-            others.map_or((None, None), |others| (Some(others.link), Some(others.announced_masters)));
+        let (link, announced_masters) = others.map(|others| (others.link, others.announced_masters)).unzip();
         let disk_space = store.disk_space();
         let handle = consensus::start(jobs, &member, store, link, move |snapshot| {
             let state = State::restore(snapshot).map_err(|error| error.to_string())?;
-            shared.set(Arc::new(state.clone()));
+            shared.send_replace(Arc::new(state.clone()));
             Ok(Replica { state, shared, applied: applied_sender, leadership: leadership_sender })
         })?;
         let registry = Self {
@@ -344,7 +341,7 @@ impl Registry {
     /// The state after the last applied command.
     #[must_use]
     pub fn view(&self) -> Arc<State> {
-        self.state.get()
+        Arc::clone(&self.state.borrow())
     }
 
     /// Watches the index of the last applied command. [`Registry::view`] is at least as new.
@@ -363,7 +360,7 @@ impl Registry {
 /// The state machine that consensus drives.
 struct Replica {
     state: State,
-    shared: Arc<ArcCell<State>>,
+    shared: watch::Sender<Arc<State>>,
     applied: watch::Sender<u64>,
     leadership: watch::Sender<Leadership>,
 }
@@ -402,7 +399,7 @@ impl Machine for Replica {
     }
 
     fn role(&mut self, role: Role) {
-        self.shared.set(Arc::new(self.state.clone()));
+        self.shared.send_replace(Arc::new(self.state.clone()));
         self.leadership.send_replace(match role {
             Role::Leader { term } => Leadership::Leader { term },
             Role::Follower { leader } => Leadership::Follower { leader: leader.and_then(NodeId::new) },
@@ -410,7 +407,7 @@ impl Machine for Replica {
     }
 
     fn applied(&mut self, index: u64) {
-        self.shared.set(Arc::new(self.state.clone()));
+        self.shared.send_replace(Arc::new(self.state.clone()));
         self.applied.send_replace(index);
     }
 }

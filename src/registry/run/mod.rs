@@ -1,6 +1,5 @@
 //! Runs the registry on a master: proposes commands to consensus, and gives access to the applied state.
 
-mod arc_cell;
 #[cfg(test)]
 mod behind_tests;
 mod cluster_recorder;

@@ -10,8 +10,8 @@ use prost::Message as _;
 
 use super::{AgentEntry, FrameworkEntry, Standing, State, agent_id, tombstone};
 use crate::core::access::{ApiAccess, ApiToken};
-use crate::core::authority::{Authority, ReplacedAuthority, Replacement};
-use crate::core::joining::Joining;
+use crate::core::authority::{Authority, Replacement};
+use crate::core::joining::{Joining, token_from_wire, token_to_wire};
 use crate::core::masters::{Masters, optional_node};
 use crate::core::{Deactivation, DecodeError, Maintenance, Sharing, VERSION};
 
@@ -51,10 +51,10 @@ impl State {
             service: Some(self.service.encode()),
             masters: self.masters.to_wire(),
             authority: self.authority().map(Authority::to_wire),
-            replaced_authority: self.replaced_authority().map(ReplacedAuthority::to_wire),
+            replaced_authority: self.replaced_authority().cloned(),
             certified_nodes: replacement.map(Replacement::certified_to_wire).unwrap_or_default(),
             confirmed_nodes: replacement.map(Replacement::confirmed_to_wire).unwrap_or_default(),
-            tokens: self.joining.tokens_to_wire(),
+            tokens: self.tokens().map(|(digest, entry)| token_to_wire(digest, entry)).collect(),
             joined: self.joining.joined.iter().cloned().collect(),
             requires_api_tokens: Some(self.access.is_required),
             api_tokens: self.api_tokens().map(|(name, token)| token.to_wire(name)).collect(),
@@ -118,7 +118,12 @@ impl State {
             .replaced_authority
             .map(|it| Replacement::from_wire(it, snapshot.certified_nodes, snapshot.confirmed_nodes))
             .transpose()?;
-        let joining = Joining::from_wire(snapshot.authority, replacement, snapshot.tokens, snapshot.joined);
+        let joining = Joining {
+            authority: snapshot.authority.map(Authority::from_wire),
+            replacement,
+            tokens: snapshot.tokens.into_iter().map(token_from_wire).collect(),
+            joined: snapshot.joined.into(),
+        };
         let service = mesita_definitions::State::decode(&snapshot.service.unwrap_or_default())?;
         Ok(Self {
             cluster_id: snapshot.cluster_id.unwrap_or_default(),
