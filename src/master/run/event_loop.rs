@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use mesita_api::discovery::DirectoryChange;
-use mesita_api::page::OfferRefusal;
 use mesita_api::v1::{self, master, scheduler};
 use mesita_api::{ApiError, agent_protocol};
 use mesita_base::clock::{SystemClock, sleep_until};
-use mesita_base::id::{AgentId, FrameworkId, NodeId};
+use mesita_base::id::{AgentId, NodeId};
 use mesita_base::rng::Rng;
 use mesita_base::spawn::Shutdown;
 use mesita_base::time::Clock;
@@ -20,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::metrics::{LeaderMetrics, LoopMeasurements};
 use super::operator_streams::{OperatorStreams, Subscription};
 use super::outbox::{CutOff, MAX_TOTAL_WAITING_BYTES, Outbox, TotalWaiting};
-use crate::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId, Snapshot};
+use crate::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
 
 /// Maximum number of requests or messages that the loop handles before it makes offers.
 const MAX_BATCH_SIZE: usize = 512;
@@ -34,6 +33,8 @@ const AGENT_SIZE: usize = 5;
 type AgentAnswer = oneshot::Sender<Result<Vec<u8>, ApiError>>;
 /// Receives what has changed for the directory.
 type DirectoryAnswer = oneshot::Sender<Result<Vec<DirectoryChange>, ApiError>>;
+/// Gets the state of the term, or the reason why this master has none.
+type Reader = Box<dyn FnOnce(Result<&Term, ApiError>) + Send>;
 
 /// A request to the master's loop.
 pub(super) enum Request {
@@ -51,42 +52,19 @@ pub(super) enum Request {
         principal: Option<String>,
         answer: oneshot::Sender<Result<(), ApiError>>,
     },
-    Query {
-        call: Box<master::Call>,
-        answer: oneshot::Sender<Result<Box<master::Response>, ApiError>>,
-    },
-    /// The state, for readers that render documents themselves.
-    Snapshot {
-        answer: oneshot::Sender<Result<Snapshot, ApiError>>,
-    },
-    /// Why a framework gets no further offers.
-    ExplainOffers {
-        framework_id: FrameworkId,
-        answer: oneshot::Sender<Result<Vec<OfferRefusal>, ApiError>>,
-    },
+    /// Reads the state, and changes nothing.
+    Read(Reader),
     /// SUBSCRIBE of the operator API.
-    SubscribeOperator {
-        answer: oneshot::Sender<Result<Subscription, ApiError>>,
-    },
-    Metrics {
-        answer: oneshot::Sender<Result<Box<LeaderMetrics>, ApiError>>,
-    },
+    SubscribeOperator { answer: oneshot::Sender<Result<Subscription, ApiError>> },
     /// Waits for changes of the directory. `begins`: the reader is new.
-    ChangedTasks {
-        begins: bool,
-        answer: DirectoryAnswer,
-    },
+    ChangedTasks { begins: bool, answer: DirectoryAnswer },
     OperatorCall {
         call: Box<master::Call>,
         principal: Option<String>,
         answer: oneshot::Sender<Result<(), ApiError>>,
     },
     /// A call to an agent's own API, which gets its number from the loop. The answer is encoded.
-    AskAgent {
-        agent_id: AgentId,
-        call: agent_protocol::AgentCall,
-        answer: AgentAnswer,
-    },
+    AskAgent { agent_id: AgentId, call: agent_protocol::AgentCall, answer: AgentAnswer },
     Connect {
         node: Option<NodeId>,
         from_agent: mpsc::Receiver<agent_protocol::FromAgent>,
@@ -107,9 +85,9 @@ pub(super) enum LoopEvent {
 }
 
 /// The state of the loop during one term of leadership.
-struct Term {
+pub(super) struct Term {
     term: u64,
-    core: Master,
+    pub(super) core: Master,
     schedulers: BTreeMap<ConnId, Outbox<scheduler::Event>>,
     agents: BTreeMap<LinkId, Outbox<agent_protocol::ToAgent>>,
     /// The total size of the messages that wait for schedulers and agents.
@@ -128,7 +106,7 @@ struct Term {
 }
 
 impl Term {
-    fn metrics(&self) -> LeaderMetrics {
+    pub(super) fn metrics(&self) -> LeaderMetrics {
         LeaderMetrics {
             core: self.core.metrics(),
             measurements: self.measurements.clone(),
@@ -285,7 +263,18 @@ impl LeaderComponent for MasterLoop {
     }
 
     fn refuse(&self, request: Request) {
-        refuse(request, &ApiError::NotLeader { leader: None });
+        let error = ApiError::NotLeader { leader: None };
+        // Sending fails if the caller no longer waits.
+        match request {
+            Request::Subscribe { answer, .. } => drop(answer.send(Err(error))),
+            Request::Call { answer, .. }
+            | Request::OperatorCall { answer, .. }
+            | Request::Connect { answer, .. } => drop(answer.send(Err(error))),
+            Request::Read(read) => read(Err(error)),
+            Request::SubscribeOperator { answer } => drop(answer.send(Err(error))),
+            Request::ChangedTasks { answer, .. } => drop(answer.send(Err(error))),
+            Request::AskAgent { answer, .. } => drop(answer.send(Err(error))),
+        }
     }
 }
 
@@ -394,32 +383,13 @@ impl MasterLoop {
                 Input::AgentConnected { link, node }
             }
             Request::AskAgent { agent_id, call, answer } => return term.ask(number, &agent_id, call, answer),
-            Request::Query { call, answer } => {
-                // This fails if the caller no longer waits.
-                let _ = answer.send(term.core.query(&call).map(Box::new));
-                return;
-            }
-            Request::ExplainOffers { framework_id, answer } => {
-                // This fails if the caller no longer waits.
-                let _ = answer.send(Ok(term.core.explain_offers(&framework_id)));
-                return;
-            }
+            Request::Read(read) => return read(Ok(term)),
             Request::SubscribeOperator { answer } => return term.operators.open_later(answer),
             Request::ChangedTasks { begins, answer } => {
                 if begins {
                     term.core.begin_directory();
                 }
                 term.directory = Some(answer);
-                return;
-            }
-            Request::Metrics { answer } => {
-                // This fails if the caller no longer waits.
-                let _ = answer.send(Ok(Box::new(term.metrics())));
-                return;
-            }
-            Request::Snapshot { answer } => {
-                // This fails if the caller no longer waits.
-                let _ = answer.send(Ok(term.core.snapshot()));
                 return;
             }
         };
@@ -513,23 +483,4 @@ fn forward_agent(
         // This fails when the term is over.
         let _ = events.send(LoopEvent::AgentGone(link));
     });
-}
-
-fn refuse(request: Request, error: &ApiError) {
-    // Sending fails if the caller no longer waits.
-    match request {
-        Request::Subscribe { answer, .. } => drop(answer.send(Err(error.clone()))),
-        Request::Call { answer, .. }
-        | Request::OperatorCall { answer, .. }
-        | Request::Connect { answer, .. } => {
-            drop(answer.send(Err(error.clone())));
-        }
-        Request::Query { answer, .. } => drop(answer.send(Err(error.clone()))),
-        Request::Snapshot { answer } => drop(answer.send(Err(error.clone()))),
-        Request::ExplainOffers { answer, .. } => drop(answer.send(Err(error.clone()))),
-        Request::SubscribeOperator { answer } => drop(answer.send(Err(error.clone()))),
-        Request::Metrics { answer } => drop(answer.send(Err(error.clone()))),
-        Request::ChangedTasks { answer, .. } => drop(answer.send(Err(error.clone()))),
-        Request::AskAgent { answer, .. } => drop(answer.send(Err(error.clone()))),
-    }
 }

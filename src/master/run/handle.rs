@@ -1,6 +1,6 @@
 //! The handle through which other modules use the master: it implements the scheduler, operator and agent APIs.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -27,10 +27,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::diagnostics;
 use super::documents::Documents;
-use super::event_loop::{MasterLoop, Request};
-use super::history::SharedHistory;
+use super::event_loop::{MasterLoop, Request, Term};
 use super::metrics::ProcessMeasurements;
-use crate::core::{Config, Snapshot, changes_cluster};
+use crate::core::{Config, History, Snapshot, changes_cluster};
 
 /// Maximum number of requests that wait for the master's loop. Further callers wait until there is room.
 const REQUEST_CHANNEL_CAPACITY: usize = 4_096;
@@ -54,7 +53,7 @@ pub struct Handle {
     pub(super) registry: Registry,
     pub(super) documents: Documents,
     pub(super) measurements: Arc<ProcessMeasurements>,
-    pub(super) history: SharedHistory,
+    pub(super) history: Arc<Mutex<History>>,
     diagnostics: Diagnostics,
 }
 
@@ -71,7 +70,7 @@ impl Handle {
         let (requests, queue) = mpsc::channel(REQUEST_CHANNEL_CAPACITY);
         let shutdown = jobs.shutdown();
         let measurements = Arc::new(ProcessMeasurements::new(Arc::clone(&clock)));
-        let history = SharedHistory::new(Arc::clone(&clock));
+        let history = Arc::default();
         let event_loop = MasterLoop::new(config, registry.clone(), clock);
         jobs.spawn("master", run_while_leading(event_loop, registry.clone(), queue, shutdown));
         let documents = Documents::default();
@@ -110,7 +109,7 @@ impl Handle {
         let master = self.clone();
         Box::pin(async move {
             master.confirm().await?;
-            master.ask(|answer| Request::Snapshot { answer }).await?
+            master.inspect(|term| term.core.snapshot()).await
         })
     }
 
@@ -120,14 +119,19 @@ impl Handle {
         shortage.map_or(Ok(()), |shortage| Err(ApiError::Unavailable(shortage.to_string())))
     }
 
-    pub(super) async fn ask<T>(
-        &self,
-        request: impl FnOnce(oneshot::Sender<T>) -> Request,
-    ) -> Result<T, ApiError> {
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Result<T, ApiError> {
         let (answer, answered) = oneshot::channel();
         let stopped = || ApiError::Unavailable("the master has stopped".to_owned());
         self.requests.send(request(answer)).await.map_err(|_| stopped())?;
         answered.await.map_err(|_| stopped())
+    }
+
+    /// Runs `read` in the master's loop, which handles nothing else meanwhile.
+    pub(super) async fn inspect<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Term) -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
+        self.ask(|answer| Request::Read(Box::new(|term| drop(answer.send(term.map(read)))))).await?
     }
 
     /// Sends a call to an agent. Returns the encoded answer.
@@ -230,7 +234,7 @@ impl OperatorApi for Handle {
             return Ok(None);
         }
         self.confirm().await?;
-        self.ask(|answer| Request::Query { call, answer }).await?.map(|response| Some(*response))
+        self.inspect(move |term| term.core.query(&call)).await?.map(Some)
     }
 
     async fn ask_agent(
@@ -260,7 +264,7 @@ impl OperatorApi for Handle {
 
     async fn explain_offers(&self, framework_id: FrameworkId) -> Result<Vec<OfferRefusal>, ApiError> {
         self.confirm().await?;
-        self.ask(|answer| Request::ExplainOffers { framework_id, answer }).await?
+        self.inspect(move |term| term.core.explain_offers(&framework_id)).await
     }
 
     async fn read(&self, document: Document, _principal: Principal) -> Result<Pieces, ApiError> {

@@ -15,7 +15,7 @@ use mesita_base::time::{Clock as _, Mono};
 use mesita_os::load::{HostLoad, measure};
 use mesita_registry::run::Registry;
 
-use super::event_loop::Request;
+use super::event_loop::Term;
 use super::handle::Handle;
 use crate::core::MasterMetrics;
 
@@ -138,7 +138,7 @@ impl Metrics for AllMetrics {
 
 /// What a master measures apart from its loop.
 pub(super) struct ProcessMeasurements {
-    clock: Arc<SystemClock>,
+    pub(super) clock: Arc<SystemClock>,
     started: Mono,
     /// When the size of the registry was measured, and the size in bytes.
     registry_size: Mutex<Option<(Mono, usize)>>,
@@ -166,12 +166,12 @@ impl ProcessMeasurements {
 #[async_trait]
 impl MetricsApi for Handle {
     async fn metrics(&self, timeout: Option<Duration>) -> Box<dyn Metrics> {
-        let asked = self.ask(|answer| Request::Metrics { answer });
+        let asked = self.inspect(Term::metrics);
         let (leads, leader) = if self.registry.is_leader() {
             match tokio::time::timeout(timeout.unwrap_or(Duration::MAX), asked).await {
-                Ok(Ok(Ok(metrics))) => (true, Some(*metrics)),
+                Ok(Ok(metrics)) => (true, Some(metrics)),
                 // This master has lost its leadership, or stops.
-                Ok(Ok(Err(_)) | Err(_)) => (false, Some(LeaderMetrics::default())),
+                Ok(Err(_)) => (false, Some(LeaderMetrics::default())),
                 Err(_) => (true, None),
             }
         } else {
