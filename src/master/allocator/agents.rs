@@ -109,7 +109,7 @@ impl Allocator {
         };
         agent.refresh(&mut self.quota);
         self.agents.insert(id.clone(), agent);
-        self.change_totals(&total.clone(), 1);
+        self.change_totals(total, 1);
         for (framework_id, resources) in used {
             self.charge(framework_id, id, resources);
         }
@@ -121,7 +121,7 @@ impl Allocator {
         let Some(agent) = self.agents.remove(id) else { return };
         for (framework_id, resources) in agent.charged.iter() {
             self.account(framework_id, resources, -1);
-            self.sums.charged().subtract(resources);
+            self.sums.charged.subtract(resources);
         }
         for ((_, role), filters) in &agent.filters {
             self.sums.count_filters(role, filters.len(), 0);
@@ -141,7 +141,7 @@ impl Allocator {
         agent.on_report();
         agent.refresh(&mut self.quota);
         self.change_totals(&old, -1);
-        self.change_totals(&total.clone(), 1);
+        self.change_totals(total, 1);
         self.dirty.insert(id.clone());
     }
 
@@ -206,7 +206,7 @@ impl Allocator {
         agent.refresh(&mut self.quota);
         let has_more = !agent.free.is_empty();
         self.account(framework_id, &new, 1);
-        self.sums.charged().add(resources);
+        self.sums.charged.add(resources);
         has_more
     }
 
@@ -250,7 +250,7 @@ impl Allocator {
             }
         }
         self.account(framework_id, &freed, -1);
-        self.sums.charged().subtract(resources);
+        self.sums.charged.subtract(resources);
         self.dirty.insert(agent_id.clone());
     }
 
@@ -263,6 +263,6 @@ impl Allocator {
     fn change_totals(&mut self, total: &Resources, sign: i64) {
         self.roles.change_totals(&total.scalar_sums(), sign);
         self.account_reservations(total, sign);
-        if sign > 0 { self.sums.total().add(total) } else { self.sums.total().subtract(total) }
+        if sign > 0 { self.sums.total.add(total) } else { self.sums.total.subtract(total) }
     }
 }

@@ -45,10 +45,10 @@ impl Allocator {
         used.convert(&unallocated)?;
         total.convert(&unallocated)?;
         // The shares stay as they are: they count the copies of a shared volume once.
-        self.sums.charged().add(&charged);
+        self.sums.charged.add(&charged);
         if let Some(before) = Arc::make_mut(&mut agent.charged).insert(framework_id.clone(), charged.clone())
         {
-            self.sums.charged().subtract(&before);
+            self.sums.charged.subtract(&before);
         }
         agent.used = used;
         let old_total = std::mem::replace(&mut agent.total, total.clone());

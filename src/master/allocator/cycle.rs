@@ -51,7 +51,7 @@ impl Allocator {
         self.rng.shuffle(&mut groups);
         groups.iter_mut().for_each(|group| self.rng.shuffle(group));
         if !groups.is_empty() {
-            self.sums.count_allocation();
+            self.sums.allocations += 1;
         }
         if !groups.is_empty() || self.withheld.is_due() {
             self.roles.reorder();

@@ -16,36 +16,16 @@ const MAX_ROLE_BYTES: usize = 255;
 /// What the allocator counts as it works.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RunningSums {
-    allocations: u64,
+    pub(super) allocations: u64,
     /// The resources of all agents.
-    total: ScalarTotals,
+    pub(super) total: ScalarTotals,
     /// The resources that are offered to frameworks or used by them.
-    charged: ScalarTotals,
+    pub(super) charged: ScalarTotals,
     /// The number of filters of declined offers in each role.
     filters: BTreeMap<Role, usize>,
 }
 
 impl RunningSums {
-    /// Notes that the allocator looks for new grants.
-    pub(super) fn count_allocation(&mut self) {
-        self.allocations += 1;
-    }
-
-    /// The resources of all agents.
-    pub(super) fn total(&mut self) -> &mut ScalarTotals {
-        &mut self.total
-    }
-
-    /// As [`RunningSums::total`], for reading.
-    pub(super) fn capacity(&self) -> &ScalarTotals {
-        &self.total
-    }
-
-    /// The resources that are offered to frameworks or used by them.
-    pub(super) fn charged(&mut self) -> &mut ScalarTotals {
-        &mut self.charged
-    }
-
     /// Notes a change in the number of filters for a role.
     pub(super) fn count_filters(&mut self, role: &Role, before: usize, after: usize) {
         if before == after {

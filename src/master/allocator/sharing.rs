@@ -45,7 +45,7 @@ impl Allocator {
     /// The thousandths of a resource that all agents have, except revocable ones.
     #[must_use]
     pub fn capacity(&self, name: &str) -> i64 {
-        self.sums.capacity().get(name, false).milli()
+        self.sums.total.get(name, false).milli()
     }
 
     /// Whether [`Allocator::violates_quota`] can hold for any offer, after the quota of this role has changed.
@@ -82,9 +82,9 @@ impl Allocator {
 
     /// Adds the reservations of an agent to what their roles consume, or removes them.
     pub(super) fn account_reservations(&mut self, total: &Resources, sign: i64) {
-        total
-            .reserved_scalars()
-            .for_each(|(role, name, milli)| self.consume(role, once((name, milli)), sign));
+        for (role, name, milli) in total.reserved_scalars() {
+            self.consume(role, once((name, milli)), sign);
+        }
     }
 
     /// As [`Allocator::account`], but for quota alone.

@@ -12,8 +12,9 @@ use mesita_base::time::Now;
 
 use super::io::Effect;
 use super::offers::{self, Offer};
-use super::operations::{OfferedResources, Rejection};
+use super::operations::OfferedResources;
 use super::state::Master;
+use super::wire;
 
 impl Master {
     pub(super) fn accept(
@@ -126,17 +127,13 @@ impl Master {
                 any = true;
                 let message = format!("Task launched with invalid offers: {problem}");
                 let (task_id, agent_id) = (task.task_id.clone(), task.agent_id.clone());
-                let rejection =
-                    Rejection { task_id, agent_id, state, reason: Reason::InvalidOffers, message };
-                self.reject(framework_id, rejection, now, effects);
+                let reason = Reason::InvalidOffers;
+                let status = wire::master_status(task_id, Some(agent_id), state, reason, message, now.wall);
+                self.reject(framework_id, status, effects);
             }
             if !any {
-                self.operation_error(
-                    framework_id,
-                    operation.id.clone(),
-                    format!("Operation attempted with invalid offers: {problem}"),
-                    effects,
-                );
+                let message = format!("Operation attempted with invalid offers: {problem}");
+                self.operation_error(framework_id, operation.id.clone(), message, effects);
             }
         }
     }

@@ -44,7 +44,7 @@ impl Clone for AgentNotes {
 
 /// What documents show of a few agents. For an agent with two resources, each encoding needs 400 to 1,300 bytes once
 /// somebody has read it, and the shares of its frameworks need about 3 KB.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct AgentEncodings {
     /// What frameworks held on each agent.
     charges: Vec<ChargesMark>,
@@ -105,16 +105,7 @@ impl Snapshot {
         let known = valid.unwrap_or_else(|| {
             let mut frameworks = Usage::default();
             frameworks.add_frameworks(&self.usage_on(agents.iter()));
-            let known = Arc::new(AgentEncodings {
-                charges,
-                frameworks,
-                sum: Mutex::default(),
-                json: OnceLock::new(),
-                protobuf: OnceLock::new(),
-                legacy: OnceLock::new(),
-                executors_json: OnceLock::new(),
-                executors_protobuf: OnceLock::new(),
-            });
+            let known = Arc::new(AgentEncodings { charges, frameworks, ..AgentEncodings::default() });
             *agents.notes().lock() = Some(Arc::clone(&known));
             known
         });

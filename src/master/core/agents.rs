@@ -113,7 +113,7 @@ impl Agents {
         if let Some(address) = address_of(&registration.info) {
             self.by_address.entry(address).or_default().insert(id.clone());
         }
-        let create = || Agent::new(registration, total.clone(), now);
+        let create = || Agent { registered: now.wall, contact: Contact::new(now.mono), ..Agent::default() };
         let agent = self.registered.get_or_insert_with(id, create);
         agent.deactivation = self.deactivations.get(id).copied();
         if open_drain(agent.deactivation).is_some() {
@@ -278,7 +278,7 @@ impl Agents {
 }
 
 /// A registered agent, with what the master knows of its tasks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Agent {
     pub(super) info: Arc<v1::AgentInfo>,
     /// Its address. `None` for agents of earlier versions, which report only their hostname.
@@ -325,32 +325,6 @@ pub(super) struct DuplicateTask {
 }
 
 impl Agent {
-    fn new(registration: &Registration, total: Resources, now: Now) -> Self {
-        Self {
-            info: Arc::clone(&registration.info),
-            address: registration.address,
-            peer_address: registration.peer_address.clone(),
-            link: None,
-            version: registration.version.clone(),
-            capabilities: registration.capabilities.clone(),
-            takes_secrets: registration.takes_secrets,
-            total,
-            registered: now.wall,
-            reregistered: None,
-            contact: Contact::new(now.mono),
-            offers: BTreeSet::new(),
-            tasks: BTreeSet::new(),
-            executors: Executors::default(),
-            operations: Operations::default(),
-            duplicates: BTreeMap::new(),
-            removal_proposed: false,
-            draining: false,
-            paused: false,
-            deactivation: None,
-            drain_end_proposed: false,
-        }
-    }
-
     /// Whether the master offers the agent's resources to frameworks.
     pub(super) fn is_active(&self) -> bool {
         self.link.is_some() && !self.is_deactivated()

@@ -35,7 +35,7 @@ impl Master {
 
         let id = FrameworkId::new(call.framework_id.as_ref().map_or("", |id| id.value.as_str()));
         self.authenticate(&id, stream_id, principal)?;
-        let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).unwrap_or(Type::Unknown);
+        let kind = call.r#type();
         self.count_call(&id, kind, &call);
         match kind {
             Type::Accept => {

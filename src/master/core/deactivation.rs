@@ -22,7 +22,6 @@ use mesita_registry::core::{
 use super::agents::Agent;
 use super::calls::Answer;
 use super::io::{Effect, LinkId, ReplyId};
-use super::proposals::Pending;
 use super::state::Master;
 
 /// Longest grace period that a message can hold: 292 years.
@@ -69,17 +68,6 @@ impl Master {
         self.deactivate(reply, agent_id, DeactivationChange::Drain { max_grace_period, mark_gone }, effects)
     }
 
-    /// DEACTIVATE_AGENT: the master stops offering the agent.
-    pub(super) fn deactivate_agent(
-        &mut self,
-        reply: ReplyId,
-        deactivate: &call::DeactivateAgent,
-        effects: &mut Vec<Effect>,
-    ) -> Result<Answer, ApiError> {
-        let agent_id = AgentId::new(&deactivate.agent_id.value);
-        self.deactivate(reply, agent_id, DeactivationChange::Deactivate, effects)
-    }
-
     /// REACTIVATE_AGENT: the master offers the agent again.
     pub(super) fn reactivate_agent(
         &mut self,
@@ -96,7 +84,7 @@ impl Master {
         self.deactivate(reply, agent_id, DeactivationChange::Reactivate, effects)
     }
 
-    fn deactivate(
+    pub(super) fn deactivate(
         &mut self,
         reply: ReplyId,
         agent_id: AgentId,
@@ -107,26 +95,16 @@ impl Master {
             return Err(ApiError::Invalid(format!("Unknown agent {agent_id}")));
         }
         self.require_version(DEACTIVATES_AGENTS)?;
-        self.propose_deactivation(agent_id, change, Some(reply), effects);
+        self.record(Change::Deactivation { agent_id, change }, Some(reply), effects);
         Ok(Answer::WhenRecorded)
     }
 
     /// Has the service framework move its instances away from an agent that wants to leave the cluster.
     pub(super) fn move_services(&mut self, agent_id: AgentId, until: Timestamp, effects: &mut Vec<Effect>) {
         if self.command_version >= MOVES_SERVICES {
-            self.propose_deactivation(agent_id, DeactivationChange::MoveServices { until }, None, effects);
+            let change = DeactivationChange::MoveServices { until };
+            self.record(Change::Deactivation { agent_id, change }, None, effects);
         }
-    }
-
-    fn propose_deactivation(
-        &mut self,
-        agent_id: AgentId,
-        change: DeactivationChange,
-        reply: Option<ReplyId>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let pending = Pending::Deactivation { agent_id: agent_id.clone(), change, reply };
-        self.propose(Change::Deactivation { agent_id, change }, pending, effects);
     }
 
     /// The registry has recorded or refused a change. Returns the answer to the operator.
@@ -177,7 +155,7 @@ impl Master {
             mark_gone: drain.mark_gone,
             since_ns: Some(drain.since.nanos()),
         };
-        effects.push(Effect::SendToAgent { link, message: Box::new(to_agent::Message::Drain(order)) });
+        effects.push(Effect::to_agent(link, to_agent::Message::Drain(order)));
     }
 
     /// Ends the drains of agents that have no tasks any more.
@@ -187,11 +165,11 @@ impl Master {
             let Some(agent) = self.agents.get_mut(&agent_id) else { continue };
             if drain.mark_gone {
                 agent.removal_proposed = true;
-                let change = Change::MarkGone { agent_id: agent_id.clone() };
-                self.propose(change, Pending::MarkGone { agent_id, reply: None }, effects);
+                self.record(Change::MarkGone { agent_id }, None, effects);
             } else {
                 agent.drain_end_proposed = true;
-                self.propose_deactivation(agent_id, DeactivationChange::FinishDrain, None, effects);
+                let change = DeactivationChange::FinishDrain;
+                self.record(Change::Deactivation { agent_id, change }, None, effects);
             }
         }
     }

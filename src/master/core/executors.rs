@@ -116,16 +116,14 @@ impl Master {
         // The framework may have been removed in the meantime, and its executors with it.
         let Some(executor) = agent.executors.0.remove(&key) else { return };
         self.allocator.release(&framework_id, &agent_id, &executor.resources, None, now.mono);
-        let Some(conn) = self.frameworks.get(&framework_id).and_then(|framework| framework.conn) else {
-            return;
-        };
+        let Some(conn) = self.frameworks.conn(&framework_id) else { return };
         let failure = event::Failure {
             agent_id: Some(wire::agent_id(&agent_id)),
             executor_id: Some(exited.executor_id),
             status: Some(exited.status),
         };
-        let event = Box::new(Event { failure: Some(failure), ..wire::event(event::Type::Failure) });
-        effects.push(Effect::SendToScheduler { conn, event });
+        let event = Event { failure: Some(failure), ..wire::event(event::Type::Failure) };
+        effects.push(Effect::to_scheduler(conn, event));
     }
 
     /// Passes a message from an executor to its scheduler. If the scheduler is disconnected, the message is lost, as
@@ -141,8 +139,8 @@ impl Master {
         let Some(conn) = framework.and_then(|framework| framework.conn) else { return };
         let agent_protocol::ExecutorMessage { executor_id, data, .. } = message;
         let message = event::Message { agent_id: wire::agent_id(agent_id), executor_id, data };
-        let event = Box::new(Event { message: Some(message), ..wire::event(event::Type::Message) });
-        effects.push(Effect::SendToScheduler { conn, event });
+        let event = Event { message: Some(message), ..wire::event(event::Type::Message) };
+        effects.push(Effect::to_scheduler(conn, event));
     }
 
     /// The scheduler call SHUTDOWN: ends an executor and its tasks.
@@ -175,7 +173,7 @@ impl Master {
     /// Sends a message to an agent. If the agent is unknown or disconnected, the message is lost, as in Mesos.
     fn send_to_agent(&self, id: &v1::AgentId, message: to_agent::Message, effects: &mut Vec<Effect>) {
         if let Some(link) = self.agents.get(&AgentId::new(&id.value)).and_then(|agent| agent.link) {
-            effects.push(Effect::SendToAgent { link, message: Box::new(message) });
+            effects.push(Effect::to_agent(link, message));
         }
     }
 }

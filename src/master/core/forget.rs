@@ -8,7 +8,6 @@ use mesita_base::time::{Mono, Now, Timestamp};
 use mesita_registry::core::{Change, FORGETS_AGENTS};
 
 use super::io::Effect;
-use super::proposals::Pending;
 use super::state::Master;
 
 /// Interval between searches for agents to forget (Mesos: `registry_gc_interval`).
@@ -61,8 +60,7 @@ impl Master {
             self.next_forget_check = now.mono.after(NEXT_COMMAND_DELAY);
         }
         if !agent_ids.is_empty() {
-            let change = Change::ForgetAgents { agent_ids: agent_ids.clone() };
-            self.propose(change, Pending::ForgetAgents { agent_ids }, effects);
+            self.record(Change::ForgetAgents { agent_ids }, None, effects);
         }
     }
 

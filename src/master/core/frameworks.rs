@@ -78,6 +78,11 @@ impl Frameworks {
         self.active.get(id)
     }
 
+    /// The stream of a framework's scheduler, if it is subscribed.
+    pub(super) fn conn(&self, id: &FrameworkId) -> Option<ConnId> {
+        self.get(id)?.conn
+    }
+
     pub(super) fn get_mut(&mut self, id: &FrameworkId) -> Option<&mut Framework> {
         self.active.get_mut(id)
     }
@@ -156,7 +161,7 @@ impl RemovedFrameworks {
 }
 
 /// A framework, with its tasks and the connection to its scheduler.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Framework {
     pub(super) info: Arc<v1::FrameworkInfo>,
     pub(super) capabilities: Capabilities,
@@ -195,32 +200,16 @@ pub(super) struct Framework {
 
 impl Framework {
     pub(super) fn new(info: Arc<v1::FrameworkInfo>, now: Now, recovered: bool) -> Self {
-        let mut framework = Self {
-            info: Arc::clone(&info),
-            capabilities: Capabilities::default(),
-            roles: BTreeSet::new(),
-            conn: None,
-            stream_id: String::new(),
+        Self {
+            capabilities: Capabilities::from(info.capabilities.as_slice()),
+            roles: framework_check::roles_of(&info),
+            info,
             recovered,
             registered: now.wall,
             reregistered: now.wall,
-            unregistered: None,
-            deadline: None,
             heartbeat: now.mono,
-            tasks: Tasks::default(),
-            completed: EndedTasks::default(),
-            last_resources: Resources::new(),
-            unreachable: Tasks::default(),
-            offers: BTreeSet::new(),
-            principal: None,
-            constraints: None,
-            subscribing: None,
-            has_recorded_deadline: false,
-            removal_proposed: false,
-            metrics: Arc::default(),
-        };
-        framework.set_info(info);
-        framework
+            ..Self::default()
+        }
     }
 
     /// Replaces the info and what follows from it.

@@ -155,7 +155,7 @@ impl Master {
         let Some((machine, unavailability)) = self.maintenance.window_of(&agent.info) else { return };
         let all = &mut self.inverse_offers;
         for (id, _) in self.allocator.charges().on(agent_id) {
-            let Some(conn) = self.frameworks.get(id).and_then(|framework| framework.conn) else { continue };
+            let Some(conn) = self.frameworks.conn(id) else { continue };
             let unknown = || InverseOfferRecord {
                 machine: machine.to_owned(),
                 open: None,
@@ -187,8 +187,8 @@ impl Master {
             (request.open, request.refused_until) = (Some(offer.clone()), None);
             all.agents.insert(offer_id, agent_id.clone());
             let inverse_offers = Some(event::InverseOffers { inverse_offers: vec![offer] });
-            let event = Box::new(Event { inverse_offers, ..wire::event(event::Type::InverseOffers) });
-            effects.push(Effect::SendToScheduler { conn, event });
+            let event = Event { inverse_offers, ..wire::event(event::Type::InverseOffers) };
+            effects.push(Effect::to_scheduler(conn, event));
         }
     }
 
@@ -197,11 +197,10 @@ impl Master {
         for (id, request) in self.inverse_offers.requests.0.remove(agent_id).unwrap_or_default() {
             let Some(open) = request.open else { continue };
             self.inverse_offers.agents.remove(open.id.value.as_str());
-            let Some(conn) = self.frameworks.get(&id).and_then(|framework| framework.conn) else { continue };
+            let Some(conn) = self.frameworks.conn(&id) else { continue };
             let rescind_inverse_offer = Some(event::RescindInverseOffer { inverse_offer_id: open.id });
-            let event =
-                Box::new(Event { rescind_inverse_offer, ..wire::event(event::Type::RescindInverseOffer) });
-            effects.push(Effect::SendToScheduler { conn, event });
+            let event = Event { rescind_inverse_offer, ..wire::event(event::Type::RescindInverseOffer) };
+            effects.push(Effect::to_scheduler(conn, event));
         }
     }
 }

@@ -132,3 +132,13 @@ pub enum Effect {
         change: Box<Change>,
     },
 }
+
+impl Effect {
+    pub(super) fn to_scheduler(conn: ConnId, event: scheduler::Event) -> Self {
+        Self::SendToScheduler { conn, event: Box::new(event) }
+    }
+
+    pub(super) fn to_agent(link: LinkId, message: to_agent::Message) -> Self {
+        Self::SendToAgent { link, message: Box::new(message) }
+    }
+}

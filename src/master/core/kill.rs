@@ -52,7 +52,7 @@ impl Master {
             kill_policy,
             framework: self.info_of(framework_id),
         };
-        Effect::SendToAgent { link, message: Box::new(to_agent::Message::KillTask(message)) }
+        Effect::to_agent(link, to_agent::Message::KillTask(message))
     }
 
     /// The framework's info, for an agent that may have forgotten it.

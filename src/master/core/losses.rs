@@ -26,23 +26,17 @@ pub(super) enum Loss {
 impl Loss {
     /// The state, reason and message of status updates for the agent's tasks.
     fn task_outcome(self, is_partition_aware: bool, agent: &AgentId) -> (State, Reason, String) {
-        match (self, is_partition_aware) {
-            (Self::Unreachable, true) => {
-                (State::TaskUnreachable, Reason::AgentRemoved, format!("Agent {agent} is unreachable"))
-            }
-            (Self::Unreachable, false) => {
-                (State::TaskLost, Reason::AgentRemoved, format!("Agent {agent} is unreachable"))
-            }
-            (Self::Removed, _) => (State::TaskLost, Reason::AgentRemoved, format!("Agent {agent} removed")),
-            (Self::Gone, true) => (
-                State::TaskGoneByOperator,
-                Reason::AgentRemovedByOperator,
-                format!("Agent {agent} was marked gone"),
-            ),
-            (Self::Gone, false) => {
-                (State::TaskLost, Reason::AgentRemoved, format!("Agent {agent} was marked gone"))
-            }
-        }
+        let (state, reason) = match (self, is_partition_aware) {
+            (Self::Unreachable, true) => (State::TaskUnreachable, Reason::AgentRemoved),
+            (Self::Gone, true) => (State::TaskGoneByOperator, Reason::AgentRemovedByOperator),
+            (Self::Removed, _) | (_, false) => (State::TaskLost, Reason::AgentRemoved),
+        };
+        let event = match self {
+            Self::Unreachable => "is unreachable",
+            Self::Removed => "removed",
+            Self::Gone => "was marked gone",
+        };
+        (state, reason, format!("Agent {agent} {event}"))
     }
 }
 
@@ -71,8 +65,7 @@ impl Master {
     fn tell_failure(&self, id: &AgentId, effects: &mut Vec<Effect>) {
         for conn in self.frameworks.values().filter_map(|framework| framework.conn) {
             let failure = Some(event::Failure { agent_id: Some(wire::agent_id(id)), ..Default::default() });
-            let event = Box::new(Event { failure, ..wire::event(event::Type::Failure) });
-            effects.push(Effect::SendToScheduler { conn, event });
+            effects.push(Effect::to_scheduler(conn, Event { failure, ..wire::event(event::Type::Failure) }));
         }
     }
 
@@ -105,7 +98,7 @@ impl Master {
         let (counts, state) = (&mut framework.metrics, status.state());
         self.monitoring.task_changed(counts, framework_id, state, &status, effects);
         if let Some(conn) = framework.conn {
-            effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) });
+            effects.push(Effect::to_scheduler(conn, wire::update(status)));
         }
         if loss == Loss::Unreachable || (loss == Loss::Gone && !is_aware) {
             framework.add_unreachable(task_id.clone(), task);
@@ -119,8 +112,8 @@ impl Master {
         if let Some(agent) = self.agents.get(id) {
             if let Some(link) = agent.link {
                 let reason = format!("the agent {id} was marked gone");
-                let message = Box::new(to_agent::Message::Shutdown(agent_protocol::Shutdown { reason }));
-                effects.push(Effect::SendToAgent { link, message });
+                let message = to_agent::Message::Shutdown(agent_protocol::Shutdown { reason });
+                effects.push(Effect::to_agent(link, message));
             }
             self.drop_agent(id, Loss::Gone, now, effects);
         } else {
@@ -145,7 +138,7 @@ impl Master {
                 let (counts, state) = (&mut framework.metrics, status.state());
                 self.monitoring.task_changed(counts, &framework_id, state, &status, effects);
                 if let Some(conn) = framework.conn {
-                    effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) });
+                    effects.push(Effect::to_scheduler(conn, wire::update(status)));
                 }
                 framework.add_completed(task);
             }

@@ -17,7 +17,6 @@ use mesita_registry::core::{Change, MaintenanceChange, SHARES_BY_QUOTA};
 
 use super::calls::Answer;
 use super::io::{Effect, ReplyId};
-use super::proposals::Pending;
 use super::snapshot::Snapshot;
 use super::state::Master;
 
@@ -50,7 +49,7 @@ impl Master {
         };
         let change = change.map_err(ApiError::Invalid)?;
         self.require_version(SHARES_BY_QUOTA)?;
-        self.propose(Change::Maintenance(change.clone()), Pending::Maintenance { change, reply }, effects);
+        self.record(Change::Maintenance(change), Some(reply), effects);
         Ok(Answer::WhenRecorded)
     }
 
@@ -96,11 +95,7 @@ impl Master {
             }
             self.inverse_offers.plan_check(&agent_id, now.mono.after(REMOVAL_CHECK_INTERVAL));
             if !std::mem::replace(&mut agent.removal_proposed, true) {
-                self.propose(
-                    Change::RemoveAgent { agent_id: agent_id.clone() },
-                    Pending::RemoveAgent { agent_id },
-                    effects,
-                );
+                self.record(Change::RemoveAgent { agent_id }, None, effects);
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mesita_api::resources::{Format, Resources, ScalarTotals};
+use mesita_api::resources::{Format, ScalarTotals};
 use mesita_api::v1;
 use mesita_api::v1::scheduler::{Event, call, event};
 use mesita_base::id::{AgentId, FrameworkId, OfferId, Role};
@@ -24,13 +24,7 @@ const MAX_REFUSAL: Duration = Duration::from_secs(31_536_000);
 const DEFAULT_REFUSAL: Duration = Duration::from_secs(5);
 
 /// Resources of one agent that a framework can use in one role.
-#[derive(Clone, Debug)]
-pub(super) struct Offer {
-    pub(super) framework_id: FrameworkId,
-    pub(super) agent_id: AgentId,
-    pub(super) role: Role,
-    pub(super) resources: Resources,
-}
+pub(super) type Offer = Grant;
 
 /// The offers that are still valid. Their frameworks and agents list them, too; only this file changes those lists.
 #[derive(Clone, Debug, Default)]
@@ -88,22 +82,13 @@ impl Master {
             match self.make_offer(&grant) {
                 Some(offer) => events.entry(framework_id).or_default().push(offer),
                 // The framework has disconnected, or the agent is gone.
-                None => self.allocator.release(
-                    &grant.framework_id,
-                    &grant.agent_id,
-                    &grant.resources,
-                    None,
-                    now.mono,
-                ),
+                None => self.release(&grant, None, now),
             }
         }
         for (framework_id, offers) in events {
-            let Some(conn) = self.frameworks.get(&framework_id).and_then(|framework| framework.conn) else {
-                continue;
-            };
+            let Some(conn) = self.frameworks.conn(&framework_id) else { continue };
             let offers = Some(event::Offers { offers });
-            let event = Box::new(Event { offers, ..wire::event(event::Type::Offers) });
-            effects.push(Effect::SendToScheduler { conn, event });
+            effects.push(Effect::to_scheduler(conn, Event { offers, ..wire::event(event::Type::Offers) }));
         }
     }
 
@@ -114,14 +99,8 @@ impl Master {
         let id = self.ids.next_offer();
         framework.offers.insert(id.clone());
         agent.offers.insert(id.clone());
-        let offer = Offer {
-            framework_id: grant.framework_id.clone(),
-            agent_id: grant.agent_id.clone(),
-            role: grant.role.clone(),
-            resources: grant.resources.clone(),
-        };
-        let message = offer_message(&id, &offer, agent, Some(framework), &self.maintenance);
-        self.offers.insert(id, offer);
+        let message = offer_message(&id, grant, agent, Some(framework), &self.maintenance);
+        self.offers.insert(id, grant.clone());
         if message.unavailability.is_some() {
             self.inverse_offers.plan_check(&grant.agent_id, Mono::default());
         }
@@ -141,14 +120,13 @@ impl Master {
     /// Ends an offer and releases its resources.
     pub(super) fn take_back(&mut self, id: &OfferId, refuse_duration: Option<Duration>, now: Now) {
         if let Some(offer) = self.end_offer(id) {
-            self.allocator.release(
-                &offer.framework_id,
-                &offer.agent_id,
-                &offer.resources,
-                refuse_duration,
-                now.mono,
-            );
+            self.release(&offer, refuse_duration, now);
         }
+    }
+
+    /// Returns the resources of an offer to the allocator.
+    fn release(&mut self, offer: &Offer, refuse: Option<Duration>, now: Now) {
+        self.allocator.release(&offer.framework_id, &offer.agent_id, &offer.resources, refuse, now.mono);
     }
 
     /// Ends an offer. Its resources stay charged to the framework.
@@ -163,13 +141,8 @@ impl Master {
         Some(offer)
     }
 
-    /// Takes an offer back and tells its framework.
-    pub(super) fn rescind(&mut self, id: &OfferId, now: Now, effects: &mut Vec<Effect>) {
-        self.rescind_for(id, None, now, effects);
-    }
-
-    /// Takes an offer back and tells its framework, which does not get the resources again for some time.
-    pub(super) fn rescind_for(
+    /// Takes an offer back and tells its framework, which does not get the resources again for `refuse_duration`.
+    pub(super) fn rescind(
         &mut self,
         id: &OfferId,
         refuse_duration: Option<Duration>,
@@ -177,12 +150,11 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         let Some(offer) = self.offers.get(id) else { return };
-        let conn = self.frameworks.get(&offer.framework_id).and_then(|framework| framework.conn);
+        let conn = self.frameworks.conn(&offer.framework_id);
         self.take_back(id, refuse_duration, now);
         if let Some(conn) = conn {
             let rescind = Some(event::Rescind { offer_id: wire::offer_id(id) });
-            let event = Box::new(Event { rescind, ..wire::event(event::Type::Rescind) });
-            effects.push(Effect::SendToScheduler { conn, event });
+            effects.push(Effect::to_scheduler(conn, Event { rescind, ..wire::event(event::Type::Rescind) }));
         }
     }
 
@@ -191,7 +163,7 @@ impl Master {
         let offers: Vec<_> =
             self.agents.get(id).map(|agent| agent.offers.iter().cloned().collect()).unwrap_or_default();
         for offer_id in offers {
-            self.rescind(&offer_id, now, effects);
+            self.rescind(&offer_id, None, now, effects);
         }
     }
 
@@ -210,7 +182,7 @@ impl Master {
             .filter(|offer_id| self.offers.get(offer_id).is_some_and(|offer| !roles.contains(&offer.role)));
         let other: Vec<OfferId> = other.cloned().collect();
         for offer_id in other {
-            self.rescind(&offer_id, now, effects);
+            self.rescind(&offer_id, None, now, effects);
         }
     }
 }

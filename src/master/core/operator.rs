@@ -6,11 +6,10 @@ use mesita_api::v1::master::Call;
 use mesita_api::v1::master::call::{self, Type};
 use mesita_base::id::{AgentId, FrameworkId};
 use mesita_base::time::Now;
-use mesita_registry::core::Change;
+use mesita_registry::core::{Change, DeactivationChange};
 
 use super::calls::Answer;
 use super::io::{Effect, ReplyId};
-use super::proposals::Pending;
 use super::state::Master;
 
 /// Whether calls of this type change the cluster, so that they are an [`Input::OperatorCall`](super::Input) rather
@@ -49,8 +48,7 @@ impl Master {
         now: Now,
         effects: &mut Vec<Effect>,
     ) -> Result<Answer, ApiError> {
-        let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).unwrap_or(Type::Unknown);
-        match kind {
+        match call.r#type() {
             Type::Teardown => self.operator_teardown(reply, &call.teardown.unwrap_or_default(), effects),
             Type::MarkAgentGone => {
                 self.mark_agent_gone(reply, &call.mark_agent_gone.unwrap_or_default(), effects)
@@ -63,7 +61,8 @@ impl Master {
             | Type::ShrinkVolume => self.operator_operation(call, principal, now, effects),
             Type::DrainAgent => self.drain_agent(reply, &call.drain_agent.unwrap_or_default(), effects),
             Type::DeactivateAgent => {
-                self.deactivate_agent(reply, &call.deactivate_agent.unwrap_or_default(), effects)
+                let agent_id = AgentId::new(call.deactivate_agent.unwrap_or_default().agent_id.value);
+                self.deactivate(reply, agent_id, DeactivationChange::Deactivate, effects)
             }
             Type::ReactivateAgent => {
                 self.reactivate_agent(reply, &call.reactivate_agent.unwrap_or_default(), effects)
@@ -113,8 +112,7 @@ impl Master {
         if self.agents.gone().contains_key(&agent_id) {
             return Ok(Answer::Now);
         }
-        let is_known = self.agents.awaited().contains_key(&agent_id)
-            || self.agents.unreachable().contains_key(&agent_id);
+        let is_known = self.agents.is_known(&agent_id);
         match self.agents.get_mut(&agent_id) {
             Some(agent) if agent.removal_proposed => {
                 return Err(ApiError::Unavailable(format!(
@@ -125,8 +123,7 @@ impl Master {
             None if is_known => {}
             None => return Err(ApiError::NotFound(format!("Agent {agent_id} is not known"))),
         }
-        let change = Change::MarkGone { agent_id: agent_id.clone() };
-        self.propose(change, Pending::MarkGone { agent_id, reply: Some(reply) }, effects);
+        self.record(Change::MarkGone { agent_id }, Some(reply), effects);
         Ok(Answer::WhenRecorded)
     }
 }

@@ -4,23 +4,19 @@ use std::collections::BTreeMap;
 
 use mesita_api::ApiError;
 use mesita_api::v1::scheduler::call;
-use mesita_base::id::{AgentId, FrameworkId};
+use mesita_base::id::FrameworkId;
 use mesita_base::time::Now;
-use mesita_registry::core::{Change, DeactivationChange, MaintenanceChange, Reply, SharingChange};
+use mesita_registry::core::{Change, Reply};
 
-use super::io::{ConnId, Effect, LinkId, ReplyId};
+use super::io::{Effect, LinkId, ReplyId};
 use super::state::Master;
+use super::subscribe::Subscription;
 use super::wire::Registration;
 
 /// What the master does after the registry has committed a proposal.
 #[derive(Clone, Debug)]
 pub(super) enum Pending {
-    Subscribe {
-        conn: ConnId,
-        stream_id: String,
-        subscribe: Box<call::Subscribe>,
-        principal: Option<String>,
-    },
+    Subscribe(Box<Subscription>),
     Admit {
         link: LinkId,
         registration: Box<Registration>,
@@ -34,37 +30,8 @@ pub(super) enum Pending {
         framework_id: FrameworkId,
         update: Box<call::UpdateFramework>,
     },
-    RemoveFramework {
-        framework_id: FrameworkId,
-        reply: Option<ReplyId>,
-    },
-    MarkUnreachable {
-        agent_id: AgentId,
-    },
-    MarkGone {
-        agent_id: AgentId,
-        /// `None` if a drain has ended.
-        reply: Option<ReplyId>,
-    },
-    Deactivation {
-        agent_id: AgentId,
-        change: DeactivationChange,
-        reply: Option<ReplyId>,
-    },
-    RemoveAgent {
-        agent_id: AgentId,
-    },
-    ForgetAgents {
-        agent_ids: Vec<AgentId>,
-    },
-    Sharing {
-        change: SharingChange,
-        reply: ReplyId,
-    },
-    Maintenance {
-        change: MaintenanceChange,
-        reply: ReplyId,
-    },
+    /// The master makes the same change to its own state, and answers the operator who asked for it, if any.
+    Apply(Box<Change>, Option<ReplyId>),
     /// The master does nothing more.
     Nothing,
 }
@@ -94,15 +61,18 @@ impl Master {
         effects.push(Effect::Propose { seq, change: Box::new(change) });
     }
 
+    /// Proposes a change that the master applies to its own state after the commit. `reply` gets the outcome.
+    pub(super) fn record(&mut self, change: Change, reply: Option<ReplyId>, effects: &mut Vec<Effect>) {
+        self.propose(change.clone(), Pending::Apply(Box::new(change), reply), effects);
+    }
+
     pub(super) fn committed(&mut self, seq: u64, reply: &Reply, now: Now, effects: &mut Vec<Effect>) {
         let refused = match reply {
             Reply::Refused(reason) => Some(reason.clone()),
             _ => None,
         };
         match self.proposals.pending.remove(&seq) {
-            Some(Pending::Subscribe { conn, stream_id, subscribe, principal }) => {
-                self.subscribed(conn, stream_id, *subscribe, principal, refused, now, effects);
-            }
+            Some(Pending::Subscribe(subscription)) => self.subscribed(*subscription, refused, now, effects),
             Some(Pending::Admit { link, registration }) => {
                 self.admitted(link, *registration, refused, now, effects)
             }
@@ -112,46 +82,42 @@ impl Master {
             Some(Pending::UpdateFramework { reply, framework_id, update }) => {
                 self.framework_updated(reply, &framework_id, *update, refused, now, effects);
             }
-            Some(Pending::RemoveFramework { framework_id, reply }) => {
-                self.framework_removed(&framework_id, now, effects);
-                effects.extend(reply.map(|reply| Effect::Reply { reply, result: Ok(()) }));
-            }
-            // The agent was marked gone or removed in the meantime, and that stays.
-            Some(Pending::MarkUnreachable { .. }) if refused.is_some() => {}
-            Some(Pending::MarkUnreachable { agent_id }) => self.marked_unreachable(&agent_id, now, effects),
-            Some(Pending::MarkGone { agent_id, reply }) => {
-                let result = match refused.filter(|_| !self.agents.gone().contains_key(&agent_id)) {
-                    Some(problem) => Err(ApiError::NotFound(problem)),
-                    None => {
-                        self.marked_gone(&agent_id, now, effects);
-                        Ok(())
-                    }
-                };
+            Some(Pending::Apply(change, reply)) => {
+                let result = self.apply(*change, refused, now, effects);
                 effects.extend(reply.map(|reply| Effect::Reply { reply, result }));
-            }
-            Some(Pending::Deactivation { agent_id, change, reply }) => {
-                let result = self.deactivation_changed(&agent_id, change, refused, now, effects);
-                effects.extend(reply.map(|reply| Effect::Reply { reply, result }));
-            }
-            Some(Pending::RemoveAgent { agent_id }) => self.agent_removed(&agent_id, now, effects),
-            Some(Pending::ForgetAgents { agent_ids }) => self.agents_forgotten(&agent_ids),
-            Some(Pending::Sharing { reply, .. } | Pending::Maintenance { reply, .. })
-                if refused.is_some() =>
-            {
-                effects.push(Effect::Reply {
-                    reply,
-                    result: Err(ApiError::Invalid(refused.unwrap_or_default())),
-                });
-            }
-            Some(Pending::Sharing { change, reply }) => {
-                let result = self.sharing_changed(&change, now, effects);
-                effects.push(Effect::Reply { reply, result });
-            }
-            Some(Pending::Maintenance { change, reply }) => {
-                let result = self.maintenance_changed(&change, now, effects);
-                effects.push(Effect::Reply { reply, result });
             }
             Some(Pending::Nothing) | None => {}
         }
+    }
+
+    /// Follows a change of [`Self::record`], which the registry has made or refused.
+    fn apply(
+        &mut self,
+        change: Change,
+        refused: Option<String>,
+        now: Now,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), ApiError> {
+        match (change, refused) {
+            (Change::RemoveFramework { framework_id }, _) => {
+                self.framework_removed(&framework_id, now, effects)
+            }
+            // After a refusal, the agent was marked gone or removed in the meantime, and that stays.
+            (Change::MarkUnreachable { agent_id }, None) => self.marked_unreachable(&agent_id, now, effects),
+            (Change::MarkGone { agent_id }, Some(problem)) if !self.agents.gone().contains_key(&agent_id) => {
+                return Err(ApiError::NotFound(problem));
+            }
+            (Change::MarkGone { agent_id }, _) => self.marked_gone(&agent_id, now, effects),
+            (Change::Deactivation { agent_id, change }, refused) => {
+                self.deactivation_changed(&agent_id, change, refused, now, effects)?;
+            }
+            (Change::RemoveAgent { agent_id }, _) => self.agent_removed(&agent_id, now, effects),
+            (Change::ForgetAgents { agent_ids }, _) => self.agents_forgotten(&agent_ids),
+            (Change::Sharing(change), None) => self.sharing_changed(&change, now, effects)?,
+            (Change::Maintenance(change), None) => self.maintenance_changed(&change, now, effects)?,
+            (_, Some(problem)) => return Err(ApiError::Invalid(problem)),
+            (_, None) => {}
+        }
+        Ok(())
     }
 }

@@ -28,11 +28,7 @@ impl Master {
         } else {
             reconcile.tasks.into_iter().filter_map(|task| self.reconciled(id, task, now)).collect()
         };
-        effects.extend(
-            statuses
-                .into_iter()
-                .map(|status| Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) }),
-        );
+        effects.extend(statuses.into_iter().map(|status| Effect::to_scheduler(conn, wire::update(status))));
     }
 
     /// The answer for one listed task. `None` while an agent that may run the task has not returned since the

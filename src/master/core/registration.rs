@@ -25,13 +25,17 @@ impl Master {
         if self.maintenance.is_down(&registration.info) {
             return Err(MACHINE_IS_DOWN.to_owned());
         }
-        check_agent(registration)
+        if registration.info.hostname.is_empty() {
+            return Err("the agent has no hostname".to_owned());
+        }
+        let total = Resources::from_wire(&registration.info.resources).and_then(|_| registration.total());
+        total.map(drop).map_err(|error| format!("the agent's resources are not valid: {error}"))
     }
 
     fn refuse_agent(&mut self, link: LinkId, reason: String, effects: &mut Vec<Effect>) {
         self.connections.end_registration(link);
-        let message = Box::new(to_agent::Message::Shutdown(agent_protocol::Shutdown { reason }));
-        effects.push(Effect::SendToAgent { link, message });
+        let message = to_agent::Message::Shutdown(agent_protocol::Shutdown { reason });
+        effects.push(Effect::to_agent(link, message));
         effects.push(Effect::Unlink { link });
     }
 
@@ -59,8 +63,7 @@ impl Master {
             }
             Some((id, agent)) if !agent.removal_proposed => {
                 agent.removal_proposed = true;
-                let change = Change::RemoveAgent { agent_id: id.clone() };
-                self.propose(change, Pending::RemoveAgent { agent_id: id }, effects);
+                self.record(Change::RemoveAgent { agent_id: id }, None, effects);
             }
             _ => {}
         }
@@ -241,8 +244,7 @@ impl Master {
             master_hostname: Some(self.config.hostname.clone()),
             moves_services: Some(self.command_version >= MOVES_SERVICES),
         };
-        let message = Box::new(to_agent::Message::Registered(registered));
-        effects.push(Effect::SendToAgent { link, message });
+        effects.push(Effect::to_agent(link, to_agent::Message::Registered(registered)));
         self.send_drain(id, link, effects);
     }
 
@@ -250,8 +252,7 @@ impl Master {
         let Some(agent_id) = self.connections.agent_of(link).cloned() else { return };
         if let Some(agent) = self.agents.get_mut(&agent_id).filter(|agent| !agent.removal_proposed) {
             agent.removal_proposed = true;
-            let change = Change::RemoveAgent { agent_id: agent_id.clone() };
-            self.propose(change, Pending::RemoveAgent { agent_id }, effects);
+            self.record(Change::RemoveAgent { agent_id }, None, effects);
         }
     }
 
@@ -263,21 +264,9 @@ impl Master {
             let is_down = self.maintenance.is_down(&agent.info);
             let reason =
                 if is_down { MACHINE_IS_DOWN.to_owned() } else { format!("the agent {id} has left") };
-            let message = Box::new(to_agent::Message::Shutdown(agent_protocol::Shutdown { reason }));
-            effects.push(Effect::SendToAgent { link, message });
+            let message = to_agent::Message::Shutdown(agent_protocol::Shutdown { reason });
+            effects.push(Effect::to_agent(link, message));
         }
         self.drop_agent(id, Loss::Removed, now, effects);
     }
-}
-
-/// Checks the info and the resources that an agent reports.
-fn check_agent(registration: &Registration) -> Result<(), String> {
-    let info = &registration.info;
-    if info.hostname.is_empty() {
-        return Err("the agent has no hostname".to_owned());
-    }
-    Resources::from_wire(&info.resources)
-        .and_then(|_| registration.total())
-        .map(drop)
-        .map_err(|error| format!("the agent's resources are not valid: {error}"))
 }

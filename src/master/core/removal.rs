@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mesita_api::agent_protocol::{self, to_agent};
 use mesita_api::v1;
 use mesita_base::id::FrameworkId;
 use mesita_base::time::{Mono, Now, seconds_capped};
@@ -83,8 +82,7 @@ impl Master {
             return;
         }
         self.allocator.deactivate_framework(id);
-        let change = Change::RemoveFramework { framework_id: id.clone() };
-        self.propose(change, Pending::RemoveFramework { framework_id: id.clone(), reply }, effects);
+        self.record(Change::RemoveFramework { framework_id: id.clone() }, reply, effects);
     }
 
     /// The registry has removed a framework: the master tells agents to end its tasks and executors, and closes its
@@ -97,9 +95,7 @@ impl Master {
         self.allocator.remove_framework(id);
         self.inverse_offers.forget_framework(id);
         for link in self.agents.values().filter_map(|agent| agent.link) {
-            let message = agent_protocol::ShutdownFramework { framework_id: wire::framework_id(id) };
-            let message = Box::new(to_agent::Message::ShutdownFramework(message));
-            effects.push(Effect::SendToAgent { link, message });
+            effects.push(Effect::to_agent(link, wire::shutdown_framework(id)));
         }
         // Leave the other agents as they are, so that their encodings stay.
         let involved = self.agents.iter().filter(|(_, agent)| agent.runs(id)).map(|(id, _)| id.clone());

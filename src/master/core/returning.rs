@@ -35,12 +35,7 @@ impl Master {
         for info in registration.frameworks {
             let Some(framework_id) = info.id.as_ref().map(|id| FrameworkId::new(&id.value)) else { continue };
             if self.frameworks.is_removed(&framework_id) {
-                let message =
-                    agent_protocol::ShutdownFramework { framework_id: wire::framework_id(&framework_id) };
-                effects.push(Effect::SendToAgent {
-                    link,
-                    message: Box::new(to_agent::Message::ShutdownFramework(message)),
-                });
+                effects.push(Effect::to_agent(link, wire::shutdown_framework(&framework_id)));
             } else if !self.frameworks.contains(&framework_id) {
                 let framework = Framework::new(Arc::new(info), now, true);
                 self.allocator.add_framework(&framework_id, framework.spec(BTreeSet::new()), false);
@@ -122,7 +117,7 @@ impl Master {
             );
             status.container_status =
                 wire_task.statuses.last().and_then(|last| last.container_status.clone());
-            effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) });
+            effects.push(Effect::to_scheduler(conn, wire::update(status)));
         }
         let task = Task::new(task_id.clone(), wire_task, agent_id, resources);
         self.monitoring.task_added(&id, &task, effects);
@@ -215,10 +210,7 @@ impl Master {
         if let Some(uuid) = update.status.uuid.clone() {
             let (framework_id, task_id) = (update.framework_id.clone(), update.status.task_id.clone());
             let message = agent_protocol::Acknowledge { framework_id, task_id, uuid };
-            effects.push(Effect::SendToAgent {
-                link,
-                message: Box::new(to_agent::Message::Acknowledge(message)),
-            });
+            effects.push(Effect::to_agent(link, to_agent::Message::Acknowledge(message)));
         }
         true
     }
@@ -242,10 +234,7 @@ impl Master {
                 task_ids,
                 framework: self.info_of(framework_id),
             };
-            effects.push(Effect::SendToAgent {
-                link,
-                message: Box::new(to_agent::Message::ReconcileTasks(message)),
-            });
+            effects.push(Effect::to_agent(link, to_agent::Message::ReconcileTasks(message)));
         }
     }
 

@@ -12,12 +12,12 @@ use mesita_api::resources::roles;
 use mesita_api::v1::master::{Call, call};
 use mesita_base::id::{OfferId, Role};
 use mesita_base::time::Now;
-use mesita_registry::core::{Change, SHARES_BY_QUOTA, SharingChange};
+use mesita_registry::core::{Change, SHARES_BY_QUOTA, Sharing, SharingChange};
 
 use super::calls::Answer;
 use super::io::{Effect, ReplyId};
-use super::proposals::Pending;
 use super::state::Master;
+use crate::allocator::Allocator;
 
 impl Master {
     /// Handles one of the four calls.
@@ -51,20 +51,15 @@ impl Master {
             }
         }
         self.require_version(SHARES_BY_QUOTA)?;
-        self.propose(Change::Sharing(change.clone()), Pending::Sharing { change, reply }, effects);
+        self.record(Change::Sharing(change), Some(reply), effects);
         Ok(Answer::WhenRecorded)
     }
 
     fn updated_quotas(&self, update: &call::UpdateQuota) -> Result<BTreeMap<Role, Quota>, ApiError> {
-        let read = |config| {
-            Ok((Quota::from_config(config)?, Role::new(&config.role))).map(|(quota, role)| (role, quota))
-        };
-        let quotas = update
-            .quota_configs
-            .iter()
-            .map(read)
-            .collect::<Result<_, String>>()
-            .map_err(ApiError::Invalid)?;
+        let mut quotas = BTreeMap::new();
+        for config in &update.quota_configs {
+            quotas.insert(Role::new(&config.role), Quota::from_config(config).map_err(ApiError::Invalid)?);
+        }
         if !update.force() {
             self.check_limits(&quotas)
                 .and_then(|()| self.check_capacity(&quotas))
@@ -152,12 +147,7 @@ impl Master {
         // This cannot fail, because the registry has applied the same change to the same state.
         Arc::make_mut(&mut self.sharing).apply(change).map_err(ApiError::Internal)?;
         change.removed_quotas.iter().for_each(|role| self.allocator.set_quota(role, None));
-        change
-            .set
-            .quotas
-            .iter()
-            .for_each(|(role, quota)| self.allocator.set_quota(role, Some(quota.clone())));
-        change.set.weights.iter().for_each(|(role, weight)| self.allocator.set_weight(role, *weight));
+        apply_sharing(&mut self.allocator, &change.set);
         let is_in_use = |weighted: &Role| {
             self.frameworks
                 .values()
@@ -173,9 +163,15 @@ impl Master {
             if reorders_all
                 || offer.is_some_and(|offer| self.allocator.violates_quota(&offer.role, &offer.resources))
             {
-                self.rescind(&id, now, effects);
+                self.rescind(&id, None, now, effects);
             }
         }
         Ok(())
     }
+}
+
+/// Gives the allocator these quotas and weights. Other roles keep theirs.
+pub(super) fn apply_sharing(allocator: &mut Allocator, sharing: &Sharing) {
+    sharing.quotas.iter().for_each(|(role, quota)| allocator.set_quota(role, Some(quota.clone())));
+    sharing.weights.iter().for_each(|(role, weight)| allocator.set_weight(role, *weight));
 }

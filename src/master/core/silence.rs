@@ -75,7 +75,7 @@ impl Liveness {
 }
 
 /// When the master last heard of an agent, and the pings that the agent has not answered.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Contact {
     heard: Mono,
     pinged: Mono,
@@ -178,8 +178,7 @@ impl Master {
                 contact.pinged = now.mono;
                 contact.first_unanswered_ping.get_or_insert(now.mono);
             }
-            let message = Box::new(to_agent::Message::Ping(agent_protocol::Ping {}));
-            effects.push(Effect::SendToAgent { link, message });
+            effects.push(Effect::to_agent(link, to_agent::Message::Ping(agent_protocol::Ping {})));
         }
         self.plan_check(id);
     }
@@ -214,8 +213,7 @@ impl Master {
         self.liveness.recovery_deadline = (missing.len() > count).then_some(next);
         for agent_id in missing.into_iter().take(count) {
             self.liveness.recent_losses.1 += 1;
-            let change = Change::MarkUnreachable { agent_id: agent_id.clone() };
-            self.propose(change, Pending::MarkUnreachable { agent_id }, effects);
+            self.record(Change::MarkUnreachable { agent_id }, None, effects);
         }
     }
 
@@ -224,8 +222,7 @@ impl Master {
             agent.removal_proposed = true;
             agent.contact.heard_since_loss = false;
             self.liveness.recent_losses.1 += 1;
-            let change = Change::MarkUnreachable { agent_id: id.clone() };
-            self.propose(change, Pending::MarkUnreachable { agent_id: id.clone() }, effects);
+            self.record(Change::MarkUnreachable { agent_id: id.clone() }, None, effects);
         }
     }
 

@@ -21,6 +21,7 @@ use super::monitoring::Monitoring;
 use super::offers::Offers;
 use super::proposals::Proposals;
 use super::silence::Liveness;
+use super::subscribe::Subscription;
 use crate::allocator::{self, Allocator};
 
 /// Settings of the master.
@@ -99,8 +100,7 @@ impl Master {
             allocator.add_framework(id, framework.spec(BTreeSet::new()), false);
         }
         let sharing = Arc::clone(registry.sharing());
-        sharing.quotas.iter().for_each(|(role, quota)| allocator.set_quota(role, Some(quota.clone())));
-        sharing.weights.iter().for_each(|(role, weight)| allocator.set_weight(role, *weight));
+        super::sharing::apply_sharing(&mut allocator, &sharing);
         let agents = Agents::recover(registry);
         Self {
             command_version: registry.version(),
@@ -141,7 +141,7 @@ impl Master {
         match input {
             Input::Subscribe { conn, stream_id, subscribe, principal } => {
                 self.connections.open_stream(conn);
-                self.subscribe(conn, stream_id, *subscribe, principal, effects);
+                self.subscribe(Subscription { conn, stream_id, subscribe: *subscribe, principal }, effects);
             }
             Input::Disconnected { conn } => self.disconnected(conn, now, effects),
             Input::Call { reply, call, stream_id, principal } => {

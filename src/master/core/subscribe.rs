@@ -21,21 +21,24 @@ use super::{framework_check, wire};
 /// Interval between heartbeats on a scheduler's event stream.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
+/// A SUBSCRIBE call, and the stream on which it arrived.
+#[derive(Clone, Debug)]
+pub(super) struct Subscription {
+    pub(super) conn: ConnId,
+    pub(super) stream_id: String,
+    pub(super) subscribe: call::Subscribe,
+    pub(super) principal: Option<String>,
+}
+
 impl Master {
     /// Checks a subscription and proposes the framework to the registry.
-    pub(super) fn subscribe(
-        &mut self,
-        conn: ConnId,
-        stream_id: String,
-        mut subscribe: call::Subscribe,
-        principal: Option<String>,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn subscribe(&mut self, mut subscription: Subscription, effects: &mut Vec<Effect>) {
+        let Subscription { conn, ref mut subscribe, ref principal, .. } = subscription;
         let info = &mut subscribe.framework_info;
         if info.principal.is_none() {
-            info.principal.clone_from(&principal);
+            info.principal.clone_from(principal);
         }
-        if let Err(problem) = self.check_subscription(&subscribe, principal.as_deref()) {
+        if let Err(problem) = self.check_subscription(subscribe, principal.as_deref()) {
             self.refuse(conn, problem, effects);
             return;
         }
@@ -54,8 +57,7 @@ impl Master {
             info.checkpoint = known.info.checkpoint;
         }
         let change = Change::AddFramework { info: Arc::new(info.clone()) };
-        let pending = Pending::Subscribe { conn, stream_id, subscribe: Box::new(subscribe), principal };
-        self.propose(change, pending, effects);
+        self.propose(change, Pending::Subscribe(Box::new(subscription)), effects);
     }
 
     fn check_subscription(&self, subscribe: &call::Subscribe, principal: Option<&str>) -> Result<(), String> {
@@ -94,22 +96,19 @@ impl Master {
 
     fn refuse(&mut self, conn: ConnId, problem: String, effects: &mut Vec<Effect>) {
         self.connections.close_stream(conn);
-        effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::error(problem)) });
+        effects.push(Effect::to_scheduler(conn, wire::error(problem)));
         effects.push(Effect::Close { conn });
     }
 
     /// The registry has recorded the framework: completes the subscription.
-    #[expect(clippy::too_many_arguments, reason = "the whole call, which waited for the registry")]
     pub(super) fn subscribed(
         &mut self,
-        conn: ConnId,
-        stream_id: String,
-        subscribe: call::Subscribe,
-        principal: Option<String>,
+        subscription: Subscription,
         refused: Option<String>,
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
+        let Subscription { conn, stream_id, subscribe, principal } = subscription;
         let info = Arc::new(subscribe.framework_info);
         let id = FrameworkId::new(info.id.as_ref().map_or("", |id| id.value.as_str()));
         self.clear_subscribing(conn, &id);
@@ -184,7 +183,7 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) {
         self.refuse(conn, problem, effects);
-        let last = self.frameworks.get(id).and_then(|framework| framework.conn);
+        let last = self.frameworks.conn(id);
         if last.is_some_and(|last| !self.connections.has_stream(last)) && !self.is_resubscribing(id) {
             self.lost_scheduler(id, now, effects);
         }
@@ -198,8 +197,8 @@ impl Master {
         };
         let first = wire::event(event::Type::Subscribed);
         let first = mesita_api::v1::scheduler::Event { subscribed: Some(subscribed), ..first };
-        effects.push(Effect::SendToScheduler { conn, event: Box::new(first) });
-        effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::event(event::Type::Heartbeat)) });
+        effects.push(Effect::to_scheduler(conn, first));
+        effects.push(Effect::to_scheduler(conn, wire::event(event::Type::Heartbeat)));
     }
 
     pub(super) fn heartbeats(&mut self, now: Now, effects: &mut Vec<Effect>) {
@@ -213,8 +212,7 @@ impl Master {
             if let Some(framework) = self.frameworks.get_mut(&id) {
                 framework.heartbeat = now.mono.after(HEARTBEAT_INTERVAL);
             }
-            effects
-                .push(Effect::SendToScheduler { conn, event: Box::new(wire::event(event::Type::Heartbeat)) });
+            effects.push(Effect::to_scheduler(conn, wire::event(event::Type::Heartbeat)));
         }
     }
 
@@ -231,10 +229,7 @@ impl Master {
         let old = old.filter(|_| !planted::has(Bug::TwoInstances));
         if let Some(old) = old {
             self.connections.close_stream(old);
-            effects.push(Effect::SendToScheduler {
-                conn: old,
-                event: Box::new(wire::error("Framework failed over")),
-            });
+            effects.push(Effect::to_scheduler(old, wire::error("Framework failed over")));
             effects.push(Effect::Close { conn: old });
         }
     }

@@ -61,15 +61,9 @@ impl Snapshot {
 impl AgentChunk<'_> {
     fn encode(&self, form: Form) {
         match form {
-            Form::Json => {
-                self.json();
-            }
-            Form::Protobuf => {
-                self.protobuf();
-            }
-            Form::Legacy => {
-                self.legacy();
-            }
+            Form::Json => _ = self.json(),
+            Form::Protobuf => _ = self.protobuf(),
+            Form::Legacy => _ = self.legacy(),
         }
     }
 }
@@ -89,15 +83,9 @@ fn add_tasks<'a, K: Sync>(
         };
         if !is_known {
             parts.push(Box::new(move || match form {
-                Form::Json => {
-                    task_chunks::json(chunk);
-                }
-                Form::Protobuf => {
-                    task_chunks::protobuf(chunk, list);
-                }
-                Form::Legacy => {
-                    task_chunks::legacy(chunk);
-                }
+                Form::Json => _ = task_chunks::json(chunk),
+                Form::Protobuf => _ = task_chunks::protobuf(chunk, list),
+                Form::Legacy => _ = task_chunks::legacy(chunk),
             }));
         }
     }

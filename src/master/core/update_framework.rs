@@ -85,7 +85,7 @@ impl Master {
             let message = to_agent::Message::UpdateFramework(agent_protocol::UpdateFramework {
                 framework: (*framework.info).clone(),
             });
-            effects.push(Effect::SendToAgent { link, message: Box::new(message) });
+            effects.push(Effect::to_agent(link, message));
         }
     }
 }

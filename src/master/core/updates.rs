@@ -63,7 +63,7 @@ impl Master {
             }
         }
         if let Some(conn) = framework.conn {
-            effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(update.status)) });
+            effects.push(Effect::to_scheduler(conn, wire::update(update.status)));
         }
         if let Some(resources) = freed {
             self.allocator.release(&id, &agent_id, &resources, None, now.mono);
@@ -92,8 +92,7 @@ impl Master {
             task_id: acknowledge.task_id,
             uuid: acknowledge.uuid,
         };
-        effects
-            .push(Effect::SendToAgent { link, message: Box::new(to_agent::Message::Acknowledge(message)) });
+        effects.push(Effect::to_agent(link, to_agent::Message::Acknowledge(message)));
         if is_last && let Some(task) = framework.remove_task(&task_id) {
             framework.add_completed(task);
             if let Some(agent) = self.agents.get_mut(&agent_id) {

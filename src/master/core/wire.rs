@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use mesita_api::agent_protocol::to_agent;
 use mesita_api::resources::{ResourceError, Resources};
 pub(super) use mesita_api::tasks::{is_terminal, state_of};
 use mesita_api::v1::scheduler::{Event, event};
@@ -140,4 +141,9 @@ pub(super) fn master_status(
         timestamp: Some(time.seconds()),
         ..Default::default()
     }
+}
+
+/// Makes an agent end all tasks and executors of a framework.
+pub(super) fn shutdown_framework(id: &FrameworkId) -> to_agent::Message {
+    to_agent::Message::ShutdownFramework(agent_protocol::ShutdownFramework { framework_id: framework_id(id) })
 }

@@ -45,9 +45,9 @@ impl<const N: usize> Counts<N> {
     }
 
     /// The values and their names in lower case, without UNKNOWN. `name` returns the name of a value in the schema.
-    pub(super) fn names(name: impl Fn(i32) -> Option<&'static str>) -> Vec<(i32, String)> {
+    pub(super) fn names<T: TryFrom<i32>>(name: fn(&T) -> &'static str) -> Vec<(i32, String)> {
         let values = (0..N).filter_map(|value| i32::try_from(value).ok());
-        let named = values.filter_map(|value| Some((value, name(value)?.to_lowercase())));
+        let named = values.filter_map(|value| Some((value, name(&T::try_from(value).ok()?).to_lowercase())));
         named.filter(|(_, name)| name != "unknown").collect()
     }
 }

@@ -158,26 +158,12 @@ pub(super) fn write_frameworks(frameworks: &[FrameworkSnapshot], out: &mut Write
     for one in &all {
         one.write(out, ["subscribed", "", ""], None, one.of.is_subscribed);
     }
-    let calls =
-        Counts::<CALLS>::names(|value| call::Type::try_from(value).ok().map(|kind| kind.as_str_name()));
-    write_types(out, &all, ("calls", "Calls of the framework's scheduler"), &calls, |metrics, kind| {
-        metrics.calls.of(kind)
-    });
-    let events =
-        Counts::<EVENTS>::names(|value| event::Type::try_from(value).ok().map(|kind| kind.as_str_name()));
-    write_types(out, &all, ("events", "Events for the framework's scheduler"), &events, |metrics, kind| {
-        metrics.events.of(kind)
-    });
-    let operations = Counts::<OPERATIONS>::names(|value| {
-        operation::Type::try_from(value).ok().map(|kind| kind.as_str_name())
-    });
-    write_types(
-        out,
-        &all,
-        ("operations", "Operations on offers of the framework"),
-        &operations,
-        |metrics, kind| metrics.operations.of(kind),
-    );
+    let calls = ("calls", "Calls of the framework's scheduler");
+    write_types(out, &all, calls, call::Type::as_str_name, |metrics| &metrics.calls);
+    let events = ("events", "Events for the framework's scheduler");
+    write_types(out, &all, events, event::Type::as_str_name, |metrics| &metrics.events);
+    let operations = ("operations", "Operations on offers of the framework");
+    write_types(out, &all, operations, operation::Type::as_str_name, |metrics| &metrics.operations);
     write_offers(out, &all);
     write_tasks(out, &all);
     out.family("master_framework_role_suppressed", Kind::Gauge, "Whether the framework wants no offers");
@@ -190,18 +176,19 @@ pub(super) fn write_frameworks(frameworks: &[FrameworkSnapshot], out: &mut Write
 }
 
 /// Writes a family with a count for each type, and the sum of the types.
-fn write_types(
+fn write_types<T: TryFrom<i32>, const N: usize>(
     out: &mut Writer,
     all: &[NamedFramework<'_>],
     (group, help): (&str, &str),
-    types: &[(i32, String)],
-    count: fn(&FrameworkMetrics, i32) -> u64,
+    name: fn(&T) -> &'static str,
+    counts: fn(&FrameworkMetrics) -> &Counts<N>,
 ) {
+    let types = Counts::<N>::names(name);
     out.family(&format!("master_framework_{group}"), Kind::Counter, help);
     for one in all {
         let mut sum = 0;
-        for (value, name) in types {
-            let count = count(&one.of.metrics, *value);
+        for (value, name) in &types {
+            let count = counts(&one.of.metrics).of(*value);
             sum += count;
             one.write(out, [group, "/", name], Some(("type", name.as_str())), count);
         }
@@ -233,8 +220,7 @@ fn write_tasks(out: &mut Writer, all: &[NamedFramework<'_>]) {
         let name = "task_unreachable";
         one.write(out, ["tasks/active/", name, ""], Some(("state", name)), one.of.unreachable_tasks);
     }
-    let states =
-        Counts::<STATES>::names(|value| State::try_from(value).ok().map(|state| state.as_str_name()));
+    let states = Counts::<STATES>::names(State::as_str_name);
     let is_terminal = |value: i32| State::try_from(value).is_ok_and(wire::is_terminal);
     out.family("master_framework_ended_tasks", Kind::Counter, "Tasks of the framework that have ended");
     for one in all {

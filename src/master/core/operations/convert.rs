@@ -118,7 +118,7 @@ impl Master {
         })?;
         if kind == Type::Destroy {
             for offer_id in self.offers_with_volumes(agent, &conversion.consumed) {
-                self.rescind(&offer_id, now, effects);
+                self.rescind(&offer_id, None, now, effects);
             }
         }
         self.allocator
@@ -149,10 +149,7 @@ impl Master {
         agent.operations.add_pending(uuid, framework_id.clone(), agent_id, operation.clone());
         if let Some(link) = agent.link {
             let apply = agent_protocol::ApplyOperation { framework_id, uuid: uuid.0.to_vec(), operation };
-            effects.push(Effect::SendToAgent {
-                link,
-                message: Box::new(to_agent::Message::ApplyOperation(apply)),
-            });
+            effects.push(Effect::to_agent(link, to_agent::Message::ApplyOperation(apply)));
         }
     }
 }

@@ -1,19 +1,8 @@
 //! CREATE: creates persistent volumes on reserved disk space.
 
 use mesita_api::resources::Conversion;
-use mesita_api::v1;
-use mesita_api::v1::master::call::CreateVolumes;
-use mesita_api::v1::offer::Operation;
-use mesita_api::v1::offer::operation::{Create, Type};
 
 use super::convert::Requester;
-
-/// The operation and the agent of the operator call CREATE_VOLUMES.
-pub(super) fn of_operator(call: CreateVolumes) -> (v1::AgentId, Operation) {
-    let CreateVolumes { agent_id, volumes } = call;
-    let create = Some(Create { volumes });
-    (agent_id, Operation { r#type: Some(Type::Create.into()), create, ..Default::default() })
-}
 
 pub(super) fn check(requester: &Requester<'_>, conversion: &Conversion) -> Result<(), String> {
     let created = &conversion.yielded;

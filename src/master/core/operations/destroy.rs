@@ -1,23 +1,12 @@
 //! DESTROY: destroys persistent volumes and their data.
 
 use mesita_api::resources::{Conversion, PersistentVolume, Resources};
-use mesita_api::v1;
-use mesita_api::v1::master::call::DestroyVolumes;
-use mesita_api::v1::offer::Operation;
-use mesita_api::v1::offer::operation::{Destroy, Type};
 use mesita_base::id::OfferId;
 
 use super::convert::Requester;
 use crate::core::agents::Agent;
 use crate::core::offers::Offer;
 use crate::core::state::Master;
-
-/// The operation and the agent of the operator call DESTROY_VOLUMES.
-pub(super) fn of_operator(call: DestroyVolumes) -> (v1::AgentId, Operation) {
-    let DestroyVolumes { agent_id, volumes } = call;
-    let destroy = Some(Destroy { volumes });
-    (agent_id, Operation { r#type: Some(Type::Destroy.into()), destroy, ..Default::default() })
-}
 
 pub(super) fn check(requester: &Requester<'_>, conversion: &Conversion) -> Result<(), String> {
     let used = requester.master.volumes_in_use(requester.agent);

@@ -51,8 +51,7 @@ impl Master {
             agent.operations.remove(&uuid);
             acknowledge(link, uuid, &status, effects);
         } else if let Some(conn) = framework.and_then(|framework| framework.conn) {
-            let event = Box::new(wire::operation_update(status.clone()));
-            effects.push(Effect::SendToScheduler { conn, event });
+            effects.push(Effect::to_scheduler(conn, wire::operation_update(status.clone())));
         }
         if was_pending && status.state() != State::OperationFinished {
             // The master has applied the operation already. The agent registers again and reports what it really has.
@@ -97,7 +96,7 @@ impl Master {
         let Some(agent) = self.agents.get_mut(agent_id) else { return };
         let reported = Operations::reported(reported, now.mono);
         let known = std::mem::replace(&mut agent.operations, reported.clone());
-        let missing = known.iter().filter(|(uuid, _)| !reported.contains(uuid));
+        let missing = known.iter().filter(|(uuid, _)| reported.get(uuid).is_none());
         let missing = missing.map(|(_, operation)| operation);
         for operation in missing.filter(|one| one.latest_status.state() == State::OperationPending) {
             let message = format!("The agent {agent_id} disconnected before it received the operation");
@@ -135,8 +134,7 @@ impl Master {
     ) {
         let Some(operation_id) = operation.info.id.clone() else { return };
         let framework_id = operation.framework_id.as_ref().map(|id| FrameworkId::new(&id.value));
-        let framework = framework_id.and_then(|id| self.frameworks.get(&id));
-        let Some(conn) = framework.and_then(|framework| framework.conn) else { return };
+        let Some(conn) = framework_id.and_then(|id| self.frameworks.conn(&id)) else { return };
         let status = v1::OperationStatus {
             operation_id: Some(operation_id),
             state: state.into(),
@@ -144,7 +142,7 @@ impl Master {
             agent_id: operation.agent_id.clone(),
             ..Default::default()
         };
-        effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::operation_update(status)) });
+        effects.push(Effect::to_scheduler(conn, wire::operation_update(status)));
     }
 }
 
@@ -153,8 +151,5 @@ fn acknowledge(link: LinkId, operation: Uuid, status: &v1::OperationStatus, effe
     let Some(status_uuid) = status.uuid.as_ref().map(|uuid| uuid.value.clone()) else { return };
     let operation_uuid = operation.0.to_vec();
     let message = agent_protocol::AcknowledgeOperation { operation_uuid, status_uuid };
-    effects.push(Effect::SendToAgent {
-        link,
-        message: Box::new(to_agent::Message::AcknowledgeOperation(message)),
-    });
+    effects.push(Effect::to_agent(link, to_agent::Message::AcknowledgeOperation(message)));
 }

@@ -3,11 +3,11 @@
 use mesita_api::agent_protocol::{self, to_agent};
 use mesita_api::v1;
 
-use super::{Context, Launch, Outcome, executor_check, task_check};
+use super::{Context, Launch, executor_check, task_check};
 use crate::core::tasks::Task;
 use crate::core::wire;
 
-pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<Outcome, String> {
+pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<Launch, String> {
     complete(context, &mut task);
     let resources = task_check::check(context, &task)?;
     let executor = match (&task.command, &task.executor) {
@@ -40,12 +40,12 @@ pub(super) fn validate(context: &Context<'_>, mut task: v1::TaskInfo) -> Result<
         task,
         launches_executor: executor.as_ref().map(|checked| !checked.is_running),
     };
-    let launch = Launch {
+    Ok(Launch {
+        consumed,
         executor: executor.and_then(executor_check::CheckedExecutor::into_new),
         tasks: vec![launched],
         message: to_agent::Message::RunTask(run),
-    };
-    Ok(Outcome { consumed, launch })
+    })
 }
 
 /// Fills in fields that the scheduler may leave out: the allocation role of resources, the framework of the executor,

@@ -9,10 +9,10 @@ use mesita_api::v1::health_check::Type as HealthCheckType;
 use mesita_api::v1::offer::operation::LaunchGroup;
 
 use super::executor_check::{self, CheckedExecutor};
-use super::{Context, Launch, Outcome, task_check};
+use super::{Context, Launch, task_check};
 use crate::core::tasks::Task;
 
-pub(super) fn validate(context: &Context<'_>, group: LaunchGroup) -> Result<Outcome, String> {
+pub(super) fn validate(context: &Context<'_>, group: LaunchGroup) -> Result<Launch, String> {
     let LaunchGroup { mut executor, mut task_group } = group;
     let role = &context.offered.role;
     task_check::allocate(&mut executor.resources, role);
@@ -32,9 +32,12 @@ pub(super) fn validate(context: &Context<'_>, group: LaunchGroup) -> Result<Outc
         task_group,
         launches_executor: !checked.is_running,
     };
-    let launch =
-        Launch { executor: checked.into_new(), tasks, message: to_agent::Message::RunTaskGroup(run) };
-    Ok(Outcome { consumed, launch })
+    Ok(Launch {
+        consumed,
+        executor: checked.into_new(),
+        tasks,
+        message: to_agent::Message::RunTaskGroup(run),
+    })
 }
 
 fn check_tasks(

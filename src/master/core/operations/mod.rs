@@ -1,12 +1,12 @@
-//! The operations of an ACCEPT, with a file for each. `Master::operation` handles them in the order of the call.
+//! The operations of an ACCEPT. `Master::operation` handles them in the order of the call.
 //!
 //! LAUNCH and LAUNCH_GROUP start tasks, which keep the resources that they use. The file of such an operation has the
-//! function `validate`, which checks it against a [`Context`] and changes nothing. Its [`Outcome`] says which of the
-//! offered resources the tasks use, and what the agent starts. `Master::carry_out` then does all of that, so an invalid
+//! function `validate`, which checks it against a [`Context`] and changes nothing. Its [`Launch`] says which of the
+//! offered resources the tasks use, and what the agent starts. `Master::attempt` then does all of that, so an invalid
 //! operation has no effect.
 //!
 //! The other operations convert resources: they make and remove reservations and volumes. `convert` checks them with
-//! the rules in the file of the operation, and changes the offered resources, the allocator and the agent's total at
+//! the rules in the operation's file, if any, and changes the offered resources, the allocator and the agent's total at
 //! once, so that later operations of the call can use the result. Then it sends the operation to the agent. Operators
 //! can request the same operations (`operator_call`).
 //!
@@ -19,17 +19,14 @@ mod destroy;
 mod disk;
 mod executor_check;
 mod feedback;
-mod grow_volume;
 mod launch;
 mod launch_group;
 mod operator_call;
 mod reconcile;
 mod reserve;
 mod secret_check;
-mod shrink_volume;
 mod task_check;
 mod unfinished;
-mod unreserve;
 
 use mesita_api::agent_protocol::to_agent;
 use mesita_api::resources::Resources;
@@ -68,29 +65,15 @@ struct Context<'a> {
     offered: &'a OfferedResources,
 }
 
-/// The effect of a valid operation that starts tasks.
-struct Outcome {
-    /// Resources that the tasks use.
-    consumed: Resources,
-    launch: Launch,
-}
-
 /// Tasks that start together.
 struct Launch {
+    /// Resources that the tasks use.
+    consumed: Resources,
     /// Their executor, if the agent has to start it.
     executor: Option<Executor>,
     tasks: Vec<Task>,
     /// Makes the agent start them.
     message: to_agent::Message,
-}
-
-/// A task that the master does not launch, and why.
-pub(super) struct Rejection {
-    pub(super) task_id: v1::TaskId,
-    pub(super) agent_id: v1::AgentId,
-    pub(super) state: v1::TaskState,
-    pub(super) reason: Reason,
-    pub(super) message: String,
 }
 
 impl Master {
@@ -103,10 +86,7 @@ impl Master {
         now: Now,
         effects: &mut Vec<Effect>,
     ) {
-        let kind = operation
-            .r#type
-            .and_then(|kind| OperationType::try_from(kind).ok())
-            .unwrap_or(OperationType::Unknown);
+        let kind = operation.r#type();
         match kind {
             OperationType::Launch => {
                 let has_id = operation.id.is_some();
@@ -155,8 +135,8 @@ impl Master {
         };
         if let Err(message) = launched {
             let (state, reason) = (v1::TaskState::TaskError, Reason::TaskInvalid);
-            let rejection = Rejection { task_id, agent_id, state, reason, message };
-            self.reject(framework_id, rejection, now, effects);
+            let status = wire::master_status(task_id, Some(agent_id), state, reason, message, now.wall);
+            self.reject(framework_id, status, effects);
         }
     }
 
@@ -183,8 +163,8 @@ impl Master {
         if let Err(problem) = launched {
             for (task_id, agent_id) in ids {
                 let (state, reason) = (v1::TaskState::TaskError, Reason::TaskGroupInvalid);
-                let rejection = Rejection { task_id, agent_id, state, reason, message: problem.clone() };
-                self.reject(framework_id, rejection, now, effects);
+                let status = wire::master_status(task_id, Some(agent_id), state, reason, &problem, now.wall);
+                self.reject(framework_id, status, effects);
             }
         }
     }
@@ -195,47 +175,20 @@ impl Master {
         framework_id: &FrameworkId,
         offered: &mut OfferedResources,
         effects: &mut Vec<Effect>,
-        validate: impl FnOnce(&Context<'_>) -> Result<Outcome, String>,
+        validate: impl FnOnce(&Context<'_>) -> Result<Launch, String>,
     ) -> Result<(), String> {
         let (Some(framework), Some(agent)) =
-            (self.frameworks.get(framework_id), self.agents.get(&offered.agent_id))
+            (self.frameworks.get_mut(framework_id), self.agents.get_mut(&offered.agent_id))
         else {
             return Err("the framework or the agent is gone".to_owned());
         };
-        let outcome = validate(&Context { framework_id, framework, agent, offered })?;
-        self.carry_out(framework_id, offered, outcome, effects);
-        Ok(())
-    }
-
-    fn carry_out(
-        &mut self,
-        framework_id: &FrameworkId,
-        offered: &mut OfferedResources,
-        outcome: Outcome,
-        effects: &mut Vec<Effect>,
-    ) {
-        if offered.remaining.subtract(&outcome.consumed.nonshared()).is_err() {
+        let launch = validate(&Context { framework_id, framework, agent, offered })?;
+        if offered.remaining.subtract(&launch.consumed.nonshared()).is_err() {
             // This cannot happen: `validate` has checked that they fit.
-            return;
+            return Ok(());
         }
         // Later tasks of the ACCEPT can use the offered copy of a shared volume, too.
-        self.allocator.add_copies(framework_id, &offered.agent_id, &outcome.consumed.shared());
-        self.start(framework_id, &offered.agent_id, outcome.launch, effects);
-    }
-
-    /// Records launched tasks and their executor, and sends them to the agent.
-    fn start(
-        &mut self,
-        framework_id: &FrameworkId,
-        agent_id: &AgentId,
-        launch: Launch,
-        effects: &mut Vec<Effect>,
-    ) {
-        let (Some(framework), Some(agent)) =
-            (self.frameworks.get_mut(framework_id), self.agents.get_mut(agent_id))
-        else {
-            return;
-        };
+        self.allocator.add_copies(framework_id, &offered.agent_id, &launch.consumed.shared());
         if let Some(executor) = launch.executor {
             agent.executors.insert(framework_id, executor);
         }
@@ -246,25 +199,13 @@ impl Master {
         }
         // A disconnected agent never gets this message. When it returns, the master asks it for the missing tasks, and
         // the agent reports that it does not know them.
-        if let Some(link) = agent.link {
-            effects.push(Effect::SendToAgent { link, message: Box::new(launch.message) });
-        }
+        effects.extend(agent.link.map(|link| Effect::to_agent(link, launch.message)));
+        Ok(())
     }
 
     /// Tells the scheduler why a task was not launched. The master keeps no record of the task.
-    pub(super) fn reject(
-        &self,
-        framework_id: &FrameworkId,
-        rejection: Rejection,
-        now: Now,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(conn) = self.frameworks.get(framework_id).and_then(|framework| framework.conn) else {
-            return;
-        };
-        let Rejection { task_id, agent_id, state, reason, message } = rejection;
-        let status = wire::master_status(task_id, Some(agent_id), state, reason, message, now.wall);
-        effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::update(status)) });
+    pub(super) fn reject(&self, id: &FrameworkId, status: v1::TaskStatus, effects: &mut Vec<Effect>) {
+        effects.extend(self.frameworks.conn(id).map(|conn| Effect::to_scheduler(conn, wire::update(status))));
     }
 
     /// Reports a failed operation to the scheduler if the operation has an id. Other operations fail silently, as in
@@ -276,9 +217,7 @@ impl Master {
         message: String,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(conn) = self.frameworks.get(framework_id).and_then(|framework| framework.conn) else {
-            return;
-        };
+        let Some(conn) = self.frameworks.conn(framework_id) else { return };
         let Some(operation_id) = operation_id else { return };
         let status = v1::OperationStatus {
             operation_id: Some(operation_id),
@@ -286,6 +225,6 @@ impl Master {
             message: Some(message),
             ..Default::default()
         };
-        effects.push(Effect::SendToScheduler { conn, event: Box::new(wire::operation_update(status)) });
+        effects.push(Effect::to_scheduler(conn, wire::operation_update(status)));
     }
 }

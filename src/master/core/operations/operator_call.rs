@@ -3,15 +3,14 @@
 
 use mesita_api::resources::Resources;
 use mesita_api::v1::master::Call;
-use mesita_api::v1::master::call::Type;
+use mesita_api::v1::master::call::{self, Type};
 use mesita_api::v1::offer::Operation;
-use mesita_api::v1::offer::operation::Type as OperationType;
+use mesita_api::v1::offer::operation::{self, Type as OperationType};
 use mesita_api::{ApiError, v1};
 use mesita_base::id::{AgentId, OfferId};
 use mesita_base::time::Now;
 
 use super::convert::{Requester, check};
-use super::{create, destroy, grow_volume, reserve, shrink_volume, unreserve};
 use crate::core::agents::Agent;
 use crate::core::calls::Answer;
 use crate::core::io::Effect;
@@ -20,20 +19,47 @@ use crate::core::state::Master;
 
 /// The operation that a call asks for, and its agent.
 fn operation_of(call: Call) -> Result<(v1::AgentId, Operation), ApiError> {
-    Ok(match call.r#type() {
-        Type::ReserveResources => reserve::of_operator(call.reserve_resources.unwrap_or_default()),
-        Type::UnreserveResources => unreserve::of_operator(call.unreserve_resources.unwrap_or_default()),
-        Type::CreateVolumes => create::of_operator(call.create_volumes.unwrap_or_default()),
-        Type::DestroyVolumes => destroy::of_operator(call.destroy_volumes.unwrap_or_default()),
-        Type::GrowVolume => grow_volume::of_operator(call.grow_volume.unwrap_or_default()),
-        Type::ShrinkVolume => shrink_volume::of_operator(call.shrink_volume.unwrap_or_default()),
-        other => {
-            return Err(ApiError::Internal(format!(
-                "the call {} does not convert resources",
-                other.as_str_name()
-            )));
+    let mut operation = Operation::default();
+    let (kind, agent_id) = match call.r#type() {
+        Type::ReserveResources => {
+            let call::ReserveResources { agent_id, source, resources } =
+                call.reserve_resources.unwrap_or_default();
+            operation.reserve = Some(operation::Reserve { source, resources });
+            (OperationType::Reserve, agent_id)
         }
-    })
+        Type::UnreserveResources => {
+            let call::UnreserveResources { agent_id, resources } =
+                call.unreserve_resources.unwrap_or_default();
+            operation.unreserve = Some(operation::Unreserve { resources });
+            (OperationType::Unreserve, agent_id)
+        }
+        Type::CreateVolumes => {
+            let call::CreateVolumes { agent_id, volumes } = call.create_volumes.unwrap_or_default();
+            operation.create = Some(operation::Create { volumes });
+            (OperationType::Create, agent_id)
+        }
+        Type::DestroyVolumes => {
+            let call::DestroyVolumes { agent_id, volumes } = call.destroy_volumes.unwrap_or_default();
+            operation.destroy = Some(operation::Destroy { volumes });
+            (OperationType::Destroy, agent_id)
+        }
+        Type::GrowVolume => {
+            let call::GrowVolume { agent_id, volume, addition } = call.grow_volume.unwrap_or_default();
+            operation.grow_volume = Some(operation::GrowVolume { volume, addition });
+            (OperationType::GrowVolume, agent_id.unwrap_or_default())
+        }
+        Type::ShrinkVolume => {
+            let call::ShrinkVolume { agent_id, volume, subtract } = call.shrink_volume.unwrap_or_default();
+            operation.shrink_volume = Some(operation::ShrinkVolume { volume, subtract });
+            (OperationType::ShrinkVolume, agent_id.unwrap_or_default())
+        }
+        other => {
+            let name = other.as_str_name();
+            return Err(ApiError::Internal(format!("the call {name} does not convert resources")));
+        }
+    };
+    operation.set_type(kind);
+    Ok((agent_id, operation))
 }
 
 impl Master {
@@ -68,7 +94,7 @@ impl Master {
             hindering.extend(self.offers_with_volumes(agent, consumed));
         }
         for offer_id in hindering {
-            self.rescind_for(&offer_id, Some(offers::refuse_duration(None)), now, effects);
+            self.rescind(&offer_id, Some(offers::refuse_duration(None)), now, effects);
         }
         self.allocator
             .convert_free(&agent_id, &conversion)

@@ -21,8 +21,9 @@ impl Master {
         reconcile: ReconcileOperations,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(conn) = self.frameworks.get(id).and_then(|framework| framework.conn) else { return };
-        let known = self.known_operations().filter(|known| known.info.id.is_some() && is_of(known, id));
+        let Some(conn) = self.frameworks.conn(id) else { return };
+        let all = self.agents.values().flat_map(|agent| agent.operations.iter()).map(|(_, known)| known);
+        let known = all.filter(|known| known.info.id.is_some() && is_of(known, id));
         let statuses: Vec<v1::OperationStatus> = if reconcile.operations.is_empty() {
             known.map(latest_status).collect()
         } else {
@@ -37,8 +38,7 @@ impl Master {
             asked.map(answer).collect()
         };
         for status in statuses {
-            let event = Box::new(wire::operation_update(status));
-            effects.push(Effect::SendToScheduler { conn, event });
+            effects.push(Effect::to_scheduler(conn, wire::operation_update(status)));
         }
     }
 

@@ -3,19 +3,9 @@
 use std::collections::BTreeSet;
 
 use mesita_api::resources::Conversion;
-use mesita_api::v1;
-use mesita_api::v1::master::call::ReserveResources;
 use mesita_api::v1::offer::Operation;
-use mesita_api::v1::offer::operation::{Reserve, Type};
 
 use super::convert::Requester;
-
-/// The operation and the agent of the operator call RESERVE_RESOURCES.
-pub(super) fn of_operator(call: ReserveResources) -> (v1::AgentId, Operation) {
-    let ReserveResources { agent_id, source, resources } = call;
-    let reserve = Some(Reserve { source, resources });
-    (agent_id, Operation { r#type: Some(Type::Reserve.into()), reserve, ..Default::default() })
-}
 
 pub(super) fn check(
     requester: &Requester<'_>,

@@ -8,7 +8,6 @@ use mesita_base::id::{AgentId, FrameworkId, Uuid};
 use mesita_base::time::Mono;
 use prost::Message as _;
 
-use crate::core::state::Master;
 use crate::core::wire;
 
 /// Maximum number of operations on one agent that are not acknowledged. The agent stores them, and reports all of them
@@ -98,10 +97,6 @@ impl Operations {
         self.known.get_mut(uuid)
     }
 
-    pub(super) fn contains(&self, uuid: &Uuid) -> bool {
-        self.known.contains_key(uuid)
-    }
-
     pub(in crate::core) fn iter(&self) -> impl Iterator<Item = (&Uuid, &v1::Operation)> {
         self.known.iter()
     }
@@ -116,13 +111,6 @@ impl Operations {
 /// Whether an operation belongs to a framework.
 pub(super) fn is_of(operation: &v1::Operation, id: &FrameworkId) -> bool {
     operation.framework_id.as_ref().is_some_and(|own| own.value == id.as_str())
-}
-
-impl Master {
-    /// All operations that the master remembers.
-    pub(super) fn known_operations(&self) -> impl Iterator<Item = &v1::Operation> {
-        self.agents.values().flat_map(|agent| agent.operations.known.values())
-    }
 }
 
 #[cfg(test)]

@@ -22,14 +22,9 @@ use crate::core::wire;
 impl Snapshot {
     pub(super) fn get_agents(&self, usage: &Usage) -> response::GetAgents {
         response::GetAgents {
-            agents: self.agent_messages(usage).collect(),
+            agents: self.agents.iter().map(|(id, agent)| agent_message(agent, usage.of_agent(id))).collect(),
             recovered_agents: self.recovered_agents().cloned().collect(),
         }
-    }
-
-    /// The registered agents.
-    pub(super) fn agent_messages(&self, usage: &Usage) -> impl Iterator<Item = get_agents::Agent> {
-        self.agents.iter().map(move |(id, agent)| agent_message(agent, usage.of_agent(id)))
     }
 
     /// Agents that have not re-registered since the election.
