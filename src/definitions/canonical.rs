@@ -145,22 +145,16 @@ pub(super) fn is_empty(value: &Value) -> bool {
 }
 
 pub(super) fn without_nulls(object: &Map<String, Value>) -> Map<String, Value> {
-    let clean = |value: &Value| match value {
+    let clean_object = |value: &Value| match value {
         Value::Object(inner) => Value::Object(without_nulls(inner)),
-        Value::Array(list) => Value::Array(
-            list.iter()
-                .map(|item| {
-                    item.as_object().map_or_else(|| item.clone(), |inner| Value::Object(without_nulls(inner)))
-                })
-                .collect(),
-        ),
         other => other.clone(),
     };
-    object
-        .iter()
-        .filter(|(_, value)| !value.is_null())
-        .map(|(key, value)| (key.clone(), clean(value)))
-        .collect()
+    let clean = |value: &Value| match value {
+        Value::Array(list) => list.iter().map(clean_object).collect(),
+        other => clean_object(other),
+    };
+    let present = object.iter().filter(|(_, value)| !value.is_null());
+    present.map(|(key, value)| (key.clone(), clean(value))).collect()
 }
 
 /// Fills in what an app does not say: its role, its default port, and the host ports of port mappings.
@@ -180,11 +174,7 @@ fn defaults(app: &mut Map<String, Value>) {
         app.entry("upgradeStrategy")
             .or_insert_with(|| json!({ "minimumHealthCapacity": 0.5, "maximumOverCapacity": 0 }));
     }
-    let host = app
-        .get("networks")
-        .and_then(Value::as_array)
-        .is_none_or(|networks| networks.iter().all(|network| network["mode"] == "host"));
-    if host {
+    if app_list(app, "/networks").iter().all(|network| network["mode"] == "host") {
         app.entry("portDefinitions").or_insert_with(|| json!([{ "port": 0, "name": "default" }]));
         return;
     }
@@ -197,9 +187,7 @@ fn defaults(app: &mut Map<String, Value>) {
     if are_mapped || app.get("portDefinitions").is_some_and(is_empty) {
         app.shift_remove("portDefinitions");
     }
-    let bridge = app["networks"]
-        .as_array()
-        .is_some_and(|networks| networks.iter().any(|network| network["mode"] == "container/bridge"));
+    let bridge = app_list(app, "/networks").iter().any(|network| network["mode"] == "container/bridge");
     if let Some(container) =
         app.entry("container").or_insert_with(|| json!({ "type": "MESOS" })).as_object_mut()
     {
@@ -256,18 +244,20 @@ fn default_role(app: &mut Map<String, Value>) {
 
 /// Adds the leading slash to the paths of HTTP checks.
 fn check_paths(app: &mut Map<String, Value>) {
-    let add_slash = |check: &mut Value| {
-        if let Some(Value::String(path)) = check.get_mut("path")
-            && !path.starts_with('/')
-        {
-            path.insert(0, '/');
-        }
-    };
     for list in ["healthChecks", "readinessChecks"] {
         let checks = app.get_mut(list).and_then(Value::as_array_mut);
         checks.into_iter().flatten().for_each(add_slash);
     }
     app.get_mut("check").and_then(|check| check.get_mut("http")).into_iter().for_each(add_slash);
+}
+
+/// Makes the path of an HTTP check absolute.
+pub(super) fn add_slash(check: &mut Value) {
+    if let Some(Value::String(path)) = check.get_mut("path")
+        && !path.starts_with('/')
+    {
+        path.insert(0, '/');
+    }
 }
 
 #[cfg(test)]

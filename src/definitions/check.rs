@@ -27,14 +27,9 @@ pub fn check(app: &App) -> Result<(), Vec<Detail>> {
     let mut details: Vec<Detail> = Vec::new();
     let mut wrong =
         |path: &str, error: String| details.push(Detail { path: path.to_owned(), errors: vec![error] });
-    for (path, value, least) in [("/cpus", app.cpus, 0.001), ("/mem", app.mem, 0.0), ("/disk", app.disk, 0.0)]
-    {
-        if let Err(problem) = Scalar::from_f64(value) {
-            wrong(path, problem);
-        } else if value < least {
-            wrong(path, format!("must be at least {least}"));
-        }
-    }
+    check_amount("/cpus", app.cpus, 0.001, &mut wrong);
+    check_amount("/mem", app.mem, 0.0, &mut wrong);
+    check_amount("/disk", app.disk, 0.0, &mut wrong);
     for (path, value, least) in [
         ("/backoffSeconds", app.backoff_seconds, 0.0),
         ("/backoffFactor", app.backoff_factor, 1.0),
@@ -112,17 +107,16 @@ fn check_resources(app: &App, wrong: Wrong<'_>) {
 /// Checks the resources of the executor of an app or a pod.
 pub(super) fn check_executor_resources(resources: &ExecutorResources, wrong: Wrong<'_>) {
     let least = ExecutorResources::default();
-    for (name, amount, least) in [
-        ("cpus", resources.cpus, least.cpus),
-        ("mem", resources.mem, least.mem),
-        ("disk", resources.disk, least.disk),
-    ] {
-        let path = format!("/executorResources/{name}");
-        if let Err(problem) = Scalar::from_f64(amount) {
-            wrong(&path, problem);
-        } else if amount < least {
-            wrong(&path, format!("must be at least {least}"));
-        }
+    check_amount("/executorResources/cpus", resources.cpus, least.cpus, wrong);
+    check_amount("/executorResources/mem", resources.mem, least.mem, wrong);
+    check_amount("/executorResources/disk", resources.disk, least.disk, wrong);
+}
+
+fn check_amount(path: &str, amount: f64, least: f64, wrong: Wrong<'_>) {
+    if let Err(problem) = Scalar::from_f64(amount) {
+        wrong(path, problem);
+    } else if amount < least {
+        wrong(path, format!("must be at least {least}"));
     }
 }
 

@@ -28,16 +28,10 @@ pub(super) fn check_tasks(app: &App, wrong: Wrong<'_>) {
 }
 
 fn check_health(app: &App, path: &str, health: &HealthCheck, wrong: Wrong<'_>) {
-    check_times(
-        path,
-        &[
-            ("gracePeriodSeconds", health.grace_period_seconds),
-            ("intervalSeconds", health.interval_seconds),
-            ("timeoutSeconds", health.timeout_seconds),
-            ("delaySeconds", health.delay_seconds),
-        ],
-        wrong,
-    );
+    check_time(path, "gracePeriodSeconds", health.grace_period_seconds, wrong);
+    check_time(path, "intervalSeconds", health.interval_seconds, wrong);
+    check_time(path, "timeoutSeconds", health.timeout_seconds, wrong);
+    check_time(path, "delaySeconds", health.delay_seconds, wrong);
     match health.protocol.as_str() {
         "HTTP" | "HTTPS" | "TCP" | "MESOS_HTTP" | "MESOS_HTTPS" | "MESOS_TCP" => {
             check_port(app, path, health.port, health.port_index, wrong);
@@ -70,7 +64,7 @@ fn check_readiness(app: &App, path: &str, check: &ReadinessCheck, wrong: Wrong<'
         let error = format!("the app has no port with the name {:?}", check.port_name);
         wrong(&format!("{path}/portName"), error);
     }
-    check_times(path, &[("intervalSeconds", check.interval_seconds)], wrong);
+    check_time(path, "intervalSeconds", check.interval_seconds, wrong);
     if !(1.0..check.interval_seconds).contains(&check.timeout_seconds) {
         let error = "must be at least 1, and less than intervalSeconds";
         wrong(&format!("{path}/timeoutSeconds"), error.to_owned());
@@ -86,15 +80,9 @@ fn check_status(app: &App, check: &Check, wrong: Wrong<'_>) {
     if app.is_docker() && !app.labels.contains_key(mesita_api::replicas::REPLICA) {
         wrong("/check", "containers of type DOCKER have no check; use healthChecks".to_owned());
     }
-    check_times(
-        "/check",
-        &[
-            ("intervalSeconds", check.interval_seconds),
-            ("timeoutSeconds", check.timeout_seconds),
-            ("delaySeconds", check.delay_seconds),
-        ],
-        wrong,
-    );
+    check_time("/check", "intervalSeconds", check.interval_seconds, wrong);
+    check_time("/check", "timeoutSeconds", check.timeout_seconds, wrong);
+    check_time("/check", "delaySeconds", check.delay_seconds, wrong);
     let kinds = [check.http.is_some(), check.tcp.is_some(), check.exec.is_some()];
     if kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
         wrong("/check", "give exactly one of http, tcp and exec".to_owned());
@@ -116,11 +104,9 @@ fn check_status(app: &App, check: &Check, wrong: Wrong<'_>) {
     }
 }
 
-fn check_times(path: &str, times: &[(&str, f64)], wrong: Wrong<'_>) {
-    for (name, value) in times {
-        if !value.is_finite() || *value < 0.0 {
-            wrong(&format!("{path}/{name}"), "must be a number of at least 0".to_owned());
-        }
+fn check_time(path: &str, name: &str, seconds: f64, wrong: Wrong<'_>) {
+    if !seconds.is_finite() || seconds < 0.0 {
+        wrong(&format!("{path}/{name}"), "must be a number of at least 0".to_owned());
     }
 }
 

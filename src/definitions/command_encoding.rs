@@ -51,9 +51,22 @@ impl Command {
             Self::EndRelease(end) => Wire::EndRelease(end),
             Self::Job(update) => Wire::UpdateJob(*update),
             Self::Operations(update) => Wire::UpdateOperations(*update),
-            Self::Secrets(change) => change.into_wire(),
-            Self::Images(change) => change.into_wire(),
-            Self::Reservations(change) => change.into_wire(),
+            Self::Secrets(SecretChange::Put(secret)) => Wire::PutSecret(wire::PutSecret { secret }),
+            Self::Secrets(SecretChange::Remove { name }) => Wire::RemoveSecret(wire::RemoveSecret { name }),
+            Self::Secrets(SecretChange::SetKey { key_id }) => {
+                Wire::SetSecretKey(wire::SetSecretKey { key_id })
+            }
+            Self::Images(ImageChange::Put(image)) => Wire::PutImage(wire::PutImage { image }),
+            Self::Images(ImageChange::Remove { names }) => Wire::RemoveImages(wire::RemoveImages { names }),
+            Self::Reservations(ReservationChange::Release { instance_ids }) => {
+                Wire::ReleaseReservations(wire::ReleaseReservations { instance_ids })
+            }
+            Self::Reservations(ReservationChange::Abandon { instance_id }) => {
+                Wire::AbandonReservation(wire::AbandonReservation { instance_id })
+            }
+            Self::Reservations(ReservationChange::Forget { instance_id }) => {
+                Wire::ForgetReservation(wire::ForgetReservation { instance_id })
+            }
             Self::Framework { id } => Wire::SetFrameworkId(wire::SetFrameworkId { framework_id: id }),
         };
         wire::Command { command: Some(command), owners: Vec::new() }

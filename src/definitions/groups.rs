@@ -260,15 +260,7 @@ pub fn ids_below<'a, V>(
 ) -> impl Iterator<Item = &'a str> + use<'a, V> {
     let group = format!("{}/", group.trim_end_matches('/'));
     let after = entries.range::<String, _>((Bound::Excluded(group.clone()), Bound::Unbounded));
-    beginning_with(group, after.map(|(id, _)| id))
-}
-
-/// The first ids, as long as they have this beginning.
-fn beginning_with<'a, I: Iterator<Item = &'a String>>(
-    beginning: String,
-    ids: I,
-) -> impl Iterator<Item = &'a str> + use<'a, I> {
-    ids.map(String::as_str).take_while(move |id| id.starts_with(&beginning))
+    after.map(|(id, _)| id.as_str()).take_while(move |id| id.starts_with(&group))
 }
 
 /// As [`ids_below`], for apps or groups whose copies are cheap.
@@ -277,8 +269,7 @@ pub(super) fn shared_ids_below<'a, V>(
     entries: &'a SharedMap<String, V>,
 ) -> impl Iterator<Item = &'a str> + use<'a, V> {
     let group = format!("{}/", group.trim_end_matches('/'));
-    let after = entries.keys_after(&group);
-    beginning_with(group, after)
+    entries.keys_after(&group).map(String::as_str).take_while(move |id| id.starts_with(&group))
 }
 
 impl State {

@@ -98,17 +98,6 @@ impl Images {
     }
 }
 
-impl ImageChange {
-    pub(super) fn into_wire(self) -> wire::command::Command {
-        use wire::command::Command as Wire;
-
-        match self {
-            Self::Put(image) => Wire::PutImage(wire::PutImage { image }),
-            Self::Remove { names } => Wire::RemoveImages(wire::RemoveImages { names }),
-        }
-    }
-}
-
 impl State {
     /// The archives that masters must have: those with images, and those with files that apps mount.
     #[must_use]

@@ -35,12 +35,7 @@ fn rewrite_ports(app: &mut Map<String, Value>) -> Result<(), ReadError> {
     let list = ports.as_array().filter(|list| list.iter().all(Value::is_number)).ok_or_else(wrong)?;
     // Old Marathon servers also listed the service ports of port mappings here.
     let mappings = app.get("container").and_then(|container| container.get("portMappings"));
-    let shown = mappings.and_then(Value::as_array).map(|mappings| {
-        mappings
-            .iter()
-            .map(|mapping| mapping.get("servicePort").cloned().unwrap_or_else(|| json!(0)))
-            .collect::<Vec<_>>()
-    });
+    let shown = mappings.map(|mappings| port_numbers(mappings, "servicePort"));
     if !list.is_empty() && shown.as_ref() == Some(list) {
         return Ok(());
     }
@@ -53,9 +48,7 @@ fn rewrite_ports(app: &mut Map<String, Value>) -> Result<(), ReadError> {
 /// Refuses `ports` with other numbers than `portDefinitions`, because one of the two would be ignored. Old servers
 /// return both.
 fn check_same_ports(ports: &Value, definitions: &Value) -> Result<(), ReadError> {
-    let definitions = definitions.as_array().into_iter().flatten();
-    let numbers = definitions.map(|definition| definition.get("port").cloned().unwrap_or_else(|| json!(0)));
-    let numbers = Value::Array(numbers.collect());
+    let numbers = Value::Array(port_numbers(definitions, "port"));
     if is_empty(ports) || is_empty(&numbers) || *ports == numbers {
         return Ok(());
     }
@@ -143,6 +136,12 @@ fn container_network(app: &mut Map<String, Value>, address: &Value) -> Value {
         }
     }
     network
+}
+
+/// The number that each port of a list has under this key, or 0.
+fn port_numbers(ports: &Value, key: &str) -> Vec<Value> {
+    let ports = ports.as_array().into_iter().flatten();
+    ports.map(|port| port.get(key).cloned().unwrap_or_else(|| json!(0))).collect()
 }
 
 #[cfg(test)]

@@ -213,11 +213,7 @@ impl Projects {
     /// the release may go on to remove their volumes.
     #[must_use]
     pub fn is_removing(&self, project: &str) -> bool {
-        let open = self
-            .get(project)
-            .into_iter()
-            .flat_map(|record| &record.releases)
-            .filter(|one| one.verdict.is_none());
+        let open = self.releases(project).iter().filter(|one| one.verdict.is_none());
         open.map(ReleaseOrder::of)
             .any(|order| matches!(order.operation, Operation::Remove | Operation::Delete))
     }

@@ -188,22 +188,6 @@ impl Reservations {
     }
 }
 
-impl ReservationChange {
-    pub(super) fn into_wire(self) -> wire::command::Command {
-        use wire::command::Command as Wire;
-
-        match self {
-            Self::Release { instance_ids } => {
-                Wire::ReleaseReservations(wire::ReleaseReservations { instance_ids })
-            }
-            Self::Abandon { instance_id } => {
-                Wire::AbandonReservation(wire::AbandonReservation { instance_id })
-            }
-            Self::Forget { instance_id } => Wire::ForgetReservation(wire::ForgetReservation { instance_id }),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use mesita_base::time::Timestamp;

@@ -94,18 +94,6 @@ impl Secrets {
     }
 }
 
-impl SecretChange {
-    pub(super) fn into_wire(self) -> wire::command::Command {
-        use wire::command::Command as Wire;
-
-        match self {
-            Self::Put(secret) => Wire::PutSecret(wire::PutSecret { secret }),
-            Self::Remove { name } => Wire::RemoveSecret(wire::RemoveSecret { name }),
-            Self::SetKey { key_id } => Wire::SetSecretKey(wire::SetSecretKey { key_id }),
-        }
-    }
-}
-
 /// Checks the name of a secret: segments of letters, digits, `.`, `_` and `-`, separated by slashes.
 ///
 /// # Errors

@@ -4,7 +4,7 @@ use mesita_api::marathon::Pod;
 use serde_json::{Map, Value, json};
 
 use crate::ReadError;
-use crate::canonical::{cleaned, id_of, is_empty, typed};
+use crate::canonical::{add_slash, cleaned, id_of, is_empty, typed};
 use crate::containers::name_networks;
 use crate::persistent::{DEFAULT_ROLE, disk_defaults};
 use crate::secrets::name_secrets;
@@ -48,17 +48,11 @@ fn defaults(pod: &mut Map<String, Value>) {
         in_capitals(container.pointer_mut("/image/kind"));
         for check in ["healthCheck", "check"] {
             in_capitals(container.pointer_mut(&format!("/{check}/http/scheme")));
+            container.pointer_mut(&format!("/{check}/http")).into_iter().for_each(add_slash);
         }
         let endpoints = container.get_mut("endpoints").and_then(Value::as_array_mut).into_iter().flatten();
         for endpoint in endpoints.filter_map(Value::as_object_mut).filter(|_| !is_container_mode) {
             endpoint.entry("hostPort").or_insert_with(|| json!(0));
-        }
-        for check in ["healthCheck", "check"] {
-            if let Some(Value::String(path)) = container.pointer_mut(&format!("/{check}/http/path"))
-                && !path.starts_with('/')
-            {
-                path.insert(0, '/');
-            }
         }
     }
 }
