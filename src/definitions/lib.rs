@@ -73,7 +73,7 @@ pub use projects::{
 };
 pub use replicated::{
     Action, AppEntry, AppVersion, Attribute, Command, Deployment, FIRST_START, Failure, Instance,
-    InstanceEnd, Plan, Reply, State, VolumeLocation,
+    InstanceEnd, Plan, Reply, State, VolumeLocation, new_version,
 };
 pub use reservations::{
     LocalVolume, LocalVolumes, Reservation, ReservationChange, Reservations, new_local_volumes,

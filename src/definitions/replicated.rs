@@ -1,7 +1,7 @@
 //! The replicated state of the service framework, and the commands that change it. Both treat app definitions as
 //! opaque bytes, so masters never compare floats.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesita_api::service as wire;
@@ -97,7 +97,7 @@ impl Deployment {
 }
 
 /// A requested change of apps.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
     /// Id of the deployment.
     pub deployment_id: String,
@@ -210,7 +210,7 @@ pub enum Reply {
 pub struct State {
     framework_id: Option<String>,
     apps: SharedMap<String, Arc<AppEntry>>,
-    deployments: BTreeMap<String, Arc<Deployment>>,
+    deployments: SharedMap<String, Arc<Deployment>>,
     instances: SharedMap<String, Arc<Instance>>,
     volumes: SharedMap<String, VolumeLocation>,
     secrets: Arc<Secrets>,
@@ -238,7 +238,7 @@ impl State {
 
     /// The running deployments by id.
     #[must_use]
-    pub fn deployments(&self) -> &BTreeMap<String, Arc<Deployment>> {
+    pub fn deployments(&self) -> &SharedMap<String, Arc<Deployment>> {
         &self.deployments
     }
 
@@ -489,22 +489,16 @@ impl State {
     }
 
     fn put_app(&mut self, version: AppVersion) {
-        match self.apps.get_mut(&version.id) {
-            Some(entry) => {
-                let entry = Arc::make_mut(entry);
-                let old = std::mem::replace(&mut entry.current, version);
-                entry.earlier.push(old);
-                if entry.earlier.len() > MAX_VERSIONS {
-                    entry.earlier.remove(0);
-                }
-            }
-            None => {
-                let id = version.id.clone();
-                self.apps.insert(
-                    id,
-                    Arc::new(AppEntry { current: version, earlier: Vec::new(), last_failure: None }),
-                );
-            }
+        let Some(entry) = self.apps.get_mut(&version.id) else {
+            let entry = AppEntry { current: version, earlier: Vec::new(), last_failure: None };
+            self.apps.insert(entry.current.id.clone(), Arc::new(entry));
+            return;
+        };
+        let entry = Arc::make_mut(entry);
+        let old = std::mem::replace(&mut entry.current, version);
+        entry.earlier.push(old);
+        if entry.earlier.len() > MAX_VERSIONS {
+            entry.earlier.remove(0);
         }
     }
 
@@ -590,4 +584,11 @@ pub(super) fn steps_to_wire(steps: &[Vec<Action>]) -> Vec<wire::Step> {
 
 pub(super) fn steps_from_wire(steps: Vec<wire::Step>) -> Vec<Vec<Action>> {
     steps.into_iter().map(|step| step.actions).collect()
+}
+
+/// A version of an app. `config_ns` is the first version with its configuration.
+#[must_use]
+pub fn new_version(id: String, definition: Vec<u8>, version_ns: i64, config_ns: i64) -> AppVersion {
+    let (last_scaling_ns, last_config_change_ns) = (version_ns, config_ns);
+    AppVersion { id, version_ns, last_scaling_ns, last_config_change_ns, definition, is_pod: None }
 }

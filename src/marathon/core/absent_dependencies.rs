@@ -80,7 +80,7 @@ impl Services {
         if let Some(app) = self.apps.get_mut(id) {
             app.awaits_dependencies = is_waiting;
             if is_waiting {
-                app.clear_rejects();
+                app.rejects.clear();
             }
         }
     }

@@ -50,12 +50,12 @@ pub(super) struct AppState {
     /// The newest version that an instance was launched from.
     newest_launched_ns: i64,
     free_instance_ids: Vec<FreeInstanceId>,
-    delay: Option<Delay>,
-    recent_ends: Option<RecentEnds>,
+    pub(super) delay: Option<Delay>,
+    pub(super) recent_ends: Option<RecentEnds>,
     /// Old instances that must end before the upgrade of the app can continue.
-    blocking_instances: Option<BlockingInstances>,
+    pub(super) blocking_instances: Option<BlockingInstances>,
     /// Why the last offers did not fit, by host.
-    rejects: BTreeMap<String, Reject>,
+    pub(super) rejects: BTreeMap<String, Reject>,
     /// The app launches nothing now, because a dependency has no running instance.
     pub(super) awaits_dependencies: bool,
     /// Whether the apps that depend on this one wait for it before they start again.
@@ -209,18 +209,6 @@ impl AppState {
         self.free_instance_ids.iter().filter_map(|one| one.data_location.as_ref())
     }
 
-    pub(super) fn delay(&self) -> Option<&Delay> {
-        self.delay.as_ref()
-    }
-
-    pub(super) fn delay_mut(&mut self) -> Option<&mut Delay> {
-        self.delay.as_mut()
-    }
-
-    pub(super) fn reset_delay(&mut self) {
-        self.delay = None;
-    }
-
     /// Delays the next launch after a task failed, longer each time unless `fixed` says how long. Failures of an earlier
     /// configuration do not count.
     pub(super) fn delay_launches(&mut self, failed: &Instance, fixed: Option<Duration>, now: Mono) {
@@ -230,33 +218,5 @@ impl AppState {
         }
         let new = || Delay::new(&definitions.current.app.definition, definitions.config_ns, now);
         self.delay.get_or_insert_with(new).note_failure(failed, fixed, now);
-    }
-
-    pub(super) fn recent_ends(&self) -> Option<&RecentEnds> {
-        self.recent_ends.as_ref()
-    }
-
-    pub(super) fn set_recent_ends(&mut self, ends: Option<RecentEnds>) {
-        self.recent_ends = ends;
-    }
-
-    pub(super) fn blocking_instances(&self) -> Option<&BlockingInstances> {
-        self.blocking_instances.as_ref()
-    }
-
-    pub(super) fn set_blocking_instances(&mut self, blocking: Option<BlockingInstances>) {
-        self.blocking_instances = blocking;
-    }
-
-    pub(super) fn rejects(&self) -> &BTreeMap<String, Reject> {
-        &self.rejects
-    }
-
-    pub(super) fn note_reject(&mut self, host: &str, reject: Reject) {
-        self.rejects.insert(host.to_owned(), reject);
-    }
-
-    pub(super) fn clear_rejects(&mut self) {
-        self.rejects.clear();
     }
 }

@@ -28,13 +28,7 @@ use super::updates::counts_as_ended;
 #[derive(Clone, Debug, Default)]
 pub(super) struct UnrecordedEnd {
     /// The acknowledgement of the last status, which waits for the record.
-    acknowledge: Option<call::Acknowledge>,
-}
-
-impl UnrecordedEnd {
-    pub(super) fn take_acknowledgement(&mut self) -> Option<call::Acknowledge> {
-        self.acknowledge.take()
-    }
+    pub(super) acknowledge: Option<call::Acknowledge>,
 }
 
 /// Whether a status has a label with this name.

@@ -24,9 +24,8 @@ impl Services {
         }
         let is_current = |instance: &Instance| instance.version_ns >= target.new_instances_config_ns;
         let recorded = self.instances_of(app.id()).filter(|(instance, status)| {
-            let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
             !status.removal_proposed
-                && !is_lost
+                && !status.is_inactive()
                 && !status.is_leaving()
                 && (is_current(instance) || !status.has_ended())
         });

@@ -1,9 +1,8 @@
 //! Follows the replicated state: parses definitions of apps and indexes instances.
 
-use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesita_controllers::Scale;
 use mesita_definitions::{AppEntry, AppSpec, AppVersion, Instance, State};
 
 use super::app_state::AppState;
@@ -20,7 +19,7 @@ pub(super) struct Version {
     pub(super) config_ns: i64,
     /// The definition as the user wrote it.
     pub(super) stored: Arc<AppSpec>,
-    /// The definition on the present nodes ([`super::nodes::placed`]).
+    /// The definition on the present nodes ([`super::nodes::with_placement`]), with the autoscaler's count.
     pub(super) app: Arc<AppSpec>,
 }
 
@@ -54,9 +53,6 @@ impl AppDefinitions {
     }
 }
 
-/// One difference between two maps: key, value before, value after.
-type Change<'a, T> = (&'a String, Option<&'a Arc<T>>, Option<&'a Arc<T>>);
-
 impl Services {
     /// Takes over a new replicated state, and processes only the entries that differ.
     pub(super) fn on_state(&mut self, state: Arc<State>) {
@@ -76,7 +72,7 @@ impl Services {
             );
         }
         let mut is_deployed = false;
-        for (_, before, after) in changes(old.deployments(), state.deployments()) {
+        for (_, before, after) in old.deployments().changes(state.deployments()) {
             is_deployed = true;
             for deployment in [before, after].into_iter().flatten() {
                 for id in deployment.affected() {
@@ -139,7 +135,7 @@ impl Services {
     fn images_changed(&mut self, old: &State, new: &State) {
         let (old, new) = (old.images(), new.images());
         let is_given = |name: &str| new.find(name).is_some_and(|image| old.find(name) != Some(image));
-        let delayed = self.apps.iter().filter(|(_, app)| app.delay().is_some());
+        let delayed = self.apps.iter().filter(|(_, app)| app.delay.is_some());
         let waiting = delayed.filter(|(_, app)| {
             let definitions = app.definitions();
             definitions.is_some_and(|definitions| definitions.current.app.images().any(is_given))
@@ -190,14 +186,9 @@ impl Services {
         let version = |stored: &AppVersion| {
             let mut parsed = known.into_iter().flat_map(AppDefinitions::versions);
             let parsed = parsed.find(|version| version.version_ns == stored.version_ns).cloned();
-            let placed = |read: Version| Version {
-                app: nodes::placed(
-                    &self.nodes,
-                    &read.stored,
-                    self.records.scale(read.stored.id()),
-                    self.has_one_node,
-                ),
-                ..read
+            let placed = |read: Version| {
+                let placed = nodes::with_placement(&self.nodes, &read.stored, self.has_one_node);
+                Version { app: Scale::apply(self.records.scale(read.stored.id()), placed), ..read }
             };
             parsed.map_or_else(|| Version::read(stored).map(placed), Ok)
         };
@@ -349,36 +340,5 @@ impl Services {
     /// Whether the framework has not sent the ACCEPT for the task of an instance yet.
     fn is_launching(&self, instance: &Instance) -> bool {
         self.launches.of_app(&instance.app_id).any(|one| one.task_id == instance.task_id)
-    }
-}
-
-/// Returns the differences between two maps. Both maps share the allocations of unchanged entries, so these cost one
-/// pointer comparison each.
-pub(super) fn changes<'a, T>(
-    old: &'a BTreeMap<String, Arc<T>>,
-    new: &'a BTreeMap<String, Arc<T>>,
-) -> Vec<Change<'a, T>> {
-    let mut changes = Vec::new();
-    if std::ptr::eq(old, new) {
-        return changes;
-    }
-    let (mut before, mut after) = (old.iter().peekable(), new.iter().peekable());
-    loop {
-        let order = match (before.peek(), after.peek()) {
-            (None, None) => return changes,
-            (Some(_), None) => Ordering::Less,
-            (None, Some(_)) => Ordering::Greater,
-            (Some((_, one)), Some((_, other))) if Arc::ptr_eq(one, other) => {
-                before.next();
-                after.next();
-                continue;
-            }
-            (Some((one, _)), Some((other, _))) => one.cmp(other),
-        };
-        let gone = if order.is_le() { before.next() } else { None };
-        let come = if order.is_ge() { after.next() } else { None };
-        if let Some((id, _)) = come.or(gone) {
-            changes.push((id, gone.map(|(_, value)| value), come.map(|(_, value)| value)));
-        }
     }
 }

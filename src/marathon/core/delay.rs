@@ -88,7 +88,7 @@ impl Delay {
 
 impl Services {
     fn delay(&self, app_id: &str) -> Option<&Delay> {
-        self.apps.get(app_id)?.delay()
+        self.apps.get(app_id)?.delay.as_ref()
     }
 
     /// Delays the next launch after a task failed. If its agent could not get the image, the framework also avoids this
@@ -103,7 +103,7 @@ impl Services {
         let fixed = is_of_machine.then_some(ENGINE_RETRY_DELAY).or(chosen);
         app.delay_launches(instance, fixed, now);
         if has_label(update, IMAGE_MISSING)
-            && let Some(delay) = app.delay_mut()
+            && let Some(delay) = app.delay.as_mut()
         {
             let until = now.after(IMAGE_RETRY_DELAY);
             let cause = update.message.clone().unwrap_or_default();
@@ -121,13 +121,13 @@ impl Services {
     /// The error of an agent that could not get the image of an app, while instances are missing and no offer fits.
     pub(super) fn missing_image(&self, app_id: &str, now: Mono) -> Option<&str> {
         let app = self.apps.get(app_id)?;
-        let (_, cause) = app.delay()?.without_image.values().find(|(until, _)| *until > now)?;
-        (!app.rejects().is_empty() && self.missing_ignoring_delay(app_id) > 0).then_some(cause.as_str())
+        let (_, cause) = app.delay.as_ref()?.without_image.values().find(|(until, _)| *until > now)?;
+        (!app.rejects.is_empty() && self.missing_ignoring_delay(app_id) > 0).then_some(cause.as_str())
     }
 
     /// Notes that a launch made progress, which postpones the time when old failures are forgotten.
     pub(super) fn note_progress(&mut self, app_id: &str, now: Mono) {
-        if let Some(delay) = self.apps.get_mut(app_id).and_then(|app| app.delay_mut()) {
+        if let Some(delay) = self.apps.get_mut(app_id).and_then(|app| app.delay.as_mut()) {
             delay.last_activity = now;
         }
     }
@@ -143,7 +143,7 @@ impl Services {
     /// Forgets the launch delay of an app.
     pub(super) fn reset_delay(&mut self, app_id: &str) {
         if let Some(app) = self.apps.get_mut(app_id) {
-            app.reset_delay();
+            app.delay = None;
         }
     }
 

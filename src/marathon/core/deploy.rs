@@ -106,8 +106,7 @@ impl Services {
     fn group_instances(&self, id: &str, config_ns: i64) -> InstanceGroups<'_> {
         let mut groups = InstanceGroups::default();
         for (instance, status) in self.instances_of(id) {
-            if !status.removal_proposed && status.unreachable.is_some_and(|unreachable| unreachable.inactive)
-            {
+            if !status.removal_proposed && status.is_inactive() {
                 continue;
             }
             if status.is_leaving() {

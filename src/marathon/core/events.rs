@@ -13,7 +13,6 @@ use mesita_api::v1::{self, TaskState};
 use mesita_base::address::host_port;
 use mesita_definitions::{Deployment, Instance, State, ids};
 
-use super::definitions::changes;
 use super::io::{DeploymentChange, Effect, Input};
 use super::state::Services;
 use super::task_events::{
@@ -177,7 +176,7 @@ impl Services {
         let StateBefore { state: old, completed, health_checks } = before;
         let new = Arc::clone(&self.state);
         // A new deployment may have replaced others, which end first.
-        let mut deployments = changes(old.deployments(), new.deployments());
+        let mut deployments = old.deployments().changes(new.deployments());
         deployments.sort_by_key(|(_, _, after)| after.is_some());
         for (id, before, after) in deployments {
             self.publish_deployment(before, after, completed.contains(id));

@@ -47,7 +47,7 @@ impl Services {
             || keeps_data_in_one_place(app);
         // An app that the new machines have refused may stay where it can run.
         let is_refused =
-            |host: &String| self.apps.get(app.id()).is_some_and(|state| state.rejects().contains_key(host));
+            |host: &String| self.apps.get(app.id()).is_some_and(|state| state.rejects.contains_key(host));
         !is_bound
             && self.nodes.get(agent_id).is_some_and(|agent| agent.is_in(&route.from, &route.to))
             && self

@@ -211,7 +211,7 @@ impl Services {
     }
 
     fn blocking(&self, id: &str) -> Option<&BlockingInstances> {
-        self.apps.get(id)?.blocking_instances()
+        self.apps.get(id)?.blocking_instances.as_ref()
     }
 
     /// Instances of earlier configurations that have not ended.
@@ -269,7 +269,7 @@ impl Services {
         let at = if old.is_certain(&target.app) { now } else { now.after(ROOM_SEARCH_TIMEOUT) };
         let blocking = BlockingInstances { config_ns: target.replace_before_ns, at, instances: old.blocking };
         if let Some(app) = self.apps.get_mut(id) {
-            app.set_blocking_instances(Some(blocking));
+            app.blocking_instances = Some(blocking);
         }
         self.mark_dirty(id);
     }
@@ -287,7 +287,7 @@ impl Services {
         let is_replacing = self.is_replacing(&target);
         let Some(app) = self.apps.get_mut(id) else { return };
         if is_replacing && ends_healthy && !has_begun {
-            app.set_blocking_instances(None);
+            app.blocking_instances = None;
             app.awaits_replacement = true;
         } else if awaits && !is_replacing {
             app.awaits_replacement = false;
@@ -300,8 +300,8 @@ impl Services {
         let id = target.app.id();
         let is_changing = |status: &InstanceStatus| {
             let is_new = status.instance.version_ns >= target.replace_before_ns;
-            let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
-            status.killing || is_new && !is_lost && !(status.is_ready() && status.has_passed_readiness())
+            status.killing
+                || is_new && !status.is_inactive() && !(status.is_ready() && status.has_passed_readiness())
         };
         self.unrecorded(id).next().is_some()
             || self.instances_of(id).any(|(_, status)| is_changing(status))
@@ -345,7 +345,7 @@ impl Services {
                 .any(|(one, _)| blocking.instances.contains(&one.instance_id));
         let at = blocking.at;
         if !is_open {
-            self.apps.get_mut(id)?.set_blocking_instances(None);
+            self.apps.get_mut(id)?.blocking_instances = None;
             return None;
         }
         Some(at).filter(|at| *at > now)

@@ -36,7 +36,7 @@ pub(super) struct CheckStatus {
 }
 
 /// The observed status of an instance and its task.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct InstanceStatus {
     pub(super) instance: Arc<Instance>,
     /// The definition that the instance was launched from, with its health checks. `None` if it cannot be read.
@@ -103,29 +103,10 @@ impl InstanceStatus {
             pod_tasks: PodTasks::new(&instance, app.as_deref(), state),
             instance,
             state,
-            confirmed: false,
             started,
-            running_since: None,
-            pending_since: None,
-            unreachable: None,
-            killing: false,
-            was_healthy: false,
-            signal_at: None,
-            departure: None,
-            update_pause: UpdatePause::default(),
-            kill_sent: None,
             checks,
-            readiness: ReadinessStatus::default(),
-            check_result: None,
             app,
-            agent_health: None,
-            agent_health_cause: None,
-            launch_progress: None,
-            addresses: Vec::new(),
-            reported_readiness: None,
-            removal_proposed: false,
-            ended: None,
-            unrecorded_end: None,
+            ..Self::default()
         }
     }
 
@@ -187,6 +168,11 @@ impl InstanceStatus {
         self.removal_proposed || self.has_ended()
     }
 
+    /// Whether the instance has been unreachable for so long that another one takes its place.
+    pub(super) fn is_inactive(&self) -> bool {
+        self.unreachable.is_some_and(|unreachable| unreachable.inactive)
+    }
+
     /// Whether the task does what it should: it is healthy, or has completed.
     pub(super) fn is_healthy_or_completed(&self) -> bool {
         self.is_healthy() || self.instance.end.as_ref().is_some_and(|end| end.succeeded)
@@ -204,18 +190,10 @@ impl InstanceStatus {
         }
         let kill = self.kill_sent.filter(|_| self.killing).map(|at| at.after(KILL_RETRY_INTERVAL));
         let probes = self.checks.iter().filter(|_| self.is_probed()).filter_map(|check| check.next);
-        let inactive = self
-            .unreachable
-            .filter(|unreachable| !unreachable.inactive)
-            .and_then(|unreachable| unreachable.inactive_at);
+        let inactive = self.unreachable.filter(|one| !one.inactive).and_then(|one| one.inactive_at);
         let expunged = self.unreachable.and_then(|unreachable| unreachable.expunge_at);
-        probes
-            .chain(kill)
-            .chain(self.signal_at)
-            .chain(self.overdue_at())
-            .chain(inactive)
-            .chain(expunged)
-            .min()
+        let others = [kill, self.signal_at, self.overdue_at(), inactive, expunged];
+        probes.chain(others.into_iter().flatten()).min()
     }
 
     /// When the launch times out.

@@ -20,7 +20,7 @@ use super::instance_status::InstanceStatus;
 use super::io::Effect;
 use super::matcher::{self, PortUse, explain};
 use super::pending_launches::Launch;
-use super::reservations::{InstanceIdentity, with_disks};
+use super::reservations::with_disks;
 use super::spread::GroupCounts;
 use super::state::{Services, UnusedOffer};
 use super::task_group::{InstanceLaunch, operations};
@@ -271,7 +271,7 @@ impl Services {
         old.find_blocking(&app, offer, &usable, others, ports, &mut self.rng);
         let reject = explain(mismatch, host, self.nodes.name(host), port_users);
         if let Some(state) = self.apps.get_mut(app.id()) {
-            state.note_reject(host, reject);
+            state.rejects.insert(host.to_owned(), reject);
         }
         None
     }
@@ -283,7 +283,7 @@ impl Services {
             instance.version_ns >= config_ns
                 && !status.has_ended()
                 && !status.is_leaving()
-                && !status.unreachable.is_some_and(|unreachable| unreachable.inactive)
+                && !status.is_inactive()
         };
         let placed = self.instances_of(id).filter(is_current).map(|(instance, _)| instance.as_ref());
         placed.chain(self.unrecorded(id)).cloned().collect()
@@ -306,14 +306,13 @@ impl Services {
     /// failures count as instances: otherwise a machine on which every task fails would always look free.
     fn placement_counts(&self, id: &str, config_ns: i64) -> PlacementCounts {
         let mut counts = PlacementCounts::default();
-        let delay = self.apps.get(id).and_then(|app| app.delay());
+        let delay = self.apps.get(id).and_then(|app| app.delay.as_ref());
         for (host, agent_id, failures) in delay.into_iter().flat_map(Delay::failures_by_agent) {
             counts.add(host, agent_id, failures);
         }
         for (instance, status) in self.instances_of(id) {
-            let is_lost = status.unreachable.is_some_and(|unreachable| unreachable.inactive);
             let is_ending = status.killing || status.is_over() || status.is_leaving();
-            if instance.version_ns >= config_ns && !is_ending && !is_lost {
+            if instance.version_ns >= config_ns && !is_ending && !status.is_inactive() {
                 counts.add(&instance.host, &instance.agent_id, 1);
             }
         }
@@ -335,29 +334,21 @@ impl Services {
     ) -> Instance {
         let app = &target.app;
         self.offered_ports.note_chosen(&offer.agent_id.value, app, &ports);
-        let InstanceIdentity { instance_id, launches, earlier_launches, failures, local_volumes } =
-            self.identity(target, &offer.hostname, reservation);
+        let identity = self.identity(target, &offer.hostname, reservation);
         let containers: Vec<String> = app.containers().map(str::to_owned).collect();
         let first = containers.first().map_or("_app", String::as_str);
         Instance {
-            task_id: format!("{instance_id}.{first}.{launches}"),
+            task_id: format!("{}.{first}.{}", identity.instance_id, identity.incarnation),
             containers,
-            instance_id,
             app_id: app.id().to_owned(),
             version_ns: target.version_ns,
             agent_id: offer.agent_id.value.clone(),
             host: offer.hostname.clone(),
             ports,
             staged_ns: now.wall.nanos(),
-            incarnation: launches,
-            started_ns: None,
             attributes: matcher::constrained(app, offer),
-            end: None,
-            failures,
             volumes: self.recorded_volumes(app, volume_number),
-            local_volumes,
-            earlier_launches,
-            number: None,
+            ..identity
         }
     }
 
@@ -412,7 +403,7 @@ impl Services {
 
     pub(super) fn clear_rejects(&mut self, id: &str) {
         if let Some(app) = self.apps.get_mut(id) {
-            app.clear_rejects();
+            app.rejects.clear();
         }
     }
 }

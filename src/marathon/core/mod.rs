@@ -131,4 +131,5 @@ pub use pod_tasks::ContainerTask;
 pub use readiness::ReadinessResult;
 pub use service_metrics::ServiceMetrics;
 pub use state::{Services, UnusedOffer};
+pub(crate) use task_events::stamp;
 pub use views::{HealthResult, QueuedApp, TaskCounts, TaskView};

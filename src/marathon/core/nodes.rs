@@ -22,19 +22,9 @@ pub(super) fn violated_constraint<'a>(agent: &KnownAgent, app: &'a AppSpec) -> O
     of_policy.find(|constraint| !matcher::satisfies(app, constraint, &offer, &[]))
 }
 
-/// The definition that the framework follows for a stored one. `scale` is what the autoscaler has chosen.
-pub(super) fn placed(
-    nodes: &Nodes,
-    stored: &Arc<AppSpec>,
-    scale: Option<&Scale>,
-    has_one_node: bool,
-) -> Arc<AppSpec> {
-    Scale::apply(scale, with_placement(nodes, stored, has_one_node))
-}
-
 /// Docker Compose ignores `placement` and `mode`. So do clusters on a developer's machine, whose agents belong to no
 /// named node, and `mesita compose` on a single node.
-fn with_placement(nodes: &Nodes, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
+pub(super) fn with_placement(nodes: &Nodes, stored: &Arc<AppSpec>, has_one_node: bool) -> Arc<AppSpec> {
     let acts_as_compose = has_one_node && stored.kept.as_ref().is_some_and(|kept| kept.stops_first);
     if !stored.deploy.places() || !nodes.have_names() || acts_as_compose {
         return Arc::clone(stored);
@@ -115,7 +105,8 @@ impl Services {
             for version in versions
                 .filter(|version| version.stored.deploy.places() || version.stored.deploy.autoscale.is_some())
             {
-                version.app = placed(&self.nodes, &version.stored, self.records.scale(id), self.has_one_node);
+                let placed = with_placement(&self.nodes, &version.stored, self.has_one_node);
+                version.app = Scale::apply(self.records.scale(id), placed);
                 changed.push(id.clone());
             }
         }

@@ -69,7 +69,7 @@ impl Services {
         {
             return Some(failure);
         }
-        let has_refused_offers = !self.apps.get(id)?.rejects().is_empty();
+        let has_refused_offers = !self.apps.get(id)?.rejects.is_empty();
         let may_grow = agents.iter().any(|agent| now.wall.since(agent.since) < JOIN_PERIOD);
         let missing = self.missing(id, now);
         // An instance that returns to its volumes only waits for its agent.
@@ -118,7 +118,7 @@ impl Services {
         let users = users.filter_map(|instance_id| self.state.instances().get(instance_id));
         let users: BTreeSet<&str> = users.map(|instance| instance.app_id.as_str()).collect();
         let is_steady =
-            |id: &&str| *id == app.id() || self.apps.get(*id).is_some_and(|other| other.delay().is_none());
+            |id: &&str| *id == app.id() || self.apps.get(*id).is_some_and(|other| other.delay.is_none());
         users.into_iter().filter(is_steady).flat_map(|id| self.lasting_instances(id)).collect()
     }
 
@@ -188,13 +188,7 @@ pub fn placement_failure_alone(app: &AppSpec, agents: &[&v1::AgentInfo]) -> Opti
         if app.constraints.is_empty() || app.constraints.iter().any(is_decided) {
             return None;
         }
-        let offer = offer_of(agent);
-        placed.push(Instance {
-            agent_id: offer.agent_id.value.clone(),
-            host: offer.hostname.clone(),
-            attributes: matcher::constrained(app, &offer),
-            ..Instance::default()
-        });
+        placed.push(planned_instance(app, agent));
     }
     None
 }
@@ -297,4 +291,11 @@ fn summary(refusals: Vec<PlacementFailure>) -> Option<PlacementFailure> {
     }
     let remedy = format!("{}, or add a machine that can run it", listed(&remedies, ", "));
     Some(PlacementFailure { reason, remedy })
+}
+
+/// An instance of an app on an agent, as far as constraints look at it.
+pub(super) fn planned_instance(app: &AppSpec, agent: &v1::AgentInfo) -> Instance {
+    let offer = offer_of(agent);
+    let attributes = matcher::constrained(app, &offer);
+    Instance { agent_id: offer.agent_id.value, host: offer.hostname, attributes, ..Instance::default() }
 }

@@ -30,9 +30,7 @@ pub(super) struct RecentEnds {
 /// The end of a task.
 #[derive(Clone, Debug)]
 struct TaskEnd {
-    task_id: String,
-    agent_id: String,
-    host: String,
+    instance: Instance,
     state: TaskState,
     /// Whether the task ran before.
     has_run: bool,
@@ -55,17 +53,10 @@ impl Services {
             count: count.saturating_add(1),
             since,
             forgotten_at: now.mono.after(REMEMBERED_PERIOD),
-            last: TaskEnd {
-                task_id: instance.task_id.clone(),
-                agent_id: instance.agent_id.clone(),
-                host: instance.host.clone(),
-                state,
-                has_run,
-                time: now.wall,
-            },
+            last: TaskEnd { instance: instance.clone(), state, has_run, time: now.wall },
         };
         if let Some(app) = self.apps.get_mut(&instance.app_id) {
-            app.set_recent_ends(Some(ends));
+            app.recent_ends = Some(ends);
         }
     }
 
@@ -77,8 +68,8 @@ impl Services {
     /// Forgets that tasks of an app could not start, because one runs now.
     pub(super) fn forget_failed_launches(&mut self, app_id: &str) {
         let Some(app) = self.apps.get_mut(app_id) else { return };
-        if app.recent_ends().is_some_and(|ends| !ends.last.has_run) {
-            app.set_recent_ends(None);
+        if app.recent_ends.as_ref().is_some_and(|ends| !ends.last.has_run) {
+            app.recent_ends = None;
         }
     }
 
@@ -89,7 +80,7 @@ impl Services {
     }
 
     fn recent_ends(&self, app_id: &str, now: Mono) -> Option<&RecentEnds> {
-        self.apps.get(app_id)?.recent_ends().filter(|ends| ends.forgotten_at > now)
+        self.apps.get(app_id)?.recent_ends.as_ref().filter(|ends| ends.forgotten_at > now)
     }
 
     /// How often a task of an app recently ended although the app still needed it.
@@ -107,7 +98,7 @@ impl Services {
     #[must_use]
     pub fn last_ended_task(&self, app_id: &str, now: Mono) -> Option<(&str, &str)> {
         if let Some(ends) = self.recent_ends(app_id, now) {
-            return Some((&ends.last.task_id, &ends.last.agent_id));
+            return Some((&ends.last.instance.task_id, &ends.last.instance.agent_id));
         }
         let failure = self.state.apps().get(app_id)?.last_failure.as_ref()?;
         Some((&failure.task_id, failure.agent_id.as_deref()?))
@@ -129,10 +120,10 @@ impl Services {
             reasons
                 .push(format!("its tasks ended {count} times since {since}; mesita restarts them each time"));
         }
-        if let Some(RecentEnds { last: TaskEnd { host, time, .. }, .. }) =
+        if let Some(RecentEnds { last: TaskEnd { instance, time, .. }, .. }) =
             recent.filter(|ends| ends.last.state == TaskState::TaskFinished)
         {
-            let host = self.nodes.name(host);
+            let host = self.nodes.name(&instance.host);
             reasons.push(format!(
                 "the command ended with status 0 on {host} at {time}; a service must keep running in the foreground"
             ));

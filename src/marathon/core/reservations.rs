@@ -17,7 +17,7 @@ use mesita_api::v1;
 use mesita_api::v1::offer::Operation;
 use mesita_api::v1::offer::operation::{Create, Reserve, Type};
 use mesita_base::time::Now;
-use mesita_definitions::{AppSpec, Instance, LocalVolumes, Reservation, ids};
+use mesita_definitions::{AppSpec, Instance, Reservation, ids};
 
 use super::app_state::{AppState, FreeInstanceId};
 use super::deploy::TargetVersion;
@@ -38,18 +38,6 @@ pub(super) struct ReturningInstances {
     pub(super) instances: Vec<Instance>,
     /// Whether some of them wait.
     pub(super) are_waiting: bool,
-}
-
-/// What identifies a new instance. It takes this over from an ended instance that it replaces.
-pub(super) struct InstanceIdentity {
-    pub(super) instance_id: String,
-    /// Number of launches under this id.
-    pub(super) launches: u32,
-    /// Those of them before a user last changed or stopped the instance.
-    pub(super) earlier_launches: Option<u32>,
-    /// How often tasks of its configuration have failed.
-    pub(super) failures: Option<u32>,
-    pub(super) local_volumes: Option<LocalVolumes>,
 }
 
 /// Adds the disk space for the persistent volumes of a new instance to its part of an offer. `left` are the remaining
@@ -159,7 +147,7 @@ impl Services {
             });
             if let Some(state) = self.apps.get_mut(target.app.id()) {
                 for one in open_offers.iter().filter(|one| one.role == target.app.role) {
-                    state.note_reject(&one.offer.hostname, reject.clone());
+                    state.rejects.insert(one.offer.hostname.clone(), reject.clone());
                 }
             }
         }
@@ -215,12 +203,8 @@ impl Services {
                     false => with_disks(&target.app, left, found),
                 },
             );
-        let found = match found {
-            Ok(found) => found,
-            Err(mismatch) => {
-                return Err(explain(mismatch, &offer.hostname, self.nodes.name(&offer.hostname), port_users));
-            }
-        };
+        let host = &offer.hostname;
+        let found = found.map_err(|mismatch| explain(mismatch, host, self.nodes.name(host), port_users))?;
         let instance = self.instance(target, offer, found.ports.clone(), 1, Some(reservation), now);
         found.disks.iter().chain([&found.resources]).for_each(|used| *left = left.without(used));
         *free_milli_cpus = left.milli("cpus");
@@ -231,12 +215,13 @@ impl Services {
     }
 
     /// Chooses the identity of a new instance, which returns to `reservation` if there is one.
+    /// The result has only the id, the counts of launches and failures, and the persistent volumes.
     pub(super) fn identity(
         &mut self,
         target: &TargetVersion,
         host: &str,
         reservation: Option<&Reservation>,
-    ) -> InstanceIdentity {
+    ) -> Instance {
         let app = &target.app;
         let state = self.apps.get_mut(app.id());
         let free_id = match reservation {
@@ -250,31 +235,27 @@ impl Services {
         let same = free_id.filter(is_current);
         let failures = same.as_ref().map(|free| free.failures).filter(|count| *count > 0);
         if let Some(reservation) = reservation {
-            let launches = reservation.launches.saturating_add(1);
-            // Without a free id, a user has changed or stopped the instance since its last launch.
-            let earlier_launches = same.map_or(Some(reservation.launches), |same| same.earlier_launches);
-            let local_volumes = Some(reservation.local_volumes.clone());
-            let instance_id = reservation.instance_id.clone();
-            return InstanceIdentity { instance_id, launches, earlier_launches, failures, local_volumes };
+            return Instance {
+                instance_id: reservation.instance_id.clone(),
+                incarnation: reservation.launches.saturating_add(1),
+                // Without a free id, a user has changed or stopped the instance since its last launch.
+                earlier_launches: same.map_or(Some(reservation.launches), |same| same.earlier_launches),
+                failures,
+                local_volumes: Some(reservation.local_volumes.clone()),
+                ..Instance::default()
+            };
         }
         if let Some(FreeInstanceId { instance_id, launches, .. }) = same {
-            return InstanceIdentity {
-                instance_id,
-                launches: launches + 1,
-                earlier_launches: None,
-                failures,
-                local_volumes: None,
-            };
+            return Instance { instance_id, incarnation: launches + 1, failures, ..Instance::default() };
         }
         let uuid = self.rng.uuid().to_string();
         let paths = app.persistent_volumes.iter().map(|volume| volume.container_path.as_str());
         let new_volumes = || mesita_definitions::new_local_volumes(app.id(), &uuid, app.role.as_str(), paths);
-        InstanceIdentity {
+        Instance {
             instance_id: format!("{}.instance-{uuid}", ids::safe(app.id())),
-            launches: 1,
-            earlier_launches: None,
-            failures: None,
+            incarnation: 1,
             local_volumes: app.has_persistent_volumes().then(new_volumes),
+            ..Instance::default()
         }
     }
 

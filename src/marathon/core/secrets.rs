@@ -17,12 +17,15 @@ pub(super) fn declared(secrets: &BTreeMap<String, SecretSource>, key: &str) -> O
     secrets.get(key).map(|secret| reference(&secret.source))
 }
 
-/// Those of the variables in `environment` that are secrets.
+/// The variables of a task: `texts`, and the secrets in `environment`, which replace texts of the same name.
 pub(super) fn variables(
+    texts: Vec<(String, String)>,
     environment: &BTreeMap<String, EnvValue>,
     secrets: &BTreeMap<String, SecretSource>,
-) -> impl Iterator<Item = v1::environment::Variable> {
-    environment.iter().filter_map(move |(name, value)| {
+) -> Vec<v1::environment::Variable> {
+    let is_secret = |name: &str| environment.get(name).is_some_and(|value| value.secret().is_some());
+    let text = |(name, value)| v1::environment::Variable { name, value: Some(value), ..Default::default() };
+    let references = environment.iter().filter_map(|(name, value)| {
         let secret = declared(secrets, value.secret()?)?;
         Some(v1::environment::Variable {
             name: name.clone(),
@@ -30,7 +33,8 @@ pub(super) fn variables(
             secret: Some(secret),
             ..Default::default()
         })
-    })
+    });
+    texts.into_iter().filter(|(name, _)| !is_secret(name)).map(text).chain(references).collect()
 }
 
 /// The volumes of an app that are files with secrets.

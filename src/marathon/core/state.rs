@@ -226,22 +226,16 @@ impl Services {
     /// call.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Mono> {
-        let of_apps = self
-            .timers
-            .first()
-            .into_iter()
-            .chain(self.demand.next_deadline())
-            .min()
-            .filter(|_| self.link.is_subscribed());
-        of_apps
-            .into_iter()
-            .chain(self.projects.next_deadline())
-            .chain(self.jobs.next_deadline())
-            .chain(self.operations.next_deadline())
-            .chain(self.drains.next_deadline())
-            .chain(self.windows.next_deadline())
-            .chain(self.link.next_deadline(self.is_needed()))
-            .min()
+        let of_apps = [self.timers.first(), self.demand.next_deadline()];
+        let others = [
+            self.projects.next_deadline(),
+            self.jobs.next_deadline(),
+            self.operations.next_deadline(),
+            self.drains.next_deadline(),
+            self.windows.next_deadline(),
+            self.link.next_deadline(self.is_needed()),
+        ];
+        of_apps.into_iter().filter(|_| self.link.is_subscribed()).chain(others).flatten().min()
     }
 
     pub(super) fn propose(&mut self, command: Command, effects: &mut Vec<Effect>) -> u64 {

@@ -3,7 +3,7 @@
 use mesita_api::v1;
 use mesita_definitions::{AppSpec, Instance, StatusCheckSpec, StatusProbe};
 
-use super::task::checked_port;
+use super::task::{checked_port, program};
 
 /// Describes the check for the agent, which runs it.
 pub(super) fn check_info(app: &AppSpec, check: &StatusCheckSpec, instance: &Instance) -> v1::CheckInfo {
@@ -31,13 +31,8 @@ pub(super) fn check_info(app: &AppSpec, check: &StatusCheckSpec, instance: &Inst
         }
         StatusProbe::Program(argv) => {
             info.r#type = Some(Type::Command.into());
-            let command = v1::CommandInfo {
-                shell: Some(false),
-                value: argv.first().cloned(),
-                // Docker's arguments do not begin with the name of the program.
-                arguments: argv.iter().skip(app.definition.is_docker().into()).cloned().collect(),
-                ..Default::default()
-            };
+            // Docker's arguments do not begin with the name of the program.
+            let command = program(argv, app.definition.is_docker().into());
             info.command = Some(Command { command });
         }
     }

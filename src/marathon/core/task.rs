@@ -30,13 +30,7 @@ pub(super) fn task_info(
     volume_number: u32,
 ) -> v1::TaskInfo {
     let app = &spec.definition;
-    let is_secret = |name: &str| app.env.get(name).is_some_and(|value| value.secret().is_some());
-    let texts = environment(spec, instance).into_iter().filter(|(name, _)| !is_secret(name));
-    let texts = texts.map(|(name, value)| v1::environment::Variable {
-        name,
-        value: Some(value),
-        ..Default::default()
-    });
+    let variables = secrets::variables(environment(spec, instance), &app.env, &app.secrets);
     let shell = app.cmd.is_some();
     let value = match (&app.cmd, app.has_image()) {
         (Some(cmd), _) => Some(cmd.clone()),
@@ -48,9 +42,7 @@ pub(super) fn task_info(
         shell: Some(shell),
         value,
         arguments: app.args.clone(),
-        environment: Some(v1::Environment {
-            variables: texts.chain(secrets::variables(&app.env, &app.secrets)).collect(),
-        }),
+        environment: Some(v1::Environment { variables }),
         user: app.user.clone(),
         uris: app.fetch.iter().map(uri).collect(),
     };
@@ -128,13 +120,12 @@ fn labels(spec: &AppSpec, instance: &Instance) -> v1::Labels {
     let settings = settings.and_then(|settings| serde_json::to_string(settings).ok());
     let labels = spec.definition.labels.iter().map(|(key, value)| {
         let settings = settings.as_ref().filter(|_| key == HEALTH);
-        v1::Label { key: key.clone(), value: Some(settings.unwrap_or(value).clone()) }
+        label(key, settings.unwrap_or(value))
     });
     let numbers =
         instance.number.map(|own| [(CONTAINER_NUMBER, own), (CONTAINER_COUNT, spec.definition.instances)]);
-    let label =
-        |(key, number): (&str, u32)| v1::Label { key: key.to_owned(), value: Some(number.to_string()) };
-    v1::Labels { labels: labels.chain(numbers.into_iter().flatten().map(label)).collect() }
+    let numbers = numbers.into_iter().flatten().map(|(key, number)| label(key, &number.to_string()));
+    v1::Labels { labels: labels.chain(numbers).collect() }
 }
 
 /// The time between SIGTERM and SIGKILL.
@@ -282,8 +273,7 @@ pub(super) fn discovery(app: &AppSpec, ports: &[Port<'_>]) -> v1::DiscoveryInfo 
             let own = port.spec.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
             let labels = own.chain([(NETWORK_SCOPE, scope)]);
             let labels = labels.chain(names.as_deref().map(|names| ("network-name", names)));
-            let labels =
-                labels.map(|(key, value)| v1::Label { key: key.to_owned(), value: Some(value.to_owned()) });
+            let labels = labels.map(|(key, value)| label(key, value));
             list.push(v1::Port {
                 number: port.number,
                 name: port.spec.name.clone(),
@@ -337,12 +327,7 @@ pub(super) fn health(app: &AppSpec, check: &HealthCheckSpec, instance: &Instance
         }
         HealthProbe::AgentProgram(argv) => {
             health.r#type = Some(Type::Command.into());
-            health.command = Some(v1::CommandInfo {
-                shell: Some(false),
-                value: argv.first().cloned(),
-                arguments: argv.clone(),
-                ..Default::default()
-            });
+            health.command = Some(program(argv, 0));
         }
         HealthProbe::AgentTcp | HealthProbe::FrameworkTcp => {
             health.r#type = Some(Type::Tcp.into());
@@ -358,4 +343,14 @@ pub(super) fn health(app: &AppSpec, check: &HealthCheckSpec, instance: &Instance
         }
     }
     health
+}
+
+pub(super) fn label(key: &str, value: &str) -> v1::Label {
+    v1::Label { key: key.to_owned(), value: Some(value.to_owned()) }
+}
+
+/// A command that runs without a shell. Its arguments leave out the first `skipped` words.
+pub(super) fn program(argv: &[String], skipped: usize) -> v1::CommandInfo {
+    let arguments = argv.iter().skip(skipped).cloned().collect();
+    v1::CommandInfo { shell: Some(false), value: argv.first().cloned(), arguments, ..Default::default() }
 }

@@ -1,5 +1,6 @@
 //! The ContainerInfo of an instance (Marathon: containers of the types DOCKER and MESOS).
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use mesita_api::docker::MESOS_BRIDGE;
@@ -10,6 +11,7 @@ use mesita_api::v1::container_info::{DockerInfo, MesosInfo, Type, docker_info};
 use mesita_definitions::{AppSpec, Instance, NetworkMode, PortSpec};
 
 use super::secrets;
+use super::task::label;
 
 /// Describes the container of an instance. `None` for a plain process. `volume_number` is in the names of the volumes
 /// that only this instance has.
@@ -34,7 +36,7 @@ pub(super) fn container(
     if definition.is_docker() {
         // Only the agents of mesita look for the login there.
         let with_login = docker.filter(|docker| docker.pull_config.is_some());
-        let mesos = with_login.map(|docker| MesosInfo { image: Some(image(definition, docker)) });
+        let mesos = with_login.map(|docker| image(definition, docker));
         let docker = docker_part(app, docker?, instance, resources, volume_number);
         let network_infos = match app.network {
             NetworkMode::Host | NetworkMode::Bridge => Vec::new(),
@@ -45,7 +47,7 @@ pub(super) fn container(
     }
     let linux_info = definition.container.as_ref().and_then(|container| container.linux_info.as_ref());
     let info = v1::ContainerInfo {
-        mesos: docker.map(|docker| MesosInfo { image: Some(image(definition, docker)) }),
+        mesos: docker.map(|docker| image(definition, docker)),
         network_infos: networks_with_ports(app, instance),
         linux_info: linux_info.map(isolation),
         ..common
@@ -125,26 +127,26 @@ fn docker_part(
 }
 
 /// The image of a container as Mesos describes it. The login for its registry is a secret of the app.
-fn image(app: &App, docker: &Docker) -> v1::Image {
+fn image(app: &App, docker: &Docker) -> MesosInfo {
     let login = docker.pull_config.as_ref();
     let config = login.and_then(|login| secrets::declared(&app.secrets, &login.secret));
-    v1::Image {
-        r#type: v1::image::Type::Docker.into(),
-        docker: Some(v1::image::Docker { name: docker.image.clone(), config, ..Default::default() }),
-        cached: Some(!docker.force_pull_image),
-        ..Default::default()
-    }
+    with_image(&docker.image, config, docker.force_pull_image)
+}
+
+/// A container with a Docker image. `config` is the login for the image's registry.
+pub(super) fn with_image(name: &str, config: Option<v1::Secret>, forces_pull: bool) -> MesosInfo {
+    let docker = Some(v1::image::Docker { name: name.to_owned(), config, ..Default::default() });
+    let r#type = v1::image::Type::Docker.into();
+    MesosInfo { image: Some(v1::Image { r#type, docker, cached: Some(!forces_pull), ..Default::default() }) }
+}
+
+pub(super) fn labels(labels: &BTreeMap<String, String>) -> v1::Labels {
+    v1::Labels { labels: labels.iter().map(|(key, value)| label(key, value)).collect() }
 }
 
 fn network(network: &Network) -> v1::NetworkInfo {
-    let labels = network.labels.iter();
-    let labels = labels.map(|(key, value)| v1::Label { key: key.clone(), value: Some(value.clone()) });
-    let labels: Vec<v1::Label> = labels.collect();
-    v1::NetworkInfo {
-        name: network.name.clone(),
-        labels: (!labels.is_empty()).then_some(v1::Labels { labels }),
-        ..Default::default()
-    }
+    let labels = (!network.labels.is_empty()).then(|| labels(&network.labels));
+    v1::NetworkInfo { name: network.name.clone(), labels, ..Default::default() }
 }
 
 /// The networks of a container of type MESOS, or of a pod, each with the ports that lead into it.

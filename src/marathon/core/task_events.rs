@@ -154,7 +154,7 @@ pub(super) fn instance_changed(instance: &Instance, condition: &'static str) -> 
 }
 
 /// A time as Marathon writes it.
-pub(super) fn stamp(nanos: i64) -> String {
+pub(crate) fn stamp(nanos: i64) -> String {
     Timestamp::from_nanos(nanos).rfc3339_millis()
 }
 

@@ -18,7 +18,7 @@ use super::status_check::check_info;
 use super::task::{
     Port, discovery, health, kill_policy, label_variables, limits, mangle, ports, task_info, uri,
 };
-use super::task_container::{isolation, networks_with_ports};
+use super::task_container::{isolation, labels, networks_with_ports, with_image};
 
 /// Directory in the sandbox of the executor with the volumes that end with the containers of a pod. Persistent volumes
 /// lie beside it, and none of them can have this name.
@@ -132,7 +132,7 @@ fn launch_group(
         // As in Marathon, the executor has the host ports of all containers.
         resources: wire(&left),
         container: network(app, instance),
-        labels: Some(labels(pod.definition.labels.iter())),
+        labels: Some(labels(&pod.definition.labels)),
         ..Default::default()
     };
     let containers = pod.definition.containers.iter().zip(&pod.containers);
@@ -150,7 +150,7 @@ fn launch_group(
             health_check: spec.health_check.as_ref().map(|check| health(app, check, instance)),
             check: spec.status_check.as_ref().map(|check| check_info(app, check, instance)),
             kill_policy: grace_period(container).map(kill_policy),
-            labels: Some(labels(container.labels.iter())),
+            labels: Some(labels(&container.labels)),
             discovery: Some(discovery(app, own_ports(spec, &ports))),
             ..Default::default()
         }
@@ -171,11 +171,6 @@ fn executor_id(instance: &Instance) -> String {
 
 fn grace_period(container: &PodContainer) -> Option<f64> {
     container.lifecycle.and_then(|lifecycle| lifecycle.kill_grace_period_seconds)
-}
-
-fn labels<'a>(labels: impl Iterator<Item = (&'a String, &'a String)>) -> v1::Labels {
-    let label = |(key, value): (&String, &String)| v1::Label { key: key.clone(), value: Some(value.clone()) };
-    v1::Labels { labels: labels.map(label).collect() }
 }
 
 /// The ports of one container.
@@ -234,14 +229,7 @@ fn environment(
     let mut labels = pod.labels.clone();
     labels.extend(container.labels.clone());
     variables.extend(label_variables(&labels));
-    let is_secret = |name: &str| own.get(name).is_some_and(|value| value.secret().is_some());
-    let texts = last_of_each(variables).into_iter().filter(|(name, _)| !is_secret(name));
-    let texts = texts.map(|(name, value)| v1::environment::Variable {
-        name,
-        value: Some(value),
-        ..Default::default()
-    });
-    texts.chain(secrets::variables(&own, &pod.secrets)).collect()
+    secrets::variables(last_of_each(variables), &own, &pod.secrets)
 }
 
 fn command(
@@ -267,19 +255,9 @@ fn command(
 
 fn container_info(pod: &Pod, container: &PodContainer) -> v1::ContainerInfo {
     let login = |image: &PodImage| secrets::declared(&pod.secrets, &image.pull_config.as_ref()?.secret);
-    let image = container.image.as_ref().map(|image| v1::Image {
-        r#type: v1::image::Type::Docker.into(),
-        docker: Some(v1::image::Docker {
-            name: image.id.clone(),
-            config: login(image),
-            ..Default::default()
-        }),
-        cached: Some(!image.force_pull),
-        ..Default::default()
-    });
     v1::ContainerInfo {
         r#type: v1::container_info::Type::Mesos.into(),
-        mesos: image.map(|image| v1::container_info::MesosInfo { image: Some(image) }),
+        mesos: container.image.as_ref().map(|image| with_image(&image.id, login(image), image.force_pull)),
         volumes: container.volume_mounts.iter().map(|mount| volume(pod, mount)).collect(),
         tty_info: container.tty.then(v1::TtyInfo::default),
         linux_info: Some(linux_info(pod, container)),

@@ -10,7 +10,7 @@ use mesita_base::time::Now;
 use mesita_definitions::{Command, Failure, Instance};
 
 use super::app_state::FreeInstanceId;
-use super::completion::{UnrecordedEnd, failed_by_itself, has_label};
+use super::completion::{failed_by_itself, has_label};
 use super::health::first_probe;
 use super::in_place::DataLocation;
 use super::instance_status::{InstanceStatus, KILL_RETRY_INTERVAL};
@@ -19,24 +19,24 @@ use super::state::Services;
 
 impl Services {
     pub(super) fn on_event(&mut self, event: Event, now: Now, effects: &mut Vec<Effect>) {
-        match event.r#type.and_then(|kind| event::Type::try_from(kind).ok()) {
-            Some(event::Type::Subscribed) => {
+        match event.r#type() {
+            event::Type::Subscribed => {
                 if let Some(subscribed) = event.subscribed {
                     self.on_subscribed(subscribed.framework_id, now, effects);
                 }
             }
-            Some(event::Type::Offers) => {
+            event::Type::Offers => {
                 self.on_offers(event.offers.map(|offers| offers.offers).unwrap_or_default(), now, effects);
             }
-            Some(event::Type::Update) => {
+            event::Type::Update => {
                 if let Some(update) = event.update {
                     self.on_update(update.status, now, effects);
                 }
             }
-            Some(event::Type::InverseOffers) => {
+            event::Type::InverseOffers => {
                 self.accept_inverse_offers(event.inverse_offers.unwrap_or_default().inverse_offers, effects);
             }
-            Some(event::Type::Error) => {
+            event::Type::Error => {
                 let message = event.error.map(|error| error.message).unwrap_or_default();
                 self.on_error(&message, now, effects);
             }
@@ -261,7 +261,7 @@ impl Services {
         let given_up = (!status.has_ended()).then(|| (Arc::clone(&status.instance), status.live_tasks()));
         let needed = status.app.iter().flat_map(|app| &app.depends_on);
         let needed: Vec<String> = needed.map(|dependency| dependency.app_id.clone()).collect();
-        let acknowledge = status.unrecorded_end.as_mut().and_then(UnrecordedEnd::take_acknowledgement);
+        let acknowledge = status.unrecorded_end.as_mut().and_then(|end| end.acknowledge.take());
         let free_id = FreeInstanceId {
             instance_id: instance.instance_id.clone(),
             launches: instance.incarnation,

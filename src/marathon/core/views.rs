@@ -220,9 +220,9 @@ impl Services {
     fn waiting<'a>(&'a self, id: &'a str, now: Mono) -> Option<QueuedApp<'a>> {
         let app = self.apps.get(id)?;
         let count = self.missing_ignoring_delay(id);
-        let left = app.delay().map_or(0, |delay| delay.left(now).as_millis().div_ceil(1_000));
+        let left = app.delay.as_ref().map_or(0, |delay| delay.left(now).as_millis().div_ceil(1_000));
         let delay_seconds = u64::try_from(left).unwrap_or(u64::MAX);
-        let (rejects, secret_failure) = (app.rejects(), self.secret_failure(id));
+        let (rejects, secret_failure) = (&app.rejects, self.secret_failure(id));
         (count > 0).then_some(QueuedApp { id, count, delay_seconds, rejects, secret_failure })
     }
 

@@ -22,7 +22,7 @@ use mesita_crypto::secrets::SecretKeys;
 use mesita_definitions::{ProjectAccess, with_owners};
 use mesita_registry::core::{
     COMPLETES_SERVICES, Change, Command, EXTENDS_INSTANCES, RECORDS_COPIES, RECORDS_OWNERS, RECORDS_PROJECTS,
-    Reply,
+    Reply, State as RegistryState,
 };
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
 use tokio::sync::{mpsc, oneshot};
@@ -34,7 +34,7 @@ use super::prober::Prober;
 use super::requests::{self, Answer, Confinement, Proposal, RequestContext};
 use super::secrets::add_values;
 use super::waiting_requests::WaitingRequests;
-use crate::core::{Effect, HttpResponse, Input, ServiceMetrics, Services};
+use crate::core::{Effect, Input, ServiceMetrics, Services};
 
 /// Most events of one kind to handle before the core settles, so that deadlines and requests do not wait long.
 const MAX_EVENT_BATCH: usize = 256;
@@ -87,10 +87,6 @@ enum LoopEvent {
         /// `None` if the response counts neither as success nor as failure.
         result: Option<Result<(), String>>,
     },
-    ReadinessChecked {
-        task_id: String,
-        response: Result<HttpResponse, String>,
-    },
     /// An answer for the core.
     Input(Box<Input>),
     /// A client has stopped reading events.
@@ -100,23 +96,23 @@ enum LoopEvent {
 }
 
 pub(super) struct ServiceLoop {
-    registry: Registry,
-    master: MasterHandles,
-    clock: Arc<SystemClock>,
-    prober: Prober,
+    pub(super) registry: Registry,
+    pub(super) master: MasterHandles,
+    pub(super) clock: Arc<SystemClock>,
+    pub(super) prober: Prober,
     /// `host:port` at which this node answers `/v2`.
-    address: String,
-    secret_keys: SecretKeys,
-    readiness_requests: mpsc::Receiver<ReadinessRequest>,
+    pub(super) address: String,
+    pub(super) secret_keys: SecretKeys,
+    pub(super) readiness_requests: mpsc::Receiver<ReadinessRequest>,
     /// When this process created the framework.
-    started: Mono,
+    pub(super) started: Mono,
 }
 
 /// The state of the framework during one term of leadership.
 struct Term {
     core: Services,
     /// The state of the registry whose agents the core knows.
-    seen: Arc<mesita_registry::core::State>,
+    seen: Arc<RegistryState>,
     stream: Option<SubscriptionStream<scheduler::Event>>,
     events: mpsc::UnboundedSender<LoopEvent>,
     /// Calls to the master. A background task sends them one after another, because their order matters.
@@ -147,21 +143,6 @@ impl Term {
             Some(report) => drop(answer.send(report)),
             None => self.directory = Some(answer),
         }
-    }
-}
-
-impl ServiceLoop {
-    pub(super) fn new(
-        registry: Registry,
-        master: MasterHandles,
-        clock: Arc<SystemClock>,
-        prober: Prober,
-        address: String,
-        readiness_requests: mpsc::Receiver<ReadinessRequest>,
-        secret_keys: SecretKeys,
-    ) -> Self {
-        let started = clock.now().mono;
-        Self { registry, master, clock, prober, address, secret_keys, readiness_requests, started }
     }
 }
 
@@ -248,11 +229,7 @@ impl ServiceLoop {
     ) -> Term {
         let (view, now) = (self.registry.view(), self.clock.now());
         let mut core = Services::new(Arc::clone(view.service()), rand::random());
-        core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
-        core.set_complete_records(view.version() >= COMPLETES_SERVICES);
-        core.set_job_records(view.version() >= RECORDS_PROJECTS);
-        core.set_copy_records(view.version() >= RECORDS_COPIES);
-        core.refresh_agents(&mesita_registry::core::State::default(), &view);
+        follow_registry(&mut core, &RegistryState::default(), &view);
         let unchecked = core.checked_tasks().map(str::to_owned).collect();
         let (changes, observers) = (ChangeQueue::default(), Observers::new(now.mono));
         let waiting_requests = WaitingRequests::new(view.service(), unchecked, now);
@@ -311,11 +288,7 @@ impl ServiceLoop {
 
     fn refresh(&self, term: &mut Term, effects: &mut Vec<Effect>) {
         let view = self.registry.view();
-        term.core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
-        term.core.set_complete_records(view.version() >= COMPLETES_SERVICES);
-        term.core.set_job_records(view.version() >= RECORDS_PROJECTS);
-        term.core.set_copy_records(view.version() >= RECORDS_COPIES);
-        term.core.refresh_agents(&term.seen, &view);
+        follow_registry(&mut term.core, &term.seen, &view);
         term.seen = Arc::clone(&view);
         let state = Arc::clone(view.service());
         let tasks = term.changes.take_recorded_kills(&state);
@@ -372,9 +345,6 @@ impl ServiceLoop {
                     None => Input::ProbeIgnored { task_id, index },
                 }
             }
-            LoopEvent::ReadinessChecked { task_id, response } => {
-                Input::ReadinessChecked { task_id, response }
-            }
             LoopEvent::Input(input) => *input,
             LoopEvent::ReaderLeft => return self.remove_closed_readers(term),
             LoopEvent::ProposalFailed => return,
@@ -410,22 +380,22 @@ impl ServiceLoop {
         let context = RequestContext { state: view.service(), core, registry: &view, now, address };
         let mut outcome = requests::answer(request, context);
         if let Some(confinement) = confinement {
-            outcome = requests::confine(outcome, confinement, context.state);
+            outcome = outcome.and_then(|answer| requests::confine(answer, confinement, context.state));
         }
+        // Sending fails if the client has disconnected.
         match outcome {
-            Answer::Now(result) => {
-                if let (Some(group_id), Err(error)) = (changed_group, &result) {
-                    self.publish_refusal(term, group_id, error);
+            Err(error) => {
+                if let Some(group_id) = changed_group {
+                    self.publish_refusal(term, group_id, &error);
                 }
-                // The client may have disconnected.
-                let _ = answer.send(result);
+                let _ = answer.send(Err(error));
             }
-            Answer::Input(input, result) => {
+            Ok(Answer::Now(response)) => drop(answer.send(Ok(response))),
+            Ok(Answer::Input(input, response)) => {
                 term.core.handle(input, now, effects);
-                // The client may have disconnected.
-                let _ = answer.send(result);
+                let _ = answer.send(Ok(response));
             }
-            Answer::Propose(proposal) => {
+            Ok(Answer::Propose(proposal)) => {
                 let command = match view.version() >= RECORDS_OWNERS {
                     true => with_owners(proposal.command.clone(), project.as_deref(), context.state),
                     false => Ok(proposal.command.clone()),
@@ -486,7 +456,7 @@ impl ServiceLoop {
                     );
                 }
                 Effect::WarnOperator { text } => tracing::warn!("{text}"),
-                Effect::Publish(event) => term.observers.publish(&event, self.clock.now().wall),
+                Effect::Publish(event) => term.observers.readers.publish(&event, self.clock.now().wall),
                 Effect::PublishDeployment { deployment, change } => {
                     self.publish_deployment(term, &deployment, change);
                 }
@@ -499,18 +469,12 @@ impl ServiceLoop {
                     });
                 }
                 Effect::CheckReadiness { task_id, request, port, timeout, needs_body, ready_status } => {
-                    let (prober, events) = (self.prober.clone(), term.events.clone());
-                    tokio::spawn(async move {
-                        let checking = prober.check_readiness(
-                            &request,
-                            port.as_ref(),
-                            timeout,
-                            needs_body,
-                            ready_status,
-                        );
-                        let response = checking.await;
-                        // The term may be over.
-                        let _ = events.send(LoopEvent::ReadinessChecked { task_id, response });
+                    let prober = self.prober.clone();
+                    term.await_input(async move {
+                        let port = port.as_ref();
+                        let response =
+                            prober.check_readiness(&request, port, timeout, needs_body, ready_status);
+                        Some(Input::ReadinessChecked { task_id, response: response.await })
                     });
                 }
             }
@@ -569,4 +533,13 @@ async fn next_event(stream: &mut Option<SubscriptionStream<scheduler::Event>>) -
         Some(stream) => stream.events.recv().await,
         None => std::future::pending().await,
     }
+}
+
+/// Tells the core which records all masters know, and how the agents have changed since `seen`.
+fn follow_registry(core: &mut Services, seen: &RegistryState, view: &RegistryState) {
+    core.set_extended_records(view.version() >= EXTENDS_INSTANCES);
+    core.set_complete_records(view.version() >= COMPLETES_SERVICES);
+    core.set_job_records(view.version() >= RECORDS_PROJECTS);
+    core.set_copy_records(view.version() >= RECORDS_COPIES);
+    core.refresh_agents(seen, view);
 }

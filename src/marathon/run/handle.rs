@@ -19,6 +19,7 @@ use mesita_api::projects::{ProjectChange, ProjectRequest};
 use mesita_api::transfers::OperationRequest;
 use mesita_base::clock::SystemClock;
 use mesita_base::spawn::BackgroundJobs;
+use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
 use mesita_definitions::ProjectAccess;
 use mesita_definitions::Projects;
@@ -78,15 +79,16 @@ impl Handle {
         let (readiness, readiness_requests) = mpsc::channel(1);
         let secrets = SecretStore { registry: registry.clone(), keys: secret_keys.clone() };
         let workers = master.workers.clone();
-        let event_loop = ServiceLoop::new(
-            registry.clone(),
+        let event_loop = ServiceLoop {
+            registry: registry.clone(),
             master,
+            started: clock.now().mono,
             clock,
             prober,
-            address.clone(),
+            address: address.clone(),
             readiness_requests,
             secret_keys,
-        );
+        };
         jobs.spawn("services", run_while_leading(event_loop, registry.clone(), queue, shutdown));
         Arc::new(Self { requests, readiness, registry, address, secrets, workers })
     }

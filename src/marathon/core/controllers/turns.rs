@@ -160,7 +160,7 @@ impl Services {
     #[must_use]
     pub fn has_waiting_release(&self) -> bool {
         let waits = |id: &String| {
-            self.apps.get(id).is_some_and(|app| !app.rejects().is_empty())
+            self.apps.get(id).is_some_and(|app| !app.rejects.is_empty())
                 || self.secret_failure(id).is_some()
                 || self.quota_failure(id).is_some()
         };

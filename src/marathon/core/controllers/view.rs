@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesita_base::time::{Mono, Timestamp};
 use mesita_controllers::{
@@ -10,12 +9,12 @@ use mesita_controllers::{
 };
 use mesita_definitions::{AppSpec, Apps, Instance, Reservation, State};
 
+use crate::core::Services;
 use crate::core::departures::Departure;
 use crate::core::instance_status::InstanceStatus;
-use crate::core::placement_failure::{offer_of, refusal};
+use crate::core::placement_failure::{offer_of, planned_instance, refusal};
 use crate::core::spread::GroupCounts;
 use crate::core::unreachable::has_data_on_machine;
-use crate::core::{Services, matcher};
 
 impl InstanceStatus {
     pub(super) fn view(&self) -> InstanceView<'_> {
@@ -27,7 +26,7 @@ impl InstanceStatus {
             started: self.started,
             running_since: self.running_since,
             is_unreachable: self.unreachable.is_some(),
-            is_inactive: self.unreachable.is_some_and(|one| one.inactive),
+            is_inactive: self.is_inactive(),
             killing: self.killing,
             removal_proposed: self.removal_proposed,
             has_ended: self.has_ended(),
@@ -145,7 +144,7 @@ impl ServicesView for Services {
     }
 
     fn is_delayed(&self, id: &str) -> bool {
-        self.apps.get(id).is_some_and(|app| app.delay().is_some())
+        self.apps.get(id).is_some_and(|app| app.delay.is_some())
     }
 
     fn unstarted(&self, id: &str) -> Option<&AppSpec> {
@@ -181,9 +180,7 @@ impl ServicesView for Services {
     }
 
     fn image_problem(&self, instance: &Instance) -> Option<String> {
-        Some(
-            self.lacks_image(&instance.app_id, &instance.agent_id, Mono::from_start(Duration::ZERO))?.details,
-        )
+        Some(self.lacks_image(&instance.app_id, &instance.agent_id, Mono::default())?.details)
     }
 
     fn highest_volume_number(&self, app: &AppSpec) -> u32 {
@@ -212,9 +209,7 @@ impl ServicesView for Services {
     }
 
     fn planned_instance(&self, app: &AppSpec, agent: &KnownAgent) -> Instance {
-        let (agent_id, host) = (agent.id().to_owned(), agent.info.hostname.clone());
-        let attributes = matcher::constrained(app, &offer_of(&agent.info));
-        Instance { agent_id, host, attributes, ..Instance::default() }
+        planned_instance(app, &agent.info)
     }
 
     fn keeps_spread(&self, app: &AppSpec, moved: &Instance, to: &KnownAgent, others: &[Instance]) -> bool {

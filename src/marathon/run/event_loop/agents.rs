@@ -25,7 +25,7 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Term {
     /// Gives the core the input that some work finds, if the term lasts until then.
-    fn await_input(&self, work: impl Future<Output = Option<Input>> + Send + 'static) {
+    pub(super) fn await_input(&self, work: impl Future<Output = Option<Input>> + Send + 'static) {
         let events = self.events.clone();
         tokio::spawn(async move {
             work.await.map(|input| events.send(LoopEvent::Input(Box::new(input))).is_ok())

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 
 use mesita_api::interfaces::{EventStream, Origin};
-use mesita_api::marathon::{Event, MarathonError};
+use mesita_api::marathon::MarathonError;
 use mesita_api::metrics::MarathonMetrics;
-use mesita_base::time::{Clock as _, Mono, Timestamp};
+use mesita_base::time::{Clock as _, Mono};
 use mesita_definitions::{Command, Deployment, Reply};
 
 use super::event_readers::EventReaders;
@@ -15,7 +15,7 @@ use crate::run::requests::{change_events, deployment_event, refusal_event};
 
 /// The readers of events, and the metrics, of one term.
 pub(super) struct Observers {
-    readers: EventReaders,
+    pub(super) readers: EventReaders,
     pub(super) counters: ServiceCounters,
     elected: Mono,
 }
@@ -27,10 +27,6 @@ impl Observers {
 
     pub(super) fn has_readers(&self) -> bool {
         self.readers.count() > 0
-    }
-
-    pub(super) fn publish(&mut self, event: &Event, now: Timestamp) {
-        self.readers.publish(event, now);
     }
 }
 
@@ -58,7 +54,7 @@ impl ServiceLoop {
     pub(super) fn publish_refusal(&self, term: &mut Term, group_id: String, error: &MarathonError) {
         let now = self.clock.now().wall;
         if let Some(event) = refusal_event(group_id, error, now) {
-            term.observers.publish(&event, now);
+            term.observers.readers.publish(&event, now);
         }
     }
 
@@ -77,7 +73,7 @@ impl ServiceLoop {
         if term.observers.has_readers() {
             let now = self.clock.now().wall;
             for event in change_events(command, posted, outcome, now) {
-                term.observers.publish(&event, now);
+                term.observers.readers.publish(&event, now);
             }
         }
     }
@@ -89,7 +85,7 @@ impl ServiceLoop {
         change: DeploymentChange,
     ) {
         let event = deployment_event(deployment, change, self.registry.view().service(), &term.core);
-        term.observers.publish(&event, self.clock.now().wall);
+        term.observers.readers.publish(&event, self.clock.now().wall);
     }
 
     /// The metrics of the framework, under the names of Marathon.

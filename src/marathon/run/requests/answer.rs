@@ -45,8 +45,6 @@ pub(super) enum ChangeReply {
     CreatedAt(String),
     /// The new app itself (POST).
     App(Value),
-    /// The location of a new object that is not an app, so that there is neither a version nor a deployment.
-    Created(String),
     /// The version and the deployment, with the location of the new group (POST).
     NewGroup(String),
     /// The new pod itself (POST).
@@ -55,30 +53,27 @@ pub(super) enum ChangeReply {
     ChangedPod(Value),
     /// An empty response with the id of the deployment.
     RemovedPod,
-    /// An empty response, because the request only stopped a deployment.
-    Cancelled,
-    /// An empty response, because the request started no deployment.
-    Nothing,
-    /// This document. The request started no deployment.
-    Document(Value),
+    /// This response. The request started no deployment.
+    Fixed(Response),
 }
 
 pub(in crate::run) enum Answer {
-    Now(Result<Response, MarathonError>),
-    Input(Input, Result<Response, MarathonError>),
+    Now(Response),
+    Input(Input, Response),
     Propose(Box<Proposal>),
 }
 
 impl Proposal {
     /// A change that starts no deployment and kills no task.
-    pub(super) fn new(command: Command, reply: ChangeReply) -> Self {
+    pub(super) fn new(command: Command, response: Response) -> Self {
+        let reply = ChangeReply::Fixed(response);
         Self { command, deployment_id: String::new(), kill: Vec::new(), version: Timestamp::default(), reply }
     }
 }
 
-impl From<Result<Box<Proposal>, MarathonError>> for Answer {
-    fn from(result: Result<Box<Proposal>, MarathonError>) -> Self {
-        result.map_or_else(|refusal| Self::Now(Err(refusal)), Self::Propose)
+impl From<Proposal> for Answer {
+    fn from(proposal: Proposal) -> Self {
+        Self::Propose(Box::new(proposal))
     }
 }
 
@@ -88,6 +83,10 @@ pub(super) fn not_found(id: &str) -> MarathonError {
 
 pub(super) fn group_not_found(path: &str) -> MarathonError {
     MarathonError::NotFound(format!("Group '{path}' does not exist"))
+}
+
+pub(super) fn require_group(context: RequestContext<'_>, path: &str) -> Result<(), MarathonError> {
+    if context.state.has_group(path) { Ok(()) } else { Err(group_not_found(path)) }
 }
 
 /// Finds an app. With `with_pods`, also finds pods.
@@ -101,19 +100,19 @@ pub(super) fn find_service<'a>(
 }
 
 /// Answers a request, or returns the change that the registry must record first.
-pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> Answer {
-    match request {
+pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> Result<Answer, MarathonError> {
+    Ok(match request {
         Request::PutApps { apps, mode, path_names_app, force, restart } => {
-            change::put(context, apps, mode, path_names_app, force, &restart).into()
+            change::put(context, apps, mode, path_names_app, force, &restart)?.into()
         }
-        Request::DeleteApp { id, force } => change::remove(context, &id, force).into(),
-        Request::RestartApp { id, force } => change::restart(context, &id, force).into(),
+        Request::DeleteApp { id, force } => change::remove(context, &id, force)?.into(),
+        Request::RestartApp { id, force } => change::restart(context, &id, force)?.into(),
         Request::PutGroup { id, group, mode, force, dry_run } => {
-            let proposal = groups::put(context, &id, &group, mode, force);
+            let proposal = groups::put(context, &id, &group, mode, force)?;
             if dry_run { Answer::Now(groups::steps(context, proposal)) } else { proposal.into() }
         }
-        Request::DeleteGroup { id, force } => groups::remove(context, &id, force).into(),
-        Request::CancelDeployment { id, force } => cancel::cancel(context, &id, force).into(),
+        Request::DeleteGroup { id, force } => groups::remove(context, &id, force)?.into(),
+        Request::CancelDeployment { id, force } => cancel::cancel(context, &id, force)?.into(),
         Request::KillTasks { id, host, tasks, scale, wipe, force, path_names_task } => {
             let selector = kill::TaskSelector { id: id.as_deref(), host: host.as_deref(), tasks };
             let mode = match (scale, wipe) {
@@ -121,30 +120,29 @@ pub(in crate::run) fn answer(request: Request, context: RequestContext<'_>) -> A
                 (false, true) => KillMode::Wipe,
                 (false, false) => KillMode::KillOnly,
             };
-            kill::kill(context, &selector, path_names_task, mode)
+            kill::kill(context, &selector, path_names_task, mode)?
         }
-        Request::Pods(request) => pods::answer(request, context),
-        Request::Projects(request) => super::projects::answer(request, context),
-        Request::Jobs(request) => super::jobs::answer(request, context),
-        Request::Operations(request) => super::operations::answer(&request, context),
-        Request::ForgetVolume { name } => volumes::forget(context, &name).into(),
-        Request::Secrets(request) => secrets::change(context, request).into(),
+        Request::Pods(request) => pods::answer(request, context)?,
+        Request::Projects(request) => super::projects::answer(request, context)?,
+        Request::Jobs(request) => super::jobs::answer(request, context)?,
+        Request::Operations(request) => super::operations::answer(&request, context)?,
+        Request::ForgetVolume { name } => volumes::forget(context, &name)?.into(),
+        Request::Secrets(request) => secrets::change(context, request)?.into(),
         Request::ResetDelay { id } => {
             if !context.core.is_queued(&id) {
-                let refusal = MarathonError::NotFound(format!("App '{id}' is not in the queue"));
-                return Answer::Now(Err(refusal));
+                return Err(MarathonError::NotFound(format!("App '{id}' is not in the queue")));
             }
-            Answer::Input(Input::ResetDelay { app_id: id }, Ok(Response::empty(Done::Nothing)))
+            Answer::Input(Input::ResetDelay { app_id: id }, Response::empty(Done::Nothing))
         }
         Request::EndAll => match context.core.tasks_to_end_in_order() {
             Some((tasks, grace)) => {
                 let body = json!({ "tasks": tasks, "graceSeconds": grace });
-                Answer::Input(Input::EndAll, Ok(Response::ok(body)))
+                Answer::Input(Input::EndAll, Response::ok(body))
             }
-            None => Answer::Now(Ok(Response::empty(Done::Nothing))),
+            None => Answer::Now(Response::empty(Done::Nothing)),
         },
-        other => Answer::Now(read::read(other, context)),
-    }
+        other => Answer::Now(read::read(other, context)?),
+    })
 }
 
 /// Why the registry has not applied a change.
@@ -179,12 +177,7 @@ pub(in crate::run) fn change_response(
         ChangeReply::NewPod(pod) => (Done::Created(pod["id"].as_str().unwrap_or_default().to_owned()), pod),
         ChangeReply::ChangedPod(pod) => (Done::Ok, pod),
         ChangeReply::RemovedPod => (Done::Accepted, Value::Null),
-        ChangeReply::Cancelled => return Ok(Response::empty(Done::Accepted)),
-        ChangeReply::Created(location) => {
-            return Ok(Response { done: Done::Created(location), body: json!({}), deployment: None });
-        }
-        ChangeReply::Nothing => return Ok(Response::empty(Done::Nothing)),
-        ChangeReply::Document(body) => return Ok(Response::ok(body)),
+        ChangeReply::Fixed(response) => return Ok(response),
     };
     Ok(Response { done, body, deployment: Some(deployment) })
 }

@@ -1,24 +1,21 @@
 //! Cancels a deployment: stops it half-way, or starts another deployment that undoes it.
 
-use mesita_api::marathon::MarathonError;
+use mesita_api::marathon::{Done, MarathonError, Response};
 use mesita_definitions::{Command, Deployment};
 
 use super::answer::{ChangeReply, Proposal, RequestContext};
 use super::change::Draft;
 
-pub(super) fn cancel(
-    context: RequestContext<'_>,
-    id: &str,
-    force: bool,
-) -> Result<Box<Proposal>, MarathonError> {
+pub(super) fn cancel(context: RequestContext<'_>, id: &str, force: bool) -> Result<Proposal, MarathonError> {
     let deployment = context
         .state
         .deployments()
         .get(id)
         .ok_or_else(|| MarathonError::NotFound(format!("Deployment '{id}' does not exist")))?;
     if force {
-        let finish = Proposal::new(Command::Finish { deployment_id: id.to_owned() }, ChangeReply::Cancelled);
-        return Ok(Box::new(Proposal { deployment_id: id.to_owned(), ..finish }));
+        let finish = Command::Finish { deployment_id: id.to_owned() };
+        let finish = Proposal::new(finish, Response::empty(Done::Accepted));
+        return Ok(Proposal { deployment_id: id.to_owned(), ..finish });
     }
     let mut draft = Draft::new(context);
     restore_groups(&mut draft, deployment);
@@ -78,14 +75,14 @@ mod tests {
 
     fn with(
         state: &mut State,
-        ask: impl Fn(RequestContext<'_>) -> Result<Box<Proposal>, MarathonError>,
+        ask: impl Fn(RequestContext<'_>) -> Result<Proposal, MarathonError>,
     ) -> String {
         let core = Services::new(Arc::new(state.clone()), 1);
         let (registry, now) = (&RegistryState::default(), Now::default());
         let context = RequestContext { state, core: &core, registry, now, address: "here" };
         let proposal = ask(context).expect("a change");
         state.apply(proposal.command.clone(), Timestamp::default());
-        proposal.deployment_id.clone()
+        proposal.deployment_id
     }
 
     #[test]

@@ -8,7 +8,7 @@ use mesita_api::marathon::{App, Detail, MarathonError, Mode, Pod};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{
     AppEntry, AppSpec, AppVersion, Apps, Command, FIRST_START, Group, GroupChanges, Groups, Plan, ReadError,
-    State, UnknownKeys, check_change, ids, needed_apps,
+    State, UnknownKeys, check_change, ids, needed_apps, new_version,
 };
 use mesita_registry::core::COMPLETES_SERVICES;
 use serde_json::{Map, Value};
@@ -172,14 +172,8 @@ impl<'a> Draft<'a> {
         };
         let definition = definition
             .map_err(|error| MarathonError::Unavailable(format!("{id} cannot be stored: {error}")))?;
-        let record = AppVersion {
-            id: id.clone(),
-            version_ns: version,
-            last_scaling_ns: version,
-            last_config_change_ns: config,
-            definition,
-            is_pod: spec.pod.is_some().then_some(true),
-        };
+        let is_pod = spec.pod.is_some().then_some(true);
+        let record = AppVersion { is_pod, ..new_version(id.clone(), definition, version, config) };
         self.record(action, record);
         self.apps.insert(id, Arc::new(spec));
         Ok(())
@@ -280,7 +274,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the proposal for the registry.
-    pub(super) fn finish(mut self, force: bool, reply: ChangeReply) -> Result<Box<Proposal>, MarathonError> {
+    pub(super) fn finish(mut self, force: bool, reply: ChangeReply) -> Result<Proposal, MarathonError> {
         let group_changes = match &self.groups {
             Cow::Borrowed(_) => GroupChanges::default(),
             Cow::Owned(groups) => self.state.groups().changes_to(groups),
@@ -314,7 +308,7 @@ impl<'a> Draft<'a> {
             release: None,
         };
         let command = Command::Put(Box::new(plan));
-        Ok(Box::new(Proposal { command, deployment_id, kill: Vec::new(), version, reply }))
+        Ok(Proposal { command, deployment_id, kill: Vec::new(), version, reply })
     }
 }
 
@@ -342,7 +336,7 @@ pub(super) fn put(
     path_names_app: bool,
     force: bool,
     restart: &[String],
-) -> Result<Box<Proposal>, MarathonError> {
+) -> Result<Proposal, MarathonError> {
     let mut draft = Draft::new(context);
     let mut reply = ChangeReply::Deployment;
     let mut given = BTreeSet::new();
@@ -458,11 +452,7 @@ fn read(body: &Map<String, Value>, stored: Option<&App>) -> Result<App, Marathon
     Ok(app)
 }
 
-pub(super) fn remove(
-    context: RequestContext<'_>,
-    id: &str,
-    force: bool,
-) -> Result<Box<Proposal>, MarathonError> {
+pub(super) fn remove(context: RequestContext<'_>, id: &str, force: bool) -> Result<Proposal, MarathonError> {
     if context.state.apps().get(id).is_none_or(|entry| entry.current.is_pod()) {
         return Err(not_found(id));
     }
@@ -471,11 +461,7 @@ pub(super) fn remove(
     draft.finish(force, ChangeReply::Deployment)
 }
 
-pub(super) fn restart(
-    context: RequestContext<'_>,
-    id: &str,
-    force: bool,
-) -> Result<Box<Proposal>, MarathonError> {
+pub(super) fn restart(context: RequestContext<'_>, id: &str, force: bool) -> Result<Proposal, MarathonError> {
     let mut draft = Draft::new(context);
     let entry = context.state.apps().get(id).filter(|_| draft.apps.get(id).is_some());
     let entry = entry.ok_or_else(|| unreadable(context, id))?;

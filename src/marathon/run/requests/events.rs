@@ -206,7 +206,7 @@ mod tests {
     fn the_current_step_is_one_of_the_plan() {
         let mut state = State::default();
         state.apply(Command::Put(Box::new(plan(&["/a"]))), Timestamp::default());
-        let deployment = state.deployments()["d"].clone();
+        let deployment = state.deployments().get("d").unwrap().clone();
         let core = Services::new(Arc::new(state.clone()), 1);
         let event = deployment_event(&deployment, DeploymentChange::StepBegan, &state, &core);
         let Event::DeploymentInfo { plan, current_step } = event else { panic!("{event:?}") };

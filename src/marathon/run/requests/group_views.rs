@@ -5,7 +5,7 @@ use mesita_base::time::Timestamp;
 use mesita_definitions::{AppVersion, GroupSnapshot};
 use serde_json::{Map, Value, json};
 
-use super::answer::{RequestContext, group_not_found};
+use super::answer::{RequestContext, group_not_found, require_group};
 use super::pod_status;
 use super::show::{self, Locks};
 
@@ -40,9 +40,7 @@ pub(super) fn group(
 
 /// Returns the versions of a group, newest first.
 pub(super) fn versions(context: RequestContext<'_>, path: &str) -> Result<Value, MarathonError> {
-    if !context.state.has_group(path) {
-        return Err(group_not_found(path));
-    }
+    require_group(context, path)?;
     let versions = context.state.group_versions(path);
     Ok(versions.into_iter().map(|version| Value::from(version.rfc3339_millis())).collect())
 }

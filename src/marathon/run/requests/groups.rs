@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use mesita_api::marathon::{App, Detail, MarathonError, Mode, Response};
 use mesita_definitions::{
-    AppVersion, Command, Group, GroupDocument, ReadError, State, UnknownKeys, ids, ids_below, is_in_group,
+    AppVersion, Command, Group, GroupDocument, State, UnknownKeys, ids, ids_below, is_in_group,
 };
 use serde_json::{Map, Value, json};
 
-use super::answer::{ChangeReply, Proposal, RequestContext, group_not_found};
-use super::change::{Draft, bad_shape, parse_version, unreadable};
+use super::answer::{ChangeReply, Proposal, RequestContext, group_not_found, require_group};
+use super::change::{Draft, bad_shape, parse_version, unread, unreadable};
 use super::{group_views, show};
 
 /// What the body of a request asks for.
@@ -59,14 +59,11 @@ pub(super) fn put(
     body: &Value,
     mode: Mode,
     force: bool,
-) -> Result<Box<Proposal>, MarathonError> {
+) -> Result<Proposal, MarathonError> {
     let object = body.as_object().ok_or_else(|| bad_shape("/", "a group must be an object"))?;
     let change = GroupChange::of(object, mode)?;
     let path = ids::group(path, "/").map_err(|problem| invalid("/id", &problem.to_string()))?;
-    let group = GroupDocument::read(body, &path, UnknownKeys::Ignore).map_err(|problem| match problem {
-        ReadError::Shape(details) => MarathonError::BadShape(details),
-        ReadError::Invalid(details) => MarathonError::Invalid(details),
-    })?;
+    let group = GroupDocument::read(body, &path, UnknownKeys::Ignore).map_err(unread)?;
     let mut draft = Draft::new(context);
     let mut reply = ChangeReply::Deployment;
     match change {
@@ -98,12 +95,9 @@ fn refuse_twin(context: RequestContext<'_>, path: &str, exists: bool) -> Result<
 }
 
 /// Answers a request with `dryRun`: shows the steps of the deployment that it would start.
-pub(super) fn steps(
-    context: RequestContext<'_>,
-    proposal: Result<Box<Proposal>, MarathonError>,
-) -> Result<Response, MarathonError> {
+pub(super) fn steps(context: RequestContext<'_>, proposal: Proposal) -> Response {
     let apps = context.state.apps();
-    let steps = match proposal?.command {
+    let steps = match proposal.command {
         Command::Put(plan) => {
             let is_pod = |id: &str| {
                 let restored = || plan.apps.iter().find(|version| version.id == id);
@@ -116,7 +110,7 @@ pub(super) fn steps(
         _ => Vec::new(),
     };
     let steps: Vec<Value> = steps.iter().map(|actions| json!({ "actions": actions })).collect();
-    Ok(Response::ok(json!({ "steps": steps })))
+    Response::ok(json!({ "steps": steps }))
 }
 
 /// Gives a group the content of a document. Lists that the document does not mention stay as they are.
@@ -239,9 +233,7 @@ fn scale(
     path: &str,
     factor: f64,
 ) -> Result<(), MarathonError> {
-    if !context.state.has_group(path) {
-        return Err(group_not_found(path));
-    }
+    require_group(context, path)?;
     for id in apps_below(path, context.state) {
         let app = draft.apps.get(id).ok_or_else(|| unreadable(context, id))?;
         let app = App { instances: scaled(app.definition.instances, factor), ..app.definition.clone() };
@@ -278,10 +270,8 @@ pub(super) fn remove(
     context: RequestContext<'_>,
     path: &str,
     force: bool,
-) -> Result<Box<Proposal>, MarathonError> {
-    if !context.state.has_group(path) {
-        return Err(group_not_found(path));
-    }
+) -> Result<Proposal, MarathonError> {
+    require_group(context, path)?;
     let mut draft = Draft::new(context);
     context.state.apps_below(path).for_each(|id| draft.remove(id));
     draft.groups.to_mut().retain(|id, _| !is_in_group(id, path));

@@ -33,11 +33,11 @@ impl Cluster {
     }
 
     /// Records a change, and returns its plan and the id of its deployment.
-    fn record(&mut self, proposal: Result<Box<Proposal>, MarathonError>) -> (Plan, String) {
+    fn record(&mut self, proposal: Result<Proposal, MarathonError>) -> (Plan, String) {
         let proposal = proposal.expect("a change");
         let Command::Put(plan) = proposal.command.clone() else { panic!("{:?}", proposal.command) };
         assert_eq!(self.state.apply(proposal.command.clone(), Timestamp::default()), Reply::Done);
-        (*plan, proposal.deployment_id.clone())
+        (*plan, proposal.deployment_id)
     }
 
     fn put(&mut self, path: &str, group: &Value) -> (Plan, String) {
@@ -122,10 +122,10 @@ fn changes_of_a_group_keep_its_pods() {
     let exec = json!({ "command": { "shell": "x" } });
     let pod = json!({ "id": "/db/pod", "containers": [{ "name": "a", "exec": exec }] });
     let request = PodRequest::Create { pod, force: true };
-    let Answer::Propose(proposal) = cluster.ask(|context| pods::answer(request, context)) else {
+    let Ok(Answer::Propose(proposal)) = cluster.ask(|context| pods::answer(request, context)) else {
         panic!("the pod is refused");
     };
-    cluster.record(Ok(proposal));
+    cluster.record(Ok(*proposal));
     cluster.put("/db", &json!({ "apps": [], "groups": [] }));
     cluster.put("/db", &json!({ "scaleBy": 2 }));
     assert_eq!(cluster.ids(), ["/db/pod", "/shop/api", "/shop/web"]);

@@ -23,7 +23,11 @@ pub(in crate::run) enum Confinement<'a> {
 }
 
 /// Replaces an answer that has not taken effect yet by a refusal, if it concerns more than the caller may change.
-pub(in crate::run) fn confine(answer: Answer, confinement: Confinement<'_>, state: &State) -> Answer {
+pub(in crate::run) fn confine(
+    answer: Answer,
+    confinement: Confinement<'_>,
+    state: &State,
+) -> Result<Answer, MarathonError> {
     let check = ChangeCheck { confinement, state };
     let checked = match &answer {
         Answer::Now(_) => Ok(()),
@@ -34,7 +38,7 @@ pub(in crate::run) fn confine(answer: Answer, confinement: Confinement<'_>, stat
             check.command(&proposal.command).and_then(|()| check.tasks(&proposal.kill))
         }
     };
-    checked.map_or_else(|problem| Answer::Now(Err(MarathonError::Forbidden(problem))), |()| answer)
+    checked.map(|()| answer).map_err(MarathonError::Forbidden)
 }
 
 /// Checks the parts of a change. Each error is a sentence for the caller.

@@ -6,7 +6,7 @@ use mesita_api::marathon::{MarathonError, Mode, Response};
 use mesita_definitions::{Command, ReservationChange, ids};
 use serde_json::{Value, json};
 
-use super::answer::{Answer, ChangeReply, Proposal, RequestContext, not_found};
+use super::answer::{Answer, Proposal, RequestContext, not_found};
 use super::{change, show};
 use crate::core::{Input, TaskView};
 
@@ -38,22 +38,13 @@ pub(super) fn kill(
     selector: &TaskSelector<'_>,
     path_names_task: bool,
     mode: KillMode,
-) -> Answer {
-    let tasks = match find(context, selector) {
-        Ok(tasks) => tasks,
-        Err(refusal) => return Answer::Now(Err(refusal)),
-    };
-    let reservations = if mode == KillMode::Wipe {
-        match find_reservations(context, selector) {
-            Ok(reservations) => reservations,
-            Err(refusal) => return Answer::Now(Err(refusal)),
-        }
-    } else {
-        Vec::new()
-    };
+) -> Result<Answer, MarathonError> {
+    let tasks = find(context, selector)?;
+    let reservations =
+        if mode == KillMode::Wipe { find_reservations(context, selector)? } else { Vec::new() };
     let is_nothing = tasks.is_empty() && reservations.is_empty();
     if let (true, true, Some(ids)) = (path_names_task, is_nothing, &selector.tasks) {
-        return Answer::Now(Err(MarathonError::NotFound(format!("Task '{}' does not exist", ids.join(",")))));
+        return Err(MarathonError::NotFound(format!("Task '{}' does not exist", ids.join(","))));
     }
     let ids: Vec<String> = tasks.iter().map(|task| task.instance.task_id.clone()).collect();
     if let KillMode::ScaleDown { force } = mode {
@@ -65,28 +56,23 @@ pub(super) fn kill(
             let instances = context.core.app(id)?.definition.instances.saturating_sub(count);
             Some(json!({ "id": id, "instances": instances }))
         });
-        let proposal = change::put(context, bodies.collect(), Mode::Update, false, force, &[]);
-        return proposal
-            .map(|mut proposal| {
-                proposal.kill = ids;
-                proposal
-            })
-            .into();
+        let proposal = change::put(context, bodies.collect(), Mode::Update, false, force, &[])?;
+        return Ok(Proposal { kill: ids, ..proposal }.into());
     }
     let body = match tasks.first() {
         Some(task) if path_names_task => json!({ "task": show::task(task) }),
         _ => json!({ "tasks": show::tasks(&tasks) }),
     };
-    end(ids, reservations, body)
+    Ok(end(ids, reservations, body))
 }
 
 /// Kills these tasks, and gives up the reservations of these instances. The answer has this body.
 pub(super) fn end(tasks: Vec<String>, reservations: Vec<String>, body: Value) -> Answer {
     if reservations.is_empty() {
-        return Answer::Input(Input::Kill { tasks }, Ok(Response::ok(body)));
+        return Answer::Input(Input::Kill { tasks }, Response::ok(body));
     }
     let command = Command::Reservations(ReservationChange::Release { instance_ids: reservations });
-    Answer::Propose(Box::new(Proposal { kill: tasks, ..Proposal::new(command, ChangeReply::Document(body)) }))
+    Proposal { kill: tasks, ..Proposal::new(command, Response::ok(body)) }.into()
 }
 
 /// Returns the selected tasks. An instance id, or the task id of an earlier launch, selects the instance's current

@@ -13,11 +13,13 @@ use super::kill::{self, TaskSelector};
 use super::{pod_status, show};
 
 /// Answers a request, or returns the change that the registry must record first.
-pub(super) fn answer(request: PodRequest, context: RequestContext<'_>) -> Answer {
+pub(super) fn answer(request: PodRequest, context: RequestContext<'_>) -> Result<Answer, MarathonError> {
     let found = match request {
-        PodRequest::Create { pod, force } => return create(context, &pod, force).into(),
-        PodRequest::Replace { id, pod, force } => return replace(context, &id, &pod, force).into(),
-        PodRequest::Delete { id, force } => return remove(context, &id, force).into(),
+        PodRequest::Create { pod, force } => return create(context, &pod, force).map(Answer::from),
+        PodRequest::Replace { id, pod, force } => {
+            return replace(context, &id, &pod, force).map(Answer::from);
+        }
+        PodRequest::Delete { id, force } => return remove(context, &id, force).map(Answer::from),
         PodRequest::KillInstances { id, instances, path_names_instance, wipe } => {
             return kill_instances(context, &id, instances, path_names_instance, wipe);
         }
@@ -32,7 +34,7 @@ pub(super) fn answer(request: PodRequest, context: RequestContext<'_>) -> Answer
             found.ok_or_else(missing)
         }),
     };
-    Answer::Now(found.map(Response::ok))
+    Ok(Answer::Now(Response::ok(found?)))
 }
 
 fn all(state: &State) -> impl Iterator<Item = &Arc<AppEntry>> {
@@ -59,7 +61,7 @@ pub(super) fn read(context: RequestContext<'_>, body: &Value) -> Result<Pod, Mar
     Ok(pod)
 }
 
-fn create(context: RequestContext<'_>, body: &Value, force: bool) -> Result<Box<Proposal>, MarathonError> {
+fn create(context: RequestContext<'_>, body: &Value, force: bool) -> Result<Proposal, MarathonError> {
     let pod = read(context, body)?;
     if let Some(stored) = context.state.apps().get(&pod.id) {
         let kind = if stored.current.is_pod() { "A pod" } else { "An app" };
@@ -73,7 +75,7 @@ fn replace(
     id: &str,
     body: &Value,
     force: bool,
-) -> Result<Box<Proposal>, MarathonError> {
+) -> Result<Proposal, MarathonError> {
     let pod = read(context, body)?;
     if pod.id != id {
         let problem = format!("'{id}' does not match definition's id ('{}')", pod.id);
@@ -87,7 +89,7 @@ fn put(
     pod: Pod,
     force: bool,
     reply: fn(Value) -> ChangeReply,
-) -> Result<Box<Proposal>, MarathonError> {
+) -> Result<Proposal, MarathonError> {
     let id = pod.id.clone();
     let mut draft = Draft::new(context);
     put_given(&mut draft, pod)?;
@@ -107,7 +109,7 @@ pub(super) fn put_given(draft: &mut Draft<'_>, pod: Pod) -> Result<(), MarathonE
     draft.put_pod(pod)
 }
 
-fn remove(context: RequestContext<'_>, id: &str, force: bool) -> Result<Box<Proposal>, MarathonError> {
+fn remove(context: RequestContext<'_>, id: &str, force: bool) -> Result<Proposal, MarathonError> {
     find(context, id)?;
     let mut draft = Draft::new(context);
     draft.remove(id);
@@ -121,26 +123,21 @@ fn kill_instances(
     instances: Vec<String>,
     path_names_instance: bool,
     wipe: bool,
-) -> Answer {
+) -> Result<Answer, MarathonError> {
     let named = instances.join(",");
     let selector = TaskSelector { id: Some(id), host: None, tasks: Some(instances) };
-    let found = find(context, id).and_then(|_| {
-        let reservations = if wipe { kill::find_reservations(context, &selector)? } else { Vec::new() };
-        Ok((kill::find(context, &selector)?, reservations))
-    });
-    let (found, reservations) = match found {
-        Ok(found) => found,
-        Err(refusal) => return Answer::Now(Err(refusal)),
-    };
+    find(context, id)?;
+    let reservations = if wipe { kill::find_reservations(context, &selector)? } else { Vec::new() };
+    let found = kill::find(context, &selector)?;
     let body = match found.first() {
         None if path_names_instance && reservations.is_empty() => {
-            return Answer::Now(Err(MarathonError::NotFound(format!("Task '{named}' does not exist"))));
+            return Err(MarathonError::NotFound(format!("Task '{named}' does not exist")));
         }
         Some(instance) if path_names_instance => pod_status::instance(instance),
         _ => found.iter().map(pod_status::instance).collect(),
     };
     let tasks = found.iter().map(|instance| instance.instance.task_id.clone()).collect();
-    kill::end(tasks, reservations, body)
+    Ok(kill::end(tasks, reservations, body))
 }
 
 /// Reads a request to `/v2/apps` that names a pod. It may change the number of instances, so that programs can scale all
@@ -192,8 +189,8 @@ mod tests {
             let core = Services::new(Arc::new(self.state.clone()), 1);
             let (registry, now) = (&self.registry, Now::default());
             let context = RequestContext { state: &self.state, core: &core, registry, now, address: "here" };
-            match super::super::answer(request, context) {
-                Answer::Now(answer) | Answer::Input(_, answer) => answer,
+            match super::super::answer(request, context)? {
+                Answer::Now(answer) | Answer::Input(_, answer) => Ok(answer),
                 Answer::Propose(proposal) => {
                     let reply = self.state.apply(proposal.command.clone(), now.wall);
                     change_response(*proposal, reply)

@@ -6,66 +6,47 @@ use mesita_definitions::Command;
 use mesita_registry::core::RECORDS_PROJECTS;
 use serde_json::json;
 
-use super::answer::{Answer, ChangeReply, Proposal, RequestContext};
+use super::answer::{Answer, Proposal, RequestContext};
 use super::change::{Draft, bad_shape};
 use crate::core::{Input, PlannedRelease};
 
-pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Answer {
-    let (core, now) = (context.core, context.now.mono);
+pub(super) fn answer(request: ProjectRequest, context: RequestContext<'_>) -> Result<Answer, MarathonError> {
+    let (view, now) = (context.core.view(), context.now.mono);
     if context.registry.version() < RECORDS_PROJECTS {
         let problem = "not every master knows projects yet; upgrade all masters first";
-        return Answer::Now(Err(MarathonError::NotImplemented(problem.to_owned())));
+        return Err(MarathonError::NotImplemented(problem.to_owned()));
     }
-    match request {
+    let document = match request {
         ProjectRequest::List => {
-            let projects = core
-                .view()
-                .project_names()
-                .into_iter()
-                .filter_map(|name| core.view().project_status(name, now));
-            Answer::Now(Ok(Response::ok(json!({ "projects": projects.collect::<Vec<_>>() }))))
+            let projects = view.project_names().into_iter().filter_map(|name| view.project_status(name, now));
+            json!({ "projects": projects.collect::<Vec<_>>() })
         }
         ProjectRequest::Status { name } => {
             let absent = || MarathonError::NotFound(format!("the cluster has no project {name}"));
-            Answer::Now(
-                core.view()
-                    .project_status(&name, now)
-                    .map(|status| Response::ok(json!(status)))
-                    .ok_or_else(absent),
-            )
+            json!(view.project_status(&name, now).ok_or_else(absent)?)
         }
         ProjectRequest::Verdict { name, number } => {
-            let release =
-                context.state.projects().release(&name, number).map(mesita_definitions::shown_release);
-            let absent = || {
+            let release = context.state.projects().release(&name, number).ok_or_else(|| {
                 MarathonError::NotFound(format!("the cluster does not know the release {number} of {name}"))
-            };
-            Answer::Now(release.map(|release| Response::ok(json!(release))).ok_or_else(absent))
+            })?;
+            json!(mesita_definitions::shown_release(release))
         }
-        ProjectRequest::Renew { name, one_off } => match core.view().one_off_app(&name, &one_off) {
-            Some(id) => {
-                Answer::Input(Input::RenewLease { app_id: id.to_owned() }, Ok(Response::empty(Done::Nothing)))
-            }
-            None => {
-                Answer::Now(Err(MarathonError::NotFound(format!("{name} has no one-off task {one_off}"))))
-            }
-        },
+        ProjectRequest::Renew { name, one_off } => {
+            let absent = || MarathonError::NotFound(format!("{name} has no one-off task {one_off}"));
+            let app_id = view.one_off_app(&name, &one_off).ok_or_else(absent)?.to_owned();
+            return Ok(Answer::Input(Input::RenewLease { app_id }, Response::empty(Done::Nothing)));
+        }
         ProjectRequest::Change { name, change, is_dry_run, author } => {
-            match plan(&name, *change, &author, context) {
-                Ok(PlannedRelease { receipt, .. }) if is_dry_run => {
-                    Answer::Now(Ok(Response::ok(json!(receipt))))
-                }
-                Ok(PlannedRelease { plan, receipt }) => Answer::Propose(Box::new(Proposal {
-                    deployment_id: plan.deployment_id.clone(),
-                    version: plan.version,
-                    command: Command::Put(Box::new(plan)),
-                    kill: Vec::new(),
-                    reply: ChangeReply::Document(json!(receipt)),
-                })),
-                Err(refusal) => Answer::Now(Err(refusal)),
+            let PlannedRelease { plan, receipt } = plan(&name, *change, &author, context)?;
+            if !is_dry_run {
+                let (deployment_id, version) = (plan.deployment_id.clone(), plan.version);
+                let proposal = Proposal::new(Command::Put(Box::new(plan)), Response::ok(json!(receipt)));
+                return Ok(Proposal { deployment_id, version, ..proposal }.into());
             }
+            json!(receipt)
         }
-    }
+    };
+    Ok(Answer::Now(Response::ok(document)))
 }
 
 fn plan(

@@ -10,7 +10,7 @@ use mesita_definitions::Deployment;
 use mesita_registry::core::Standing;
 use serde_json::{Value, json};
 
-use super::answer::{RequestContext, find_service, group_not_found};
+use super::answer::{RequestContext, find_service, require_group};
 use super::{addresses, change, group_views, info, queue, show, summaries, volumes};
 use crate::core::{ClusterAgent, TaskView};
 
@@ -156,9 +156,7 @@ fn apps(context: RequestContext<'_>, embed: Embed, is_wanted: impl Fn(&str) -> b
 
 /// Returns a test for apps below a group, which must exist.
 fn below(context: RequestContext<'_>, group: &str) -> Result<impl Fn(&str) -> bool + use<>, MarathonError> {
-    if !context.state.has_group(group) {
-        return Err(group_not_found(group));
-    }
+    require_group(context, group)?;
     let prefix = format!("{}/", group.trim_end_matches('/'));
     Ok(move |id: &str| id.starts_with(&prefix))
 }

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use mesita_api::marathon::{MarathonError, SecretRequest};
+use mesita_api::marathon::{Done, MarathonError, Response, SecretRequest};
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_definitions::{
     AppSpec, AppVersion, Command, MAX_SECRETS, SealedSecret, SecretChange, needed_secrets,
 };
 use mesita_registry::core::COMPLETES_SERVICES;
+use serde_json::json;
 
-use super::answer::{ChangeReply, Proposal, RequestContext};
+use super::answer::{Proposal, RequestContext};
 
 /// Apps that the refusal to remove a secret lists.
 const MAX_LISTED_APPS: usize = 5;
@@ -31,10 +32,7 @@ pub(in crate::run) fn check_version(version: u32) -> Result<(), MarathonError> {
 }
 
 /// Handles the requests that change the registry.
-pub(super) fn change(
-    context: RequestContext<'_>,
-    request: SecretRequest,
-) -> Result<Box<Proposal>, MarathonError> {
+pub(super) fn change(context: RequestContext<'_>, request: SecretRequest) -> Result<Proposal, MarathonError> {
     match request {
         SecretRequest::Store { name, key_id, sealed, is_new } => store(context, name, key_id, sealed, is_new),
         SecretRequest::Remove { name, force } => remove(context, name, force),
@@ -52,7 +50,7 @@ fn store(
     key_id: Vec<u8>,
     sealed: Vec<u8>,
     is_new: bool,
-) -> Result<Box<Proposal>, MarathonError> {
+) -> Result<Proposal, MarathonError> {
     check_version(context.registry.version())?;
     let secrets = context.state.secrets();
     match (secrets.get(&name).is_some(), is_new) {
@@ -64,18 +62,19 @@ fn store(
         }
         _ => {}
     }
-    let reply = match is_new {
-        true => ChangeReply::Created(format!("{SECRETS_PATH}/{name}")),
-        false => ChangeReply::Nothing,
+    let created = Done::Created(format!("{SECRETS_PATH}/{name}"));
+    let response = match is_new {
+        true => Response { done: created, body: json!({}), deployment: None },
+        false => Response::empty(Done::Nothing),
     };
     let same = secrets.get(&name).filter(|stored| stored.sealed == sealed);
     let changed_ns = same.map_or_else(|| context.now.wall.nanos(), |stored| stored.changed_ns);
     let secret = SealedSecret { name, key_id, sealed, changed_ns };
-    Ok(proposal(SecretChange::Put(secret), reply))
+    Ok(Proposal::new(Command::Secrets(SecretChange::Put(secret)), response))
 }
 
 /// Removes a secret. Refuses if apps need it, unless `force`: these apps could not start new instances any more.
-fn remove(context: RequestContext<'_>, name: String, force: bool) -> Result<Box<Proposal>, MarathonError> {
+fn remove(context: RequestContext<'_>, name: String, force: bool) -> Result<Proposal, MarathonError> {
     if context.state.secrets().get(&name).is_none() {
         return Err(no_secret(&name));
     }
@@ -87,11 +86,7 @@ fn remove(context: RequestContext<'_>, name: String, force: bool) -> Result<Box<
             "these apps need the secret {name}: {listed}{more}. Remove it from them first, or use force"
         )));
     }
-    Ok(proposal(SecretChange::Remove { name }, ChangeReply::Nothing))
-}
-
-fn proposal(change: SecretChange, reply: ChangeReply) -> Box<Proposal> {
-    Box::new(Proposal::new(Command::Secrets(change), reply))
+    Ok(Proposal::new(Command::Secrets(SecretChange::Remove { name }), Response::empty(Done::Nothing)))
 }
 
 /// The apps and pods that need a secret.
@@ -129,7 +124,7 @@ mod tests {
     fn attempt(
         state: &mut State,
         version: u32,
-        handle: impl FnOnce(RequestContext<'_>) -> Result<Box<Proposal>, MarathonError>,
+        handle: impl FnOnce(RequestContext<'_>) -> Result<Proposal, MarathonError>,
     ) -> Result<(), MarathonError> {
         let (core, registry) = (Services::new(Arc::new(state.clone()), 1), registry(version));
         let (now, address) = (Now::default(), "localhost:8080");

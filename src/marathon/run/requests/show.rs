@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::marathon::{Embed, MarathonError, TaskAddress};
 use mesita_api::tasks::is_terminal;
 use mesita_api::v1::CheckStatusInfo;
-use mesita_base::time::Timestamp;
 use mesita_definitions::{
     Action, AppEntry, AppVersion, Deployment, FIRST_START, Failure, Field, Instance, State,
 };
@@ -13,13 +12,10 @@ use serde_json::{Value, json};
 
 use super::answer::RequestContext;
 use super::stats;
+pub(super) use crate::core::stamp;
 use crate::core::{
     ContainerTask, EndedInstance, HealthResult, ReadinessResult, Services, TaskView, describe,
 };
-
-pub(super) fn stamp(nanos: i64) -> String {
-    Timestamp::from_nanos(nanos).rfc3339_millis()
-}
 
 pub(super) fn exists(id: &str) -> MarathonError {
     MarathonError::Exists(format!("An app with id [{id}] already exists."))

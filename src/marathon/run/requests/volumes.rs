@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use mesita_api::marathon::MarathonError;
+use mesita_api::marathon::{Done, MarathonError, Response};
 use mesita_definitions::{Command, LocalVolume, Reservation, ReservationChange};
 use serde_json::{Value, json};
 
-use super::answer::{ChangeReply, Proposal, RequestContext};
+use super::answer::{Proposal, RequestContext};
 
 pub(super) fn list(context: RequestContext<'_>) -> Value {
     let users = context.core.volume_users();
@@ -47,7 +47,7 @@ fn reservation_users(context: RequestContext<'_>) -> BTreeMap<&str, &str> {
 
 /// Gives up the data in a volume, so that its apps may start on another machine. A persistent volume is destroyed; any
 /// other stays where it is.
-pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Proposal>, MarathonError> {
+pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Proposal, MarathonError> {
     if let Some(transfer) = context.core.view().transfer_of(name) {
         let number = transfer.number;
         return Err(MarathonError::BadRequest(format!(
@@ -72,5 +72,5 @@ pub(super) fn forget(context: RequestContext<'_>, name: &str) -> Result<Box<Prop
     if let Some(task) = user {
         return Err(MarathonError::BadRequest(format!("the task {task} uses the volume {name}; {remedy}")));
     }
-    Ok(Box::new(Proposal::new(command, ChangeReply::Nothing)))
+    Ok(Proposal::new(command, Response::empty(Done::Nothing)))
 }
