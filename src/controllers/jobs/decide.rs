@@ -13,7 +13,7 @@ use mesita_api::projects::OneOff;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::jobs::{JobRecord, JobUpdate, read_run, run_record};
-use mesita_definitions::{AppSpec, AppVersion, State};
+use mesita_definitions::{AppSpec, AppVersion, State, new_version};
 use serde_json::json;
 
 use super::progress::{JobDefinition, Jobs};
@@ -328,12 +328,5 @@ fn app_of_attempt(job: &AppSpec, suffix: &str, now: Timestamp) -> Result<AppVers
         };
         app.labels.insert(KEPT_CONTAINER.to_owned(), json!(kept).to_string());
     }
-    Ok(AppVersion {
-        id: app.id.clone(),
-        version_ns,
-        last_scaling_ns: version_ns,
-        last_config_change_ns: version_ns,
-        definition: serde_json::to_vec(&app)?,
-        is_pod: None,
-    })
+    Ok(new_version(app.id.clone(), serde_json::to_vec(&app)?, version_ns, version_ns))
 }

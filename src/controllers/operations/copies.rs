@@ -88,7 +88,7 @@ impl CopyProgress {
 impl Operations {
     /// Why a volume that the cluster has no place for must not be created on a host.
     pub fn creation_refusal(&self, view: &View, name: &str, host: &str) -> Option<String> {
-        let copies = view.records().volumes.get(name).into_iter().flat_map(|record| &record.copies);
+        let copies = view.records().copies(name).iter();
         let mut unreported = copies.filter(|copy| copy.stamp.is_none() && copy.machine.host == host);
         if let Some(copy) = unreported.next().filter(|_| view.nodes().have_names()) {
             let node = &copy.machine.name;
@@ -267,7 +267,7 @@ impl View {
 
     /// What in the record of a volume decides whether and where instances may start with it.
     pub fn launch_conditions(&self, name: &str) -> (Option<String>, usize) {
-        let copies = self.records().volumes.get(name).into_iter().flat_map(|record| &record.copies);
+        let copies = self.records().copies(name).iter();
         (self.copy_hold(name), copies.filter(|copy| copy.stamp.is_none()).count())
     }
 
@@ -341,7 +341,6 @@ impl View {
     /// The copies of a volume beside the current one.
     #[must_use]
     pub fn old_copies(&self, volume: &str) -> Vec<KnownCopy> {
-        let record = self.records().volumes.get(volume);
         let (home, filled) =
             (self.state().volumes().get(volume), self.transfer_of(volume).map(|transfer| &transfer.to));
         // Version 11 lists the target of a move from its last step on.
@@ -351,7 +350,7 @@ impl View {
                     && (self.has_copy_records() || filled != Some(&copy.machine))
         };
         let mut copies: Vec<KnownCopy> =
-            record.into_iter().flat_map(|record| &record.copies).filter(is_listed).cloned().collect();
+            self.records().copies(volume).iter().filter(is_listed).cloned().collect();
         copies.extend(self.unrecorded_copies(volume, &copies));
         copies
     }

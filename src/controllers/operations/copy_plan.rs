@@ -60,8 +60,7 @@ impl View {
         // The survey may set the copy aside, and only a stamp leads to it then.
         let is_recorded = self
             .records()
-            .volume(name)
-            .copies
+            .copies(name)
             .iter()
             .any(|copy| is_same_place(&copy.machine, machine, volume.role.as_ref()));
         if volume.source.is_none() && is_recorded {
@@ -76,8 +75,7 @@ impl View {
     pub(super) fn old_copy_group(&self, name: &str, typed: &str) -> Result<VolumeGroup, MarathonError> {
         self.check_free(name)?;
         let copy = self.copy_named(name, typed, false)?;
-        let (volume, machine) =
-            self.with_source(Volume { name: name.to_owned(), ..Volume::default() }, &copy);
+        let (volume, machine) = self.with_source(volume_named(name), &copy);
         self.check_readable(&volume, &machine)?;
         Ok(VolumeGroup { volumes: vec![volume], services: Vec::new(), machine: Some(machine) })
     }
@@ -90,8 +88,7 @@ impl View {
     ) -> Result<Transfer, MarathonError> {
         self.check_free(name)?;
         let copy = self.copy_named(name, typed, false)?;
-        let (volume, machine) =
-            self.with_source(Volume { name: name.to_owned(), ..Volume::default() }, &copy);
+        let (volume, machine) = self.with_source(volume_named(name), &copy);
         let group = VolumeGroup { volumes: vec![volume], ..VolumeGroup::default() };
         let mut transfer = self.new_transfer(Purpose::RemoveCopy, group, machine.clone(), machine, now);
         if self.nodes().get(&transfer.to.agent_id).is_none() {
@@ -113,10 +110,7 @@ impl View {
         now: Timestamp,
     ) -> Result<Transfer, MarathonError> {
         let chosen = self.copy_named(name, typed, true)?;
-        let alone = VolumeGroup {
-            volumes: vec![Volume { name: name.to_owned(), ..Volume::default() }],
-            ..VolumeGroup::default()
-        };
+        let alone = VolumeGroup { volumes: vec![volume_named(name)], ..VolumeGroup::default() };
         let mut group = match self.free_group(name, false) {
             // The volume was given up, and no service has it.
             Err(MarathonError::NotFound(_)) => self.check_free(name).map(|()| alone)?,
@@ -165,4 +159,8 @@ impl View {
                 && is_same_place(&copy.machine, &chosen.machine, volume.role.as_ref())
         })
     }
+}
+
+fn volume_named(name: &str) -> Volume {
+    Volume { name: name.to_owned(), ..Volume::default() }
 }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use mesita_api::backup_policy::{BackupPolicy, RECIPIENTS_SECRET};
-use mesita_api::jobs::Time;
 use mesita_api::marathon::App;
 use mesita_api::volume_record::{Declaration, Schedule, VolumeRecord};
 use mesita_base::time::{Now, Timestamp};
@@ -11,7 +10,7 @@ use mesita_definitions::AppSpec;
 
 use super::progress::Agenda;
 use super::records::RecordsDraft;
-use super::schedules::MAX_SLEEP;
+use super::schedules::{MAX_SLEEP, new_schedule};
 use crate::View;
 
 /// The policies of the apps that have some, by their ids.
@@ -82,14 +81,8 @@ impl View {
             request.store = self.checked_store(&request.store).unwrap_or(request.store);
             let known = record.schedules.iter().position(|known| known.schedule.is_same(&request));
             let at = known.unwrap_or_else(|| {
-                let (number, schedule) = (self.unused_schedule_number(name, record), request.clone());
-                record.schedules.push(Schedule {
-                    number,
-                    schedule,
-                    done_until: Time(now),
-                    failure: None,
-                    declared: None,
-                });
+                let number = self.unused_schedule_number(name, record);
+                record.schedules.push(new_schedule(number, request.clone(), now));
                 record.schedules.len() - 1
             });
             let (schedule, obstacle) = (&mut record.schedules[at], self.backup_obstacle(policy));

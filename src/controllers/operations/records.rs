@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::cluster_backups::{self, ClusterBackup};
+use mesita_api::copies::KnownCopy;
 use mesita_api::jobs::Time;
 use mesita_api::migration::{Migration, Rebalancing};
 use mesita_api::transfers::{Backup, Transfer};
@@ -91,6 +92,11 @@ impl Records {
     /// The record of a volume, which may be empty.
     pub fn volume(&self, name: &str) -> VolumeRecord {
         self.volumes.get(name).cloned().unwrap_or_default()
+    }
+
+    /// The recorded copies of a volume, without the current one.
+    pub(super) fn copies(&self, name: &str) -> &[KnownCopy] {
+        self.volumes.get(name).map_or(&[], |record| &record.copies)
     }
 
     /// The migration that goes on.

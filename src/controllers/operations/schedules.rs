@@ -67,6 +67,11 @@ fn undeclared(volume: &str, schedule: &Schedule) -> Result<u32, MarathonError> {
     ))
 }
 
+/// A schedule whose first backup is the next one after `now`.
+pub(super) fn new_schedule(number: u32, schedule: ScheduleRequest, now: Timestamp) -> Schedule {
+    Schedule { number, schedule, done_until: Time(now), failure: None, declared: None }
+}
+
 impl View {
     /// Adds a schedule, or changes the one with the same times and the same store.
     pub(super) fn set_schedule(
@@ -91,13 +96,7 @@ impl View {
             Some(at) => undeclared(volume, &record.schedules.remove(at))?,
             None => self.new_schedule_number(volume, record)?,
         };
-        record.schedules.push(Schedule {
-            number,
-            schedule: request,
-            done_until: Time(now),
-            failure: None,
-            declared: None,
-        });
+        record.schedules.push(new_schedule(number, request, now));
         record.schedules.sort_by_key(|schedule| schedule.number);
         Ok(draft)
     }

@@ -80,12 +80,8 @@ impl View {
     /// The volumes of a transfer that the cluster knows on its target.
     fn replaced_volumes(&self, transfer: &Transfer) -> Vec<String> {
         let to = &transfer.to;
-        let may_replace = |name: &str| {
-            self.records()
-                .volumes
-                .get(name)
-                .is_some_and(|record| record.copies.iter().any(|one| one.machine.host == to.host))
-        };
+        let may_replace =
+            |name: &str| self.records().copies(name).iter().any(|one| one.machine.host == to.host);
         let is_home =
             |name: &str| self.state().volumes().get(name).is_some_and(|location| location.host == to.host);
         // The name of a persistent volume is unique, so whatever has it is a copy.

@@ -369,8 +369,7 @@ impl View {
             ));
         }
         // The agent would remove the new data together with the old.
-        let mut earlier = group.volumes.iter().flat_map(|volume| self.reservations_with(&volume.name));
-        if earlier.any(|one| one.is_released && one.agent_id == to.agent_id) {
+        if group.volumes.iter().any(|volume| self.is_released_on(&volume.name, &to.agent_id)) {
             return Err(MarathonError::Exists(format!(
                 "{} still removes an old copy of {name}; try again in two minutes",
                 to.name
@@ -395,16 +394,11 @@ impl View {
                 (None, Some(home)) => return Ok(home.clone()),
                 (Some(typed), _) => self.agent_named(typed)?,
                 (None, None) => {
-                    let placed = self.place_group_among(
-                        group,
-                        &self.nodes().active().collect::<Vec<_>>(),
-                        &mut self.loads(),
-                    );
-                    self.agent_named(
-                        &placed
-                            .or_else(|problem| refused(format!("no node can take the data: {problem}")))?
-                            .agent_id,
-                    )?
+                    let agents: Vec<&KnownAgent> = self.nodes().active().collect();
+                    match self.place_group_among(group, &agents, &mut self.loads()) {
+                        Ok(machine) => self.agent_named(&machine.agent_id)?,
+                        Err(problem) => return refused(format!("no node can take the data: {problem}")),
+                    }
                 }
             };
         if home.is_none_or(|home| home.agent_id != agent.id()) {

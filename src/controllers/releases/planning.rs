@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesita_api::backup_policy::BACKUPS;
+use mesita_api::deploy_policy::DEPLOY_POLICY;
 use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::{KEPT_CONTAINER, KeptContainer, RestoredImage};
 use mesita_api::marathon::{App, MarathonError};
@@ -15,7 +16,7 @@ use mesita_api::task_labels::{DEPENDS_ON, ONE_OFF, PROJECT, SERVICE};
 use mesita_base::time::Timestamp;
 use mesita_definitions::{
     AppSpec, AppVersion, Apps, GroupChanges, Instance, NewRelease, Operation, Plan, ReleaseOrder,
-    ReleaseRecord, State, check_change, ids, project_group,
+    ReleaseRecord, State, check_change, ids, new_version, project_group,
 };
 use serde_json::json;
 
@@ -357,16 +358,8 @@ impl ReleaseDraft<'_> {
             return name;
         }
         let stored = self.state.apps().get(&id).filter(|_| keeps_tasks);
-        let version = AppVersion {
-            id: id.clone(),
-            version_ns: self.version_ns,
-            last_scaling_ns: self.version_ns,
-            last_config_change_ns: stored
-                .map_or(self.version_ns, |entry| entry.current.last_config_change_ns),
-            definition,
-            is_pod: None,
-        };
-        self.versions.insert(id.clone(), version);
+        let config_ns = stored.map_or(self.version_ns, |entry| entry.current.last_config_change_ns);
+        self.versions.insert(id.clone(), new_version(id.clone(), definition, self.version_ns, config_ns));
         self.apps.insert(id, Arc::new(spec));
         name
     }
@@ -457,11 +450,8 @@ fn has_same_containers(stored: &App, app: &App) -> bool {
     let essence = |one: &App| {
         let generated_ports = stored.generated_ports.clone();
         let mut essence = App { instances: 0, cpus: 0.0, mem: 0.0, generated_ports, ..one.clone() };
-        essence.labels.remove(mesita_api::deploy_policy::DEPLOY_POLICY);
-        essence
-            .labels
-            .retain(|name, _| ![BACKUPS, FAILURE_ACTION, MONITOR, SCHEDULE].contains(&name.as_str()));
-        essence.labels.retain(|name, _| name != KEPT_CONTAINER && name != DEPENDS_ON);
+        let ignored = [DEPLOY_POLICY, BACKUPS, FAILURE_ACTION, MONITOR, SCHEDULE, KEPT_CONTAINER, DEPENDS_ON];
+        essence.labels.retain(|name, _| !ignored.contains(&name.as_str()));
         essence
     };
     essence(stored) == essence(app)

@@ -249,18 +249,7 @@ impl Releases {
             let removed = vec![id];
             let steps = plan(view.stored_apps(), view.state().groups().created(), &BTreeMap::new(), &removed);
             let (deployment_id, version) = (turn.rng.uuid().to_string(), now.wall);
-            let (apps, group_changes, release) = (Vec::new(), None, None);
-            let plan = Plan {
-                deployment_id,
-                version,
-                apps,
-                removed,
-                steps,
-                force: true,
-                create: false,
-                group_changes,
-                release,
-            };
+            let plan = Plan { deployment_id, version, removed, steps, force: true, ..Plan::default() };
             turn.propose(Proposal::Put(Box::new(plan)));
         }
     }

@@ -124,20 +124,18 @@ impl Pruning {
         let Some(round) = self.rounds.get_mut(&number) else { return };
         let due = round.agents.iter_mut().filter(|(_, at)| at.is_some_and(|at| at <= now));
         let due: Vec<String> = due.filter_map(|(id, at)| at.take().map(|_| id.clone())).collect();
-        let (group, networks, leftovers) = (round.group.clone(), round.networks, round.leftovers.clone());
-        let stopped = round.stopped.clone();
-        let stopped = stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);
+        let stopped = round.stopped.iter().filter_map(|id| view.app(id)).filter(|app| app.instances() == 0);
         let stopped: BTreeSet<String> = stopped.map(|app| name_of(app).to_owned()).collect();
         for agent_id in due {
-            let (spared, mut leftovers) = (view.spared_volumes(&agent_id), leftovers.clone());
+            let (spared, mut leftovers) = (view.spared_volumes(&agent_id), round.leftovers.clone());
             leftovers.volumes.retain(|name| !spared.contains(&name));
             leftovers.all_volumes &= spared.is_empty();
             let request = Prune {
-                project: view.record_of(&group).map(|record| record.name.clone()).unwrap_or_default(),
+                project: view.record_of(&round.group).map(|record| record.name.clone()).unwrap_or_default(),
                 framework_id: view.state().framework_id().unwrap_or_default().to_owned(),
-                kept: view.kept_containers(&group),
+                kept: view.kept_containers(&round.group),
                 stopped: stopped.clone(),
-                networks,
+                networks: round.networks,
                 leftovers,
             };
             turn.commands.push(Command::Prune(number, agent_id, Box::new(request)));
