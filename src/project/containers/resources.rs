@@ -10,6 +10,7 @@ use mesita_api::kept_container::{COMPOSE_VERSION, compose_labels};
 use mesita_api::task_labels::PROJECT;
 use mesita_client::ClientError;
 use mesita_compose::reader::model::{Network, Volume};
+use mesita_docker::containerizer::{ADDRESS_RELAY_PREFIX, remove_network};
 use mesita_docker::engine::volumes::{ExistingVolume, VolumeSettings};
 use mesita_docker::engine::{is_absent, is_conflict};
 
@@ -83,6 +84,7 @@ impl ProjectContainers {
     /// The engine refuses for another reason.
     pub async fn remove_resource(&self, kind: ResourceKind, name: &str) -> Result<bool, ClientError> {
         let client = &self.client;
+        let is_relay = |name: &Option<String>| name.iter().any(|name| name.starts_with(ADDRESS_RELAY_PREFIX));
         let removed = match kind {
             ResourceKind::Container => client.remove_container(name, None).await,
             ResourceKind::Image => {
@@ -90,9 +92,11 @@ impl ProjectContainers {
             }
             ResourceKind::Volume => client.remove_volume(name, None::<RemoveVolumeOptions>).await,
             ResourceKind::Network => match client.inspect_network(name, None).await {
-                Ok(network) if network.containers.as_ref().is_some_and(|users| !users.is_empty()) => {
+                Ok(network) if network.containers.iter().flatten().any(|(_, user)| !is_relay(&user.name)) => {
                     return Ok(false);
                 }
+                Ok(_) if remove_network(client, name).await.is_ok() => Ok(()),
+                // Only the status of the engine's own answer tells a conflict from a failure.
                 Ok(_) => client.remove_network(name).await,
                 Err(error) => Err(error),
             },
