@@ -53,6 +53,12 @@ pub fn parent(path: &str) -> Option<&str> {
     }
 }
 
+/// The id that a replica shares with the others of its service: `/shop/db` for `/shop/db-2`.
+#[must_use]
+pub fn replica_set(replica: &str) -> Option<&str> {
+    Some(replica.rsplit_once('-')?.0)
+}
+
 /// The groups that contain an app or a group, the innermost first, the root last.
 pub fn groups_above(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(parent(path), |group| parent(group))

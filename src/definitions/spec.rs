@@ -229,7 +229,7 @@ impl AppSpec {
     /// The id that a replica shares with the others of its service: `/shop/db` for `/shop/db-2`.
     #[must_use]
     pub fn replica_set_id(&self) -> Option<&str> {
-        self.replica.as_ref().and_then(|_| Some(self.id().rsplit_once('-')?.0))
+        self.replica.as_ref().and_then(|_| crate::ids::replica_set(self.id()))
     }
 
     /// The options of the app's Docker container.

@@ -128,7 +128,7 @@ impl Service {
 
     /// The ID that a replica shares with the others of its service: `/shop/db` for `/shop/db-2`.
     pub fn replica_set_id(&self) -> Option<&str> {
-        self.replica.as_ref().and_then(|_| Some(self.id.rsplit_once('-')?.0))
+        self.replica.as_ref().and_then(|_| mesita_definitions::ids::replica_set(&self.id))
     }
 
     /// The status of the service in one word.
