@@ -134,19 +134,23 @@ pub fn load_from(request: &Request, files: &dyn Files) -> Result<Loaded, ClientE
 /// # Errors
 /// The name stands for all replicas of a service.
 pub fn refuse_replica_set(project: &reader::Project, name: &str) -> Result<(), ClientError> {
-    let replicas: Vec<&str> = project
-        .services
-        .iter()
-        .filter(|(_, one)| one.is_replica_of(name))
-        .map(|(own, _)| own.as_str())
-        .collect();
-    match replicas.is_empty() {
-        true => Ok(()),
-        false => Err(ClientError::with(
-            Exit::Usage,
-            format!("this command takes the replicas of {name} by their own names: {}", replicas.join(" ")),
-        )),
+    let replicas = project.services.iter().filter(|(_, one)| one.is_replica_of(name));
+    refuse_replicas(name, replicas.map(|(own, _)| own.as_str()).collect())
+}
+
+/// Refuses `name` if it stands for `replicas`.
+///
+/// # Errors
+/// There are such replicas. The message lists them.
+pub fn refuse_replicas(name: &str, replicas: Vec<&str>) -> Result<(), ClientError> {
+    if replicas.is_empty() {
+        return Ok(());
     }
+    let names = replicas.join(" ");
+    Err(ClientError::with(
+        Exit::Usage,
+        format!("this command takes the replicas of {name} by their own names: {names}"),
+    ))
 }
 
 /// One error for all problems, each on its own line.

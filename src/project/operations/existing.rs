@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, ServiceAction};
 use mesita_client::ClientError;
+use mesita_client::local::folder;
 use mesita_client::local::project::Project;
+use mesita_client::services::lookup;
+use mesita_client::services::state::{Instance, Service};
 use mesita_compose::reader;
 use mesita_node::DirectoryUse;
 
@@ -87,6 +90,17 @@ impl<'a> ExistingProject<'a> {
     /// The named services, or all enabled ones.
     pub fn selected(&self, named: &[String]) -> BTreeSet<String> {
         if named.is_empty() { self.graph.services() } else { named.iter().cloned().collect() }
+    }
+
+    /// Refuses the name of a set of replicas, which would select nothing. Without files, only the cluster knows such names.
+    ///
+    /// # Errors
+    /// One of `named` is such a name, or the cluster does not answer.
+    pub async fn refuse_replica_sets(&self, named: &[String]) -> Result<(), ClientError> {
+        let unknown = &self.selected(named) - &self.graph.services();
+        let Some(found) = self.found.as_ref().filter(|_| !unknown.is_empty()) else { return Ok(()) };
+        let list = found.client.services().with_live_instances().await?;
+        unknown.iter().try_for_each(|name| refuse_replica_set(&list, &self.engine.project, name))
     }
 
     /// The containers of these services, without those of one-off tasks.
@@ -245,6 +259,15 @@ fn graph_without_files(containers: &[ServiceContainer], status: Option<&ProjectS
     graph
 }
 
+fn refuse_replica_set(
+    list: &[(Service, Vec<Instance>)],
+    project: &str,
+    name: &str,
+) -> Result<(), ClientError> {
+    let own = lookup::replicas(list, Some(project), name).filter(|(one, _)| one.is_in(Some(project)));
+    folder::refuse_replicas(name, own.map(|(one, _)| one.name.as_str()).collect())
+}
+
 /// Refuses containers of a node that runs, but that this command has not found. The node would undo each change.
 async fn check_owners(containers: &[ServiceContainer]) -> Result<(), ClientError> {
     let directories: BTreeSet<&Path> = containers.iter().filter_map(ServiceContainer::data_dir).collect();
@@ -258,4 +281,33 @@ async fn check_owners(containers: &[ServiceContainer]) -> Result<(), ClientError
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use mesita_api::replicas::REPLICA;
+    use mesita_api::task_labels::{PROJECT, SERVICE};
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_set_of_replicas_is_refused_without_files() {
+        let app = |project: &str, name: &str, set: Option<&str>| {
+            let replica = set.map(|set| json!({ "service": set }).to_string());
+            let labels = json!({ PROJECT: project, SERVICE: name, REPLICA: replica });
+            Instance::of_app(&json!({ "id": format!("/{project}/{name}"), "labels": labels }))
+        };
+        let list = [
+            app("shop", "db-1", Some("db")),
+            app("shop", "db-2", Some("db")),
+            app("shop", "web-1", None),
+            app("blog", "cache-1", Some("cache")),
+        ];
+        let error = refuse_replica_set(&list, "shop", "db").unwrap_err();
+        assert_eq!(error.message, "this command takes the replicas of db by their own names: db-1 db-2");
+        for name in ["db-1", "web", "cache"] {
+            assert_eq!(refuse_replica_set(&list, "shop", name), Ok(()));
+        }
+    }
 }
