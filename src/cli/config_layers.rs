@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use mesita_base::text;
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use mesita_node::settings::{self, KEYS, Layer, Layers, Value};
 
 use crate::args::{Cli, Command};
@@ -48,10 +48,7 @@ pub(crate) fn add_flags(cli: &Cli, layers: &mut Layers) {
 pub(crate) fn add_environment(_: &Cli, layers: &mut Layers) -> Result<(), ClientError> {
     for key in KEYS.iter().copied() {
         if matches!(env::var(key.variable), Err(env::VarError::NotUnicode(_))) {
-            return Err(ClientError::with(
-                Exit::Usage,
-                format!("the variable {} is not valid UTF-8", key.variable),
-            ));
+            return Err(ClientError::usage(format!("the variable {} is not valid UTF-8", key.variable)));
         }
     }
     Ok(layers.add_environment(|name| env::var(name).ok())?)
@@ -141,8 +138,5 @@ fn is_absent(error: &io::Error) -> bool {
 }
 
 fn unreadable(path: &Path, problem: impl std::fmt::Display) -> ClientError {
-    ClientError::with(
-        Exit::Usage,
-        format!("the configuration file {} cannot be read: {problem}", path.display()),
-    )
+    ClientError::usage(format!("the configuration file {} cannot be read: {problem}", path.display()))
 }

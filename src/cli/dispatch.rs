@@ -169,7 +169,7 @@ async fn dispatch(
         Command::Version => show(printer, &version::report()),
         Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
         Command::DataPlane { directory } => node::data_plane(&directory).await,
-        Command::Launcher { .. } => Err(ClientError::with(Exit::Usage, "the launcher was started above")),
+        Command::Launcher { .. } => Err(ClientError::usage("the launcher was started above")),
     }
 }
 

@@ -31,6 +31,24 @@ impl ClientError {
         Self { exit, message: without_passwords(&message.into()), hint: None }
     }
 
+    /// A failure with the general exit code 1 and the text of another error.
+    #[must_use]
+    pub fn of(error: impl std::fmt::Display) -> Self {
+        Self::new(error.to_string())
+    }
+
+    /// The arguments or the files of the command are wrong.
+    #[must_use]
+    pub fn usage(message: impl Into<String>) -> Self {
+        Self::with(Exit::Usage, message)
+    }
+
+    /// Something that the command names does not exist.
+    #[must_use]
+    pub fn not_found(message: impl Into<String>) -> Self {
+        Self::with(Exit::NotFound, message)
+    }
+
     /// The cluster has no leader, or its leader cannot serve the request at the moment.
     #[must_use]
     pub fn no_leader(message: impl Into<String>) -> Self {

@@ -14,7 +14,7 @@ use mesita_api::interfaces::archives::{
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_client::{ClientError, Exit, ProgressDisplay};
+use mesita_client::{ClientError, ProgressDisplay};
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
 use mesita_node::archive_store::identify;
 use serde_json::{Value, json};
@@ -54,17 +54,14 @@ impl ClusterArchives {
     /// Asks the leading master to describe an image.
     ///
     /// # Errors
-    /// [`Exit::NotFound`]: it cannot have the image, or runs an earlier version.
+    /// [`mesita_client::Exit::NotFound`]: it cannot have the image, or runs an earlier version.
     pub(crate) async fn describe(
         &self,
         request: &DescribeImageRequest,
     ) -> Result<ImageDescription, ClientError> {
         let reply = self.client.post(IMAGES_PATH, &json!(request)).await?;
         if reply.status() == 405 {
-            return Err(ClientError::with(
-                Exit::NotFound,
-                "it runs an earlier version of mesita; upgrade it",
-            ));
+            return Err(ClientError::not_found("it runs an earlier version of mesita; upgrade it"));
         }
         read(&checked(reply)?)
     }
@@ -218,7 +215,7 @@ pub async fn local_pin(engine: &Engine, image: &str) -> Result<Option<String>, C
 
 /// The error for an image that the local engine does not have.
 pub fn no_image(image: &str) -> ClientError {
-    ClientError::with(Exit::NotFound, format!("the Docker engine of this machine has no image {image}"))
+    ClientError::not_found(format!("the Docker engine of this machine has no image {image}"))
         .hint("`docker images` lists its images")
 }
 

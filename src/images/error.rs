@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use mesita_client::ClientError;
-use mesita_docker::engine::PullError;
+use mesita_docker::engine::{EngineError, PullError};
 
 /// The images of a project cannot be prepared. [`PrepareError::remedy`] says what the user can do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -182,6 +182,12 @@ impl PrepareError {
             Self::Build { failure: BuildFailure::Step { output, .. }, .. } => output,
             _ => &[],
         }
+    }
+}
+
+impl From<EngineError> for PrepareError {
+    fn from(error: EngineError) -> Self {
+        Self::Engine { problem: error.to_string() }
     }
 }
 

@@ -49,7 +49,7 @@ pub(super) async fn run(
         check_image(&name).map_err(engine_error)?;
     }
     let engine = Engine::default();
-    let client = engine.client().await.map_err(|error| engine_error(error.to_string()))?;
+    let client = engine.client().await?;
     let (logins, steps) = (&request.logins, &AtomicU32::new(0));
     let preparation = &Preparation {
         client,
@@ -143,9 +143,7 @@ impl Preparation<'_> {
             let image = match self.find(job, name).await? {
                 Some(image) => Some(image),
                 // The classic image store keeps one platform for each name, and another service may need another one.
-                None => {
-                    find_image(self.client, name).await.map_err(|error| engine_error(error.to_string()))?
-                }
+                None => find_image(self.client, name).await?,
             };
             let image = image.ok_or_else(|| engine_error(format!("the image {name:?} has vanished")))?;
             found.push((service.clone(), facts::facts(image)));
@@ -155,9 +153,7 @@ impl Preparation<'_> {
 
     /// The image with this name for the platform of a job.
     async fn find(&self, job: &Job, name: &str) -> Result<Option<ImageInspect>, PrepareError> {
-        find_image_for(self.client, name, job.platform.as_deref())
-            .await
-            .map_err(|error| engine_error(error.to_string()))
+        Ok(find_image_for(self.client, name, job.platform.as_deref()).await?)
     }
 
     async fn has_all(&self, job: &Job) -> Result<bool, PrepareError> {
@@ -187,8 +183,7 @@ impl Preparation<'_> {
         };
         let services = job.services();
         if let (Some(wanted), None) = (job.platform.clone(), self.find(job, &image).await?)
-            && let Some(other) =
-                find_image(self.client, &image).await.map_err(|error| engine_error(error.to_string()))?
+            && let Some(other) = find_image(self.client, &image).await?
         {
             let obstacle = failure.map_or_else(
                 || "its pull_policy is never".to_owned(),

@@ -157,7 +157,7 @@ impl Transfers<'_> {
             // The tag `latest` moves, so the registry is always asked for it.
             Some(PullPolicy::Missing) if !with_tag(image).ends_with(":latest") => {
                 let found = find_image_for(self.client, image, service.platform.as_deref()).await;
-                if found.map_err(|error| PrepareError::Engine { problem: error.to_string() })?.is_some() {
+                if found?.is_some() {
                     return Ok(Some("Image is already present locally"));
                 }
             }

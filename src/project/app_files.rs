@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use mesita_base::text;
+use mesita_client::ClientError;
 use mesita_client::local::folder;
-use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::read_document;
 use serde_json::Value;
 
@@ -25,13 +25,14 @@ pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>, ClientError> {
         let folder = folder_of(path)?;
         let document = read_document(path, &text).map_err(|found| folder::problems(&found))?;
         for app in mesita_definitions::files::definitions(&document, &folder)
-            .map_err(|problem| ClientError::with(Exit::Usage, format!("{}: {problem}", path.display())))?
+            .map_err(|problem| ClientError::usage(format!("{}: {problem}", path.display())))?
         {
             if let Some(twin) = apps.iter().find(|other| other["id"] == app["id"]) {
-                return Err(ClientError::with(
-                    Exit::Usage,
-                    format!("{}: the app {} is defined twice", path.display(), twin["id"]),
-                ));
+                return Err(ClientError::usage(format!(
+                    "{}: the app {} is defined twice",
+                    path.display(),
+                    twin["id"]
+                )));
             }
             apps.push(app);
         }
@@ -55,8 +56,7 @@ pub fn warnings(apps: &[Value]) -> Vec<String> {
 fn folder_of(path: &Path) -> Result<PathBuf, ClientError> {
     let folder =
         path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-    fs::canonicalize(folder)
-        .map_err(|error| ClientError::with(Exit::Usage, format!("{}: {error}", folder.display())))
+    fs::canonicalize(folder).map_err(|error| ClientError::usage(format!("{}: {error}", folder.display())))
 }
 
 /// Reads a text file.
@@ -64,7 +64,7 @@ fn folder_of(path: &Path) -> Result<PathBuf, ClientError> {
 /// # Errors
 /// The file cannot be read, is too large, or has no text.
 pub fn text_of(path: &Path) -> Result<String, ClientError> {
-    let failed = |what: String| ClientError::with(Exit::Usage, format!("{}: {what}", path.display()));
+    let failed = |what: String| ClientError::usage(format!("{}: {what}", path.display()));
     let size = fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
     if size > MAX_FILE_BYTES {
         return Err(failed(format!("it has {size} bytes, and at most {MAX_FILE_BYTES} are allowed")));

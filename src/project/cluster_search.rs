@@ -105,7 +105,7 @@ pub fn on_other_engine(project: &Project, other: &Target) -> ClientError {
     let (title, address) = (project.title(), other.address());
     let message =
         format!("{title} does not run on this Docker engine; the {title} at {address} uses another one");
-    ClientError::with(Exit::NotFound, message).hint(format!("`--addr {address}` names that cluster"))
+    ClientError::not_found(message).hint(format!("`--addr {address}` names that cluster"))
 }
 
 /// Looks for the cluster that runs a project. An address that the user names plays no part in this.

@@ -16,7 +16,7 @@ use mesita_api::task_labels::SERVICE;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::apps::{self, ImageFacts};
 use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
 use mesita_compose::reader::{Loaded, Project, needed_services};
@@ -311,9 +311,7 @@ fn check_container_names(project: &Project) -> Result<(), ClientError> {
             }
             None => continue,
         };
-        return Err(
-            ClientError::with(Exit::Usage, problem).hint("remove `container_name`, or choose another one")
-        );
+        return Err(ClientError::usage(problem).hint("remove `container_name`, or choose another one"));
     }
     Ok(())
 }

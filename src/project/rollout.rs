@@ -11,7 +11,7 @@ use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
 use mesita_api::task_labels::PROJECT;
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::reader::Loaded;
 use serde_json::Value;
 
@@ -88,7 +88,7 @@ impl Rollout {
         if self.rolls_back || self.monitor.is_some() {
             let problem = "only the releases of a compose project can be monitored and rolled back";
             let hint = "deploy compose files alone, with an admin token, to a cluster whose masters are all upgraded";
-            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
+            return Err(ClientError::usage(problem).hint(hint));
         }
         self.orphans.apply(services, timeout, reporter).await?;
         let change = services.deploy(apps, force, reporter).await?;

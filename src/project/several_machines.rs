@@ -22,7 +22,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::secret_value::read_value;
 use mesita_client::services::secrets::store;
-use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter};
+use mesita_client::{ClientError, ProgressDisplay, Reporter};
 use mesita_compose::apps::{
     HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
 };
@@ -167,7 +167,7 @@ impl<'a> Shipment<'a> {
             } else {
                 "run the project on a single machine"
             };
-            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
+            return Err(ClientError::usage(problem).hint(hint));
         }
         let volumes = app.pointer_mut("/container/volumes").and_then(Value::as_array_mut);
         for volume in volumes.into_iter().flatten() {
@@ -248,7 +248,7 @@ impl<'a> Shipment<'a> {
         let folders: Vec<&Path> = self.folders.iter().map(PathBuf::as_path).collect();
         let shown = path.display();
         let refused = |problem: &str, hint: &str| {
-            Err(ClientError::with(Exit::Usage, format!("{service} mounts {shown}, {problem}")).hint(hint))
+            Err(ClientError::usage(format!("{service} mounts {shown}, {problem}")).hint(hint))
         };
         match shared_mount(&path, is_read_only, &folders, kind_of(&path)) {
             // On a single node that allows host paths, the service may keep data there.
@@ -292,7 +292,7 @@ impl<'a> Shipment<'a> {
                     path.display(),
                     MAX_MOUNT_BYTES >> 20
                 );
-                ClientError::with(Exit::Usage, problem)
+                ClientError::usage(problem)
                     .hint("copy it into the image with a Dockerfile, or mount only what the service needs")
             }
             _ => ClientError::new(format!("{} cannot be copied: {error}", path.display())),

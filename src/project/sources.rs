@@ -10,7 +10,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder::{self, ReadFiles};
 use mesita_client::local::project::Project;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::{PullPolicy, Service};
 use mesita_compose::reader::{Loaded, Request, needed_services, read_document};
@@ -328,9 +328,7 @@ impl Definitions {
         }
         let mut ids = BTreeSet::new();
         match apps.iter().find(|app| !ids.insert(app["id"].as_str())) {
-            Some(twin) => {
-                Err(ClientError::with(Exit::Usage, format!("the app {} is defined twice", twin["id"])))
-            }
+            Some(twin) => Err(ClientError::usage(format!("the app {} is defined twice", twin["id"]))),
             None => Ok(apps),
         }
     }
@@ -339,7 +337,7 @@ impl Definitions {
 /// The error for a command that needs definitions, if there are none. `verb` says what the command does with them.
 pub fn no_definitions(verb: &str) -> ClientError {
     let message = format!("there is nothing to {verb}: neither this folder nor one above has a compose file");
-    ClientError::with(Exit::Usage, message).hint("name a compose file or a Marathon definition")
+    ClientError::usage(message).hint("name a compose file or a Marathon definition")
 }
 
 /// Whether this can be the name of a service and not only that of a file.
@@ -381,7 +379,7 @@ fn has_definitions(path: &Path) -> bool {
 /// The error for a folder in the place of a file.
 fn folder_as_file(folder: &Path) -> ClientError {
     let example = folder.join("compose.yaml");
-    ClientError::with(Exit::Usage, format!("{} is a folder, not a file with definitions", folder.display()))
+    ClientError::usage(format!("{} is a folder, not a file with definitions", folder.display()))
         .hint(format!("name a file, such as {}; the name of a service has no slash", example.display()))
 }
 

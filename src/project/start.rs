@@ -152,8 +152,7 @@ fn cluster_of(
 ) -> Result<ProjectCluster, ClientError> {
     let master = node.master()?;
     let Some(name) = &project.name else {
-        return Err(ClientError::with(
-            Exit::Usage,
+        return Err(ClientError::usage(
             "a node runs on this machine, and there is no compose project to give it",
         )
         .hint(

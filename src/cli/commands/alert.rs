@@ -57,7 +57,7 @@ pub(crate) async fn alert(command: AlertCommand, target: &Target) -> Result<Repo
     let folder = path(RECEIVERS.trim_end_matches('/'))?;
     let mut names: Vec<String> = typed(cluster.get(&format!("{folder}?list=true")).await?["array"].take())?;
     // No error repeats a name that is not known, because it may be a URL in the wrong place.
-    let unknown = ClientError::with(Exit::NotFound, "there is no such receiver of alerts")
+    let unknown = ClientError::not_found("there is no such receiver of alerts")
         .hint("`mesita alert ls` lists their names, and `mesita alert add` adds one");
     match command {
         AlertCommand::Add { url, name, text, heartbeat } => {
@@ -97,7 +97,7 @@ async fn add(
     url: Option<String>,
     format: Format,
 ) -> Result<Report, ClientError> {
-    let usage = |problem: &str| ClientError::with(Exit::Usage, problem);
+    let usage = |problem: &str| ClientError::usage(problem);
     if !is_label(name) {
         return Err(usage("the name of a receiver may have lower-case letters, digits and inner dashes"));
     } else if names.iter().any(|other| other == name) {

@@ -48,17 +48,14 @@ pub(crate) async fn run(
 ) -> Result<Exit, ClientError> {
     let deployed = MarathonClient::new(target)?.with_live_instances().await?;
     let project = meant_project(target, global, &deployed)?.ok_or_else(|| {
-        ClientError::with(
-            Exit::Usage,
-            "a checkpoint belongs to a compose project, and the cluster has none or several",
-        )
-        .hint("run this command in the folder of the project, or name the project with -p")
+        ClientError::usage("a checkpoint belongs to a compose project, and the cluster has none or several")
+            .hint("run this command in the folder of the project, or name the project with -p")
     })?;
     let directory = checkpoint::directory_of(&project).await?;
     let names = checkpoint::names(&directory);
     let existing = |name: &String| match names.contains(name) {
         true => Ok(checkpoint::named(&directory, name)?),
-        false => Err(ClientError::with(Exit::NotFound, format!("{project} has no checkpoint {name:?}"))
+        false => Err(ClientError::not_found(format!("{project} has no checkpoint {name:?}"))
             .hint("`mesita checkpoint ls` lists them, and `mesita checkpoint save` makes one")),
     };
     let (verb, name) = match command {

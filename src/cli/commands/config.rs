@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use mesita_node::settings::{self, Commands, KEYS, Key, Layers, NodeCommand, Source};
 use serde_json::{Value, json};
 
@@ -115,11 +115,8 @@ fn explain(typed: &str) -> Result<Report, ClientError> {
     let keys: Vec<&Key> = KEYS.iter().copied().filter(|key| key.name == typed || in_table(key)).collect();
     if keys.is_empty() {
         let nearest = settings::nearest_key(typed).unwrap_or_default();
-        return Err(ClientError::with(
-            Exit::NotFound,
-            format!("no key is called {typed:?}; did you mean {nearest:?}?"),
-        )
-        .hint("`mesita config default` lists every key"));
+        return Err(ClientError::not_found(format!("no key is called {typed:?}; did you mean {nearest:?}?"))
+            .hint("`mesita config default` lists every key"));
     }
     let mut lines = Vec::new();
     for key in &keys {

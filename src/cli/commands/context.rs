@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use mesita_api::http_names::AUTHORITY_PATH;
+use mesita_client::ClientError;
 use mesita_client::cluster::contexts::{ClusterContext, Contexts, DEFAULT_CONTEXT};
 use mesita_client::cluster::replies::checked;
 use mesita_client::cluster::target::{Target, own_token};
-use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Report, Table};
@@ -95,7 +95,7 @@ async fn add(arguments: AddArgs) -> Result<Report, ClientError> {
 
 fn read_token() -> Result<String, ClientError> {
     let wrong = |problem: &str| {
-        ClientError::with(Exit::Usage, format!("--token-stdin: {problem}"))
+        ClientError::usage(format!("--token-stdin: {problem}"))
             .hint("`mesita cluster token create NAME --admin` on a master prints a token; pipe it into this command")
     };
     if stdin().is_terminal() {

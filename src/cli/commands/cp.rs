@@ -58,7 +58,7 @@ pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Resu
             if source == "-" && instances.len() > 1 {
                 let message =
                     format!("standard input can go to one instance only, and {service} has several");
-                return Err(ClientError::with(Exit::Usage, message).hint("choose one with --index N"));
+                return Err(ClientError::usage(message).hint("choose one with --index N"));
             }
             let tasks = tasks(target).await?;
             for instance in &instances {
@@ -67,15 +67,12 @@ pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Resu
             }
         }
         (Place::Local(_), Place::Local(_)) => {
-            return Err(ClientError::with(Exit::Usage, "neither side is an instance")
+            return Err(ClientError::usage("neither side is an instance")
                 .hint("write one side as SERVICE:PATH, for example `mesita cp db:/etc/hosts .`"));
         }
         (Place::Task { .. }, Place::Task { .. }) => {
-            return Err(ClientError::with(
-                Exit::Usage,
-                "files cannot be copied from one instance to another",
-            )
-            .hint("copy them to this machine first"));
+            return Err(ClientError::usage("files cannot be copied from one instance to another")
+                .hint("copy them to this machine first"));
         }
     }
     Ok(Exit::Ok)

@@ -6,7 +6,7 @@ use mesita_api::docker::check_image;
 use mesita_api::interfaces::archives::ImageStatus;
 use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit, Reporter as _};
+use mesita_client::{ClientError, Reporter as _};
 use mesita_docker::engine::Engine;
 use mesita_images::archives::{ClusterArchives, local_pin, no_image};
 use serde_json::json;
@@ -63,8 +63,7 @@ pub(crate) async fn image(
 /// The error for a cluster whose tasks all run on one machine.
 fn keeps_none() -> ClientError {
     let problem = "this cluster has one machine, and uses the images of its Docker engine as they are";
-    ClientError::with(Exit::NotFound, problem)
-        .hint("`docker images` lists them, and `docker rmi` removes one")
+    ClientError::not_found(problem).hint("`docker images` lists them, and `docker rmi` removes one")
 }
 
 /// Gives the cluster images. Otherwise, checks only that the engine of the only machine has them.
@@ -77,7 +76,7 @@ async fn load(
     let mut display = printer.progress();
     let (mut lines, mut loaded) = (Vec::new(), Vec::new());
     for name in &images {
-        check_image(name).map_err(|problem| ClientError::with(Exit::Usage, problem))?;
+        check_image(name).map_err(ClientError::usage)?;
         let pinned = match archives {
             Some(archives) => {
                 let aliases = std::slice::from_ref(name);

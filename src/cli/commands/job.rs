@@ -173,8 +173,7 @@ fn find_run(job: &JobStatus, number: Option<u64>) -> Result<&Run, ClientError> {
             Some(number) => format!("the cluster remembers no run {number} of {}", job.id),
             None => format!("no run of {} has started so far", job.id),
         };
-        ClientError::with(Exit::NotFound, message)
-            .hint(format!("`mesita job history {}` lists its runs", job.id))
+        ClientError::not_found(message).hint(format!("`mesita job history {}` lists its runs", job.id))
     })
 }
 
@@ -250,10 +249,9 @@ impl RunOutput {
             unread = unread.or_else(|| self.reader.last_error(&task.id, stream));
         }
         Ok(unread.map(|error| match error {
-            ApiError::NotFound(_) => ClientError::with(
-                Exit::NotFound,
-                format!("{} no longer has the output of the run", task.host),
-            ),
+            ApiError::NotFound(_) => {
+                ClientError::not_found(format!("{} no longer has the output of the run", task.host))
+            }
             error => ClientError::new(format!("the output on {} cannot be read: {error}", task.host)),
         }))
     }

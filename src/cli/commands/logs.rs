@@ -84,7 +84,7 @@ pub(crate) async fn logs(
     let mut reader = LogReader::new(target, framework_id.unwrap_or_default());
     let selection = select(&services, &mut reader, &arguments).await?;
     if reader.framework_id.is_empty() && !arguments.follow {
-        return Err(ClientError::with(Exit::NotFound, "no service has run yet"));
+        return Err(ClientError::not_found("no service has run yet"));
     }
     find_stored(&services, &mut reader, &selection, arguments.all).await?;
     let hidden = if arguments.all {
@@ -130,7 +130,7 @@ async fn task_with_number(
     number: u32,
 ) -> Result<String, ClientError> {
     let [name] = names else {
-        return Err(ClientError::with(Exit::Usage, "--index requires one service to be selected"));
+        return Err(ClientError::usage("--index requires one service to be selected"));
     };
     let service = lookup::find(services, name, Purpose::Show).await?.service;
     let status = match &service.project {
@@ -143,7 +143,7 @@ async fn task_with_number(
     let has_number = |container: &String| is_only_one || container.ends_with(&format!("-{number}"));
     let task = status.tasks.into_iter().find(|task| task.container.as_ref().is_some_and(has_number));
     task.map(|task| task.task_id).ok_or_else(|| {
-        ClientError::with(Exit::NotFound, format!("{name} has no container with the number {number}"))
+        ClientError::not_found(format!("{name} has no container with the number {number}"))
             .hint(format!("`mesita ps {name}` lists its instances, and `mesita logs` accepts their IDs"))
     })
 }
@@ -217,7 +217,7 @@ async fn resolve(
     reader.find_stored(&|id| service_of(id) == service || names_task(id, name, Purpose::Show)).await?;
     let ended = reader.ended().await?;
     if ended.iter().any(|task| task.source.service == service) {
-        let removed = || ClientError::with(Exit::NotFound, format!("{service} was removed"));
+        let removed = || ClientError::not_found(format!("{service} was removed"));
         let hint = format!("`mesita logs --all {name}` prints what its instances wrote");
         return if all { Ok(vec![(service, None)]) } else { Err(removed().hint(hint)) };
     }

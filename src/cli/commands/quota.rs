@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use mesita_api::resources::Scalar;
+use mesita_client::ClientError;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_client::{ClientError, Exit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -130,8 +130,7 @@ fn update(set: &Set, mut quota: RoleQuota) -> Result<Value, ClientError> {
         named.into_iter().filter_map(|(name, amount)| Some((name.to_owned(), amount?))).collect();
     if named.is_empty() {
         let hint = format!("for example: mesita quota set {} --cpus 8 --mem 16G", set.role);
-        return Err(ClientError::with(Exit::Usage, "name at least one of --cpus, --mem, --disk and --gpus")
-            .hint(hint));
+        return Err(ClientError::usage("name at least one of --cpus, --mem, --disk and --gpus").hint(hint));
     }
     if set.guarantee { &mut quota.guarantee } else { &mut quota.limit }.extend(named);
     let [guarantees, limits]: [Value; 2] = [quota.guarantee, quota.limit]

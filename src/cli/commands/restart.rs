@@ -38,7 +38,7 @@ pub(crate) async fn restart(
         if let Some(instance) = &resolved.instance {
             let message =
                 format!("{} is one instance, and `restart` replaces all instances", instance.task_id);
-            return Err(ClientError::with(Exit::Usage, message)
+            return Err(ClientError::usage(message)
                 .hint(format!("type `mesita restart {}` for the whole service", resolved.service.id)));
         }
     }

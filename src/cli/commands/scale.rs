@@ -36,10 +36,10 @@ pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -
     if let Some(replica) =
         service.replica.as_ref().filter(|replica| instances > 1 || !name.ends_with(&replica.name()))
     {
-        return Err(ClientError::with(
-            Exit::Usage,
-            format!("the replicas of {} have identities, which its file defines", replica.service),
-        )
+        return Err(ClientError::usage(format!(
+            "the replicas of {} have identities, which its file defines",
+            replica.service
+        ))
         .hint("change `deploy.replicas` there, and deploy"));
     }
     let change = services.scale(&service, instances, arguments.force).await?;
@@ -68,7 +68,7 @@ fn wanted(service: &str, instances: Option<u32>) -> Result<(&str, u32), ClientEr
         Some((name, instances.parse().ok()?))
     };
     instances.map(|instances| (service, instances)).or_else(in_one_word).ok_or_else(|| {
-        ClientError::with(Exit::Usage, "the new number of instances is missing, or is not a number")
+        ClientError::usage("the new number of instances is missing, or is not a number")
             .hint("type `mesita scale SERVICE INSTANCES`")
     })
 }

@@ -80,11 +80,8 @@ pub(crate) async fn secret(
         SecretCommand::Set { name, file } => {
             let value = read_value(file.as_deref())?;
             if value.is_empty() {
-                return Err(ClientError::with(
-                    Exit::Usage,
-                    format!("the value of the secret {name} is empty"),
-                )
-                .hint("if it comes from a variable or another command, check that this has a value"));
+                return Err(ClientError::usage(format!("the value of the secret {name} is empty"))
+                    .hint("if it comes from a variable or another command, check that this has a value"));
             }
             secrets.set(&name, &value).await?
         }
@@ -101,7 +98,7 @@ pub(crate) async fn secret(
         SecretCommand::Show { name, reveal: false } => {
             let problem = format!("everyone who sees this terminal or its log could read the secret {name}");
             let hint = format!("`mesita secret show {name} --reveal` prints it anyway");
-            return Err(ClientError::with(Exit::Usage, problem).hint(hint));
+            return Err(ClientError::usage(problem).hint(hint));
         }
         SecretCommand::Show { name, reveal: true } => {
             let value = secrets.value(&name).await?;

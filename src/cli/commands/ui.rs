@@ -48,7 +48,7 @@ pub(crate) async fn ui(arguments: &Ui, target: &Target, printer: Printer) -> Res
 }
 
 fn no_way_for_browsers(target: &Target) -> ClientError {
-    ClientError::with(Exit::Usage, format!("a browser cannot use the address {}", target.address())).hint(format!(
+    ClientError::usage(format!("a browser cannot use the address {}", target.address())).hint(format!(
         "run `ssh -L 5050:127.0.0.1:5050 {}`, and `sudo mesita ui` there; or give the node a `tls.certificate`",
         target.host()
     ))

@@ -95,7 +95,7 @@ impl Awaited {
         while self.tasks.is_empty() {
             let service = services.find(&self.id).await?;
             if service.is_none_or(|service| service.instances == 0) {
-                return Err(ClientError::with(Exit::NotFound, format!("{} has no instances", self.name)));
+                return Err(ClientError::not_found(format!("{} has no instances", self.name)));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
             self.tasks = tasks_of(services, &self.id).await?;

@@ -113,7 +113,7 @@ fn refuse(losses: &[DataLoss<'_>], project: Option<&str>) -> Result<(), ClientEr
     let Some(first) = losses.first() else { return Ok(()) };
     let described: Vec<String> = losses.iter().map(|loss| loss.described(project)).collect();
     let name = first.service.short_name(project);
-    Err(ClientError::with(Exit::Usage, described.join("; "))
+    Err(ClientError::usage(described.join("; "))
         .hint(format!("confirm that with --yes, or keep the data with `mesita scale {name} 0`")))
 }
 

@@ -3,9 +3,9 @@
 use std::env;
 
 use clap::Args;
+use mesita_client::ClientError;
 use mesita_client::cluster::contexts::{Contexts, DEFAULT_CONTEXT};
 use mesita_client::cluster::options::ClusterOptions;
-use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{self, Settings};
 
 use super::flags::{Flags, GlobalKeys};
@@ -78,8 +78,9 @@ impl Global {
     /// The context does not exist, or the command line names both a context and an address.
     pub(crate) fn use_context(&mut self, arguments: &GlobalArgs) -> Result<(), ClientError> {
         if arguments.context.is_some() && arguments.flags.has(&settings::ADDR) {
-            return Err(ClientError::with(Exit::Usage, "--context and --addr both name a cluster")
-                .hint("give one of them"));
+            return Err(
+                ClientError::usage("--context and --addr both name a cluster").hint("give one of them")
+            );
         }
         let variable = || env::var(CONTEXT_VARIABLE).ok().filter(|name| !name.is_empty());
         let name = arguments.context.clone().or_else(variable);

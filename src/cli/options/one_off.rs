@@ -1,7 +1,7 @@
 //! The flags with which `mesita run` and `mesita compose run` change a service for one task.
 
 use clap::Args;
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use mesita_compose::reader::OneOffChanges;
 
 /// How the task differs from its service.
@@ -53,7 +53,7 @@ impl ServiceChanges {
             return Ok(());
         }
         let flags = "--user, --workdir, --entrypoint, --volume, --name, --label, --publish, --service-ports and --build";
-        Err(ClientError::with(Exit::Usage, format!("{flags} need a service of a compose file"))
+        Err(ClientError::usage(format!("{flags} need a service of a compose file"))
             .hint("run the command in the folder of that file, or name it with --file"))
     }
 
@@ -62,7 +62,7 @@ impl ServiceChanges {
     /// # Errors
     /// The flags contradict each other, or a label has no value.
     pub(crate) fn read(&self) -> Result<OneOffChanges, ClientError> {
-        let usage = |message: &str| ClientError::with(Exit::Usage, message);
+        let usage = |message: &str| ClientError::usage(message);
         if self.service_ports && !self.publish.is_empty() {
             return Err(usage("--service-ports and --publish are incompatible"));
         }
@@ -87,6 +87,6 @@ impl ServiceChanges {
 pub(crate) fn variable(text: &str) -> Result<(String, String), ClientError> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
-        _ => Err(ClientError::with(Exit::Usage, format!("--env {text:?} is not NAME=VALUE"))),
+        _ => Err(ClientError::usage(format!("--env {text:?} is not NAME=VALUE"))),
     }
 }

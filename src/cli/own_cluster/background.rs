@@ -57,8 +57,7 @@ pub(crate) async fn serve(
         config.marathon.address.set_port(0);
     }
     let mut interrupt = Interrupt::install()?;
-    let mut node =
-        Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
+    let mut node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     let outcome = Box::pin(serve_until_interrupt(&mut node, &project, ends_if_unused, &mut interrupt)).await;
     if matches!(outcome, Ok(None)) && Box::pin(leaves_containers(&project)).await {
         // The next cluster continues as after a kill. A stop, or the end of the node's parts, would remove the containers.

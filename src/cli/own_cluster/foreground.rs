@@ -78,8 +78,7 @@ pub(crate) async fn in_new_cluster(
         () = interrupt.wait() => return Ok(Exit::Command(130)),
     };
     let held = held_ports::hold(&plan.apps, &config);
-    let mut node =
-        Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
+    let mut node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     drop(held);
     let content = Content { plan, lock, unattached, watch };
     let outcome =

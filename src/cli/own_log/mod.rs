@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use mesita_api::config::{KeptLog, LogHandle, ProgramLog};
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use tracing_subscriber::filter::LevelFilter;
@@ -31,7 +31,7 @@ static LOG: OnceLock<LogHandle> = OnceLock::new();
 pub(crate) fn start(global: &Global) -> Result<(), ClientError> {
     let (level, source) = &global.log_level;
     let filter = filter::parse(level).map_err(|error| {
-        ClientError::with(Exit::Usage, format!("{source}: log.level cannot be {level:?}: {error}"))
+        ClientError::usage(format!("{source}: log.level cannot be {level:?}: {error}"))
             .hint("use error, warn, info, debug, trace, or a filter such as `info,mesita::master=debug`")
     })?;
     let has_colours = Paint::new(global.color, std::io::stderr().is_terminal()).is_on();

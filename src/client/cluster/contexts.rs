@@ -8,7 +8,7 @@ use mesita_base::nearest::similar;
 use mesita_os::files::{private_directory, write_private};
 use serde::{Deserialize, Serialize};
 
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// The name for having no context: commands then look for a cluster on this machine.
 pub const DEFAULT_CONTEXT: &str = "default";
@@ -52,7 +52,7 @@ impl Contexts {
             Err(_) if !path.exists() => return Ok(Self::default()),
             Err(error) => error.to_string(),
         };
-        Err(ClientError::with(Exit::Usage, format!("{} cannot be read: {problem}", path.display()))
+        Err(ClientError::usage(format!("{} cannot be read: {problem}", path.display()))
             .hint("repair or delete the file, or ignore it with --context default"))
     }
 
@@ -97,7 +97,7 @@ impl Contexts {
             Some(other) => format!("did you mean {other}?"),
             None => "`mesita context ls` lists the contexts".to_owned(),
         };
-        Err(ClientError::with(Exit::NotFound, format!("there is no context {name:?}")).hint(hint))
+        Err(ClientError::not_found(format!("there is no context {name:?}")).hint(hint))
     }
 
     /// Adds a context, or replaces the one with this name.
@@ -110,7 +110,7 @@ impl Contexts {
             let rule = format!(
                 "use up to {MAX_NAME_BYTES} letters, digits, `_`, `.` and `-`, but not {DEFAULT_CONTEXT}"
             );
-            return Err(ClientError::with(Exit::Usage, format!("{name:?} cannot name a context")).hint(rule));
+            return Err(ClientError::usage(format!("{name:?} cannot name a context")).hint(rule));
         }
         self.contexts.insert(name.to_owned(), context);
         Ok(())
@@ -130,8 +130,7 @@ impl Contexts {
     /// # Errors
     /// No context has this name, or it is the default one.
     pub fn remove(&mut self, name: &str) -> Result<(), ClientError> {
-        self.find(name)?
-            .ok_or_else(|| ClientError::with(Exit::Usage, "the default context cannot be removed"))?;
+        self.find(name)?.ok_or_else(|| ClientError::usage("the default context cannot be removed"))?;
         self.contexts.remove(name);
         self.current.take_if(|current| current == name);
         Ok(())

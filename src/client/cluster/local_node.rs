@@ -8,9 +8,9 @@ use std::time::Duration;
 use mesita_api::config::{AGENT_PORT, MASTER_PORT};
 use mesita_api::http_names::TOKEN_FILE;
 
+use crate::ClientError;
 use crate::local::clusters;
 use crate::local::record::EngineChoice;
-use crate::{ClientError, Exit};
 
 /// Time that a program of this machine gets to answer. A silent one counts as no node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ impl LocalNode {
     pub fn master(self) -> Result<String, ClientError> {
         match self {
             Self::Master(base) => Ok(base),
-            Self::AgentOnly => Err(ClientError::with(Exit::Usage, "the node of this machine has no master").hint(
+            Self::AgentOnly => Err(ClientError::usage("the node of this machine has no master").hint(
                 "run the command on a master, or name one with --addr or --context; `mesita dev` starts a separate cluster",
             )),
         }

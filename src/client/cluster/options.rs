@@ -2,7 +2,7 @@
 
 use std::{env, fmt, fs};
 
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// The address and the token that the user has configured.
 #[derive(Clone, Default)]
@@ -33,7 +33,7 @@ impl ClusterOptions {
         let Some((file, source)) = &self.token_file else { return Ok(self.context_token.clone()) };
         let read = fs::read_to_string(file).map(|token| Some(token.trim().to_owned()));
         read.map_err(|error| {
-            ClientError::with(Exit::Usage, format!("{source}: the token in {file} cannot be read: {error}"))
+            ClientError::usage(format!("{source}: the token in {file} cannot be read: {error}"))
                 .hint("set MESITA_TOKEN, or name a file that this user may read")
         })
     }

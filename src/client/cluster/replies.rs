@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
+use crate::ClientError;
 use crate::http::Reply;
-use crate::{ClientError, Exit};
 
 /// Returns a successful reply. Turns any other reply into an error.
 pub fn checked(reply: Reply) -> Result<Reply, ClientError> {
@@ -11,7 +11,7 @@ pub fn checked(reply: Reply) -> Result<Reply, ClientError> {
         return Ok(reply);
     }
     Err(match reply.status() {
-        404 => ClientError::with(Exit::NotFound, reply.text()),
+        404 => ClientError::not_found(reply.text()),
         503 => ClientError::no_leader(reply.text()),
         _ => ClientError::new(reply.text()),
     })

@@ -18,7 +18,7 @@ use crate::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKE
 use crate::local::clusters::{self, RunningCluster, list, nodes};
 use crate::local::folder;
 use crate::local::project::Project;
-use crate::{ClientError, Exit, HttpAgent};
+use crate::{ClientError, HttpAgent};
 
 /// Timeout of an API call. The cluster answers reads and writes at once, unless something is wrong.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -129,7 +129,7 @@ impl Target {
         };
         let is_valid = |address: &str| address.parse::<Authority>().is_ok_and(|one| !one.host().is_empty());
         if !["http", "https"].contains(&scheme) || !is_valid(address) {
-            return Err(ClientError::with(Exit::Usage, "the URL of Marathon is not valid")
+            return Err(ClientError::usage("the URL of Marathon is not valid")
                 .hint("write it as http://HOST:PORT or https://USER:PASSWORD@HOST:PORT"));
         }
         let token = match login.map(|login| login.split_once(':').unwrap_or((login, ""))) {
@@ -176,7 +176,7 @@ impl Target {
 
     fn parse(text: &str) -> Result<Self, ClientError> {
         Self::read(text).map_err(|problem| {
-            ClientError::with(Exit::Usage, format!("the address {:?} {problem}", url_without_password(text)))
+            ClientError::usage(format!("the address {:?} {problem}", url_without_password(text)))
                 .hint("write it as HOST:PORT, for example 127.0.0.1:5050, as https://HOST:PORT, or as ssh://USER@HOST")
         })
     }
@@ -315,6 +315,7 @@ mod tests {
     use mesita_testing::inherited_files::InheritedFiles;
 
     use super::*;
+    use crate::Exit;
 
     #[test]
     fn the_token_of_a_node_goes_to_its_owner_only() {

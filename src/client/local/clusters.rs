@@ -21,7 +21,7 @@ use serde_json::{Map, Value};
 
 use super::project::Project;
 use super::record::{EngineChoice, ProjectRecord};
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// Interval between checks whether a process has ended, or has released a lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -274,7 +274,7 @@ pub fn choose(
     let address = first.target();
     let hint =
         format!("go to the folder of one, or name its address: mesita --addr {} ps", address.address());
-    Err(ClientError::with(Exit::Usage, message).hint(hint))
+    Err(ClientError::usage(message).hint(hint))
 }
 
 #[cfg(test)]

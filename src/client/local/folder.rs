@@ -13,7 +13,7 @@ use mesita_compose::reader::{self, FileError, Files, Loaded, Problem, Request};
 use super::clusters::{self, RunningCluster};
 use super::project::Project;
 use super::record::{EngineChoice, ProjectRecord, started_in_folder};
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// Maximum size of a compose file, in bytes. A long one has a few thousand lines.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -51,7 +51,7 @@ pub fn choose(choice: ProjectChoice) -> Result<(), ClientError> {
         .chain(&choice.env_files)
         .chain(&choice.folder);
     if let Some((path, error)) = paths.find_map(|path| Some((path, fs::metadata(path).err()?))) {
-        return Err(ClientError::with(Exit::Usage, format!("cannot read {}: {error}", path.display())));
+        return Err(ClientError::usage(format!("cannot read {}: {error}", path.display())));
     }
     CHOICE.set(choice).map_err(|_| ClientError::new("the project is chosen already"))
 }
@@ -147,16 +147,13 @@ pub fn refuse_replicas(name: &str, replicas: Vec<&str>) -> Result<(), ClientErro
         return Ok(());
     }
     let names = replicas.join(" ");
-    Err(ClientError::with(
-        Exit::Usage,
-        format!("this command takes the replicas of {name} by their own names: {names}"),
-    ))
+    Err(ClientError::usage(format!("this command takes the replicas of {name} by their own names: {names}")))
 }
 
 /// One error for all problems, each on its own line.
 pub fn problems(found: &[Problem]) -> ClientError {
     let lines: Vec<String> = found.iter().map(ToString::to_string).collect();
-    ClientError::with(Exit::Usage, lines.join("\n"))
+    ClientError::usage(lines.join("\n"))
 }
 
 /// The compose project that a request finds. Mistakes in its services do not matter. `None` if there is no compose file,

@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use mesita_api::config::duration;
 use mesita_base::time::Timestamp;
 
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// Reads a point in time.
 ///
@@ -13,7 +13,7 @@ use crate::{ClientError, Exit};
 /// The text has none of the accepted forms.
 pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, ClientError> {
     read(text, now).ok_or_else(|| {
-        ClientError::with(Exit::Usage, format!("{text:?} is not a time")).hint(
+        ClientError::usage(format!("{text:?} is not a time")).hint(
             "write a duration before now such as 10m, or a time such as 2026-01-31T09:00:00 or 2026-01-31T09:00:00Z",
         )
     })
@@ -42,6 +42,7 @@ fn read(text: &str, now: Timestamp) -> Option<Timestamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Exit;
 
     #[test]
     fn every_form_of_docker_is_accepted() {

@@ -205,7 +205,7 @@ mod tests {
     async fn the_own_cluster_is_never_given_up() {
         let mut cluster = cluster(1, None);
         for seconds in [0, 1_000, 1_000_000] {
-            assert_eq!(cluster.on_error_at(ClientError::with(Exit::NotFound, "gone"), at(seconds)), Ok(()));
+            assert_eq!(cluster.on_error_at(ClientError::not_found("gone"), at(seconds)), Ok(()));
         }
     }
 

@@ -33,7 +33,7 @@ pub async fn running(
     instances.retain(Instance::is_running);
     if instances.is_empty() {
         let name = named.service.short_name(services.project());
-        return Err(ClientError::with(Exit::NotFound, format!("no instance of {name} runs"))
+        return Err(ClientError::not_found(format!("no instance of {name} runs"))
             .hint(format!("`mesita explain {name}` says why")));
     }
     Ok(instances)
@@ -48,7 +48,7 @@ pub fn choose(mut instances: Vec<Instance>, number: Option<usize>) -> Result<Ins
     if !(1..=count).contains(&number) {
         let message =
             format!("there is no instance {number}: the running ones have the numbers 1 to {count}");
-        return Err(ClientError::with(Exit::NotFound, message));
+        return Err(ClientError::not_found(message));
     }
     Ok(instances.swap_remove(number - 1))
 }
@@ -64,8 +64,7 @@ pub async fn enter(
 ) -> Result<Box<dyn RunningTask>, ClientError> {
     let task = tasks.iter().find(|task| task.task_id.value == id);
     let (task, location) = task.zip(task.and_then(TaskLocation::of_task)).ok_or_else(|| {
-        ClientError::with(Exit::NotFound, format!("{id} has just ended"))
-            .hint("`mesita ps` shows its successor")
+        ClientError::not_found(format!("{id} has just ended")).hint("`mesita ps` shows its successor")
     })?;
     enter_task(target, &task.agent_id.value, &task.framework_id.value, &location).await
 }

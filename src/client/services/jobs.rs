@@ -67,7 +67,7 @@ impl JobClient {
             Some(nearest) => format!("did you mean {nearest}?"),
             None => "`mesita job ls` lists the jobs; `x-mesita.schedule` makes a service one".to_owned(),
         };
-        Err(ClientError::with(Exit::NotFound, format!("there is no job {name}")).hint(hint))
+        Err(ClientError::not_found(format!("there is no job {name}")).hint(hint))
     }
 
     /// A job with all runs that the cluster remembers. Waits for a leader.
@@ -104,7 +104,7 @@ impl JobClient {
             }
         }
         if cancelled.is_empty() {
-            return Err(ClientError::with(Exit::NotFound, format!("{} has no task now", self.name_of(job))));
+            return Err(ClientError::not_found(format!("{} has no task now", self.name_of(job))));
         }
         Ok(cancelled)
     }

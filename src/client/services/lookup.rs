@@ -7,7 +7,7 @@ use mesita_api::replicas::Role;
 use super::client::{MarathonClient, absolute, unknown};
 use super::names::{SHORT_ID_LENGTH, container_of, parts};
 use super::state::{Instance, Service};
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// Minimum number of characters of an instance ID for commands that only show something.
 const MIN_ID_LENGTH: usize = 4;
@@ -68,17 +68,14 @@ pub async fn find_all(
         return Ok(found);
     }
     let Some(project) = services.project() else {
-        return Err(ClientError::with(Exit::Usage, "this folder has no compose file, so name a service")
+        return Err(ClientError::usage("this folder has no compose file, so name a service")
             .hint("`mesita ps` lists all"));
     };
     let own = list.into_iter().map(|(service, _)| service).filter(|service| service.is_in(Some(project)));
     let found: Vec<ResolvedName> = own.map(|service| ResolvedName { service, instance: None }).collect();
     if found.is_empty() {
-        return Err(ClientError::with(
-            Exit::NotFound,
-            format!("no service of the project {project} is deployed"),
-        )
-        .hint("`mesita up -d` starts them"));
+        return Err(ClientError::not_found(format!("no service of the project {project} is deployed"))
+            .hint("`mesita up -d` starts them"));
     }
     Ok(found)
 }
@@ -105,7 +102,7 @@ fn resolve(
 ) -> Result<ResolvedName, ClientError> {
     let id = absolute(typed);
     if id.len() <= 1 {
-        return Err(ClientError::with(Exit::Usage, format!("{typed:?} names no service"))
+        return Err(ClientError::usage(format!("{typed:?} names no service"))
             .hint("type the name of one; `mesita ps` lists all"));
     }
     let is_own = |service: &Service| service.is_in(project) && service.name == typed;
@@ -156,8 +153,7 @@ impl ResolvedName {
 /// The error for a name with several matches.
 pub fn ambiguous<'a>(typed: &str, found: impl Iterator<Item = &'a str>) -> ClientError {
     let list = found.collect::<Vec<_>>().join(", ");
-    ClientError::with(Exit::Usage, format!("{typed} may mean any of these: {list}"))
-        .hint("type more of the name")
+    ClientError::usage(format!("{typed} may mean any of these: {list}")).hint("type more of the name")
 }
 
 /// Whether a name refers to a task: it must be a prefix of the task's ID, or of the instance part of that ID.
@@ -177,6 +173,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::Exit;
     use crate::services::names::{short_id, shown_id};
 
     const FIRST: &str = "web.instance-0b6fa3f8-22b5-4d46-a2b8-4a4c6f4f7c35._app.1";

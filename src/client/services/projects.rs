@@ -34,7 +34,7 @@ impl ProjectClient {
     /// The target has no project, or its cluster does not answer or does not have the API.
     pub async fn of_target(target: &Target) -> Result<(&str, Self), ClientError> {
         let project = target.project().ok_or_else(|| {
-            ClientError::with(Exit::Usage, "neither this folder nor one above has a compose file")
+            ClientError::usage("neither this folder nor one above has a compose file")
                 .hint("name the project with --project-name")
         })?;
         let client = Self::new(target, project)?;

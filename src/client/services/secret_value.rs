@@ -5,7 +5,7 @@ use std::path::Path;
 
 use mesita_api::secrets::MAX_SECRET_BYTES;
 
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// Reads a value from a file, or from standard input.
 pub fn read_value(file: Option<&Path>) -> Result<Vec<u8>, ClientError> {
@@ -16,7 +16,7 @@ pub fn read_value(file: Option<&Path>) -> Result<Vec<u8>, ClientError> {
     let source: Box<dyn std::io::Read> = match file {
         Some(file) => Box::new(std::fs::File::open(file).map_err(unreadable)?),
         None if std::io::stdin().is_terminal() => {
-            return Err(ClientError::with(Exit::Usage, "the value of the secret is missing")
+            return Err(ClientError::usage("the value of the secret is missing")
                 .hint("write it to standard input, or name a file with --file"));
         }
         None => Box::new(std::io::stdin()),

@@ -7,7 +7,7 @@ use mesita_definitions::check_secret_name;
 use serde_json::{Value, json};
 
 use super::client::MarathonClient;
-use crate::{ClientError, Exit};
+use crate::ClientError;
 
 /// Returns whether the secret is new.
 pub async fn store(services: &MarathonClient, name: &str, value: &[u8]) -> Result<bool, ClientError> {
@@ -22,7 +22,7 @@ pub async fn store(services: &MarathonClient, name: &str, value: &[u8]) -> Resul
 
 /// The path of a secret.
 pub fn path(name: &str) -> Result<String, ClientError> {
-    check_secret_name(name).map_err(|problem| ClientError::with(Exit::Usage, problem))?;
+    check_secret_name(name).map_err(ClientError::usage)?;
     Ok(format!("{SECRETS_PATH}/{name}"))
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use mesita_api::docker::OtherContainer;
 use mesita_client::local::folder;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::apps::{self, ImageFacts, RequiredThing, Requirement};
 use mesita_compose::reader::{Loaded, Project, summaries};
 use mesita_docker::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
@@ -79,11 +79,7 @@ pub async fn apps(
     mapped.requirements.retain(|one| remote.is_none() || matches!(one.thing, RequiredThing::HostPath(_)));
     check_requirements(&engine, &mapped.requirements).await?;
     Box::pin(mounted_files::write(&engine, &compose, &options, &mut mapped)).await?;
-    mapped
-        .apps
-        .iter()
-        .map(|app| serde_json::to_value(app).map_err(|error| ClientError::new(error.to_string())))
-        .collect()
+    mapped.apps.iter().map(|app| serde_json::to_value(app).map_err(ClientError::of)).collect()
 }
 
 /// What the images say of the services that are left alone, but whose volumes others mount (`volumes_from`).
@@ -162,5 +158,5 @@ async fn check_requirements(engine: &Engine, requirements: &[Requirement]) -> Re
         };
         missing.push(format!("{position}: {path}: {problem}"));
     }
-    if missing.is_empty() { Ok(()) } else { Err(ClientError::with(Exit::Usage, missing.join("\n"))) }
+    if missing.is_empty() { Ok(()) } else { Err(ClientError::usage(missing.join("\n"))) }
 }

@@ -6,7 +6,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mesita_agent::containerizer::{Archive, FileKind, RunningTask, UnpackTarget, pack, unpack};
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Maximum number of symbolic links that lead to a destination.
@@ -48,12 +48,12 @@ pub async fn copy_out<Written: Future<Output = Result<(), ClientError>>>(
         found = follow(task, source).await?;
     }
     let (path, Some(kind)) = found else {
-        return Err(ClientError::with(Exit::NotFound, format!("the instance has no file {source}")));
+        return Err(ClientError::not_found(format!("the instance has no file {source}")));
     };
     let mut archive = task.read_files(&path).await.map_err(ClientError::new)?;
     if destination == "-" {
         while let Some(chunk) = archive.next().await {
-            write(chunk.map_err(|error| ClientError::new(error.to_string()))?.into()).await?;
+            write(chunk.map_err(ClientError::of)?.into()).await?;
         }
         return Ok(());
     }
@@ -63,7 +63,7 @@ pub async fn copy_out<Written: Future<Output = Result<(), ClientError>>>(
         name => name,
     };
     let target = local_target(destination, name, kind == FileKind::Directory)?;
-    unpack(archive, target).await.map_err(|error| ClientError::new(error.to_string()))
+    unpack(archive, target).await.map_err(ClientError::of)
 }
 
 /// Decides where an archive goes on this machine. `name` is the last part of the source.
@@ -90,7 +90,7 @@ fn directory_onto_file(destination: &str) -> ClientError {
 }
 
 fn no_directory(path: &str) -> ClientError {
-    ClientError::with(Exit::NotFound, format!("there is no directory {path}"))
+    ClientError::not_found(format!("there is no directory {path}"))
 }
 
 /// Copies a file or a folder of this machine into a task. The source `-` is a tar archive on standard input.

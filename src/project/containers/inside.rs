@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_agent::containerizer::Archive;
 use mesita_base::time::Timestamp;
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use mesita_docker::containerizer::TaskContainer;
 use mesita_docker::engine::{explain, is_absent, time_parameter};
 
@@ -49,7 +49,7 @@ pub fn choose(
         own.find(|container| number.is_none_or(|number| !container.is_one_off && container.number == number));
     found.ok_or_else(|| {
         let which = number.map(|number| format!(" container #{number}")).unwrap_or_default();
-        ClientError::with(Exit::NotFound, format!("service {service:?} is not running{which}"))
+        ClientError::not_found(format!("service {service:?} is not running{which}"))
     })
 }
 

@@ -98,8 +98,7 @@ impl ProjectContainers {
     /// # Errors
     /// No engine answers.
     pub async fn connect(project: &str) -> Result<Self, ClientError> {
-        let client =
-            Engine::default().client().await.map_err(|error| ClientError::new(error.to_string()))?.clone();
+        let client = Engine::default().client().await.map_err(ClientError::of)?.clone();
         Ok(Self { client, project: project.to_owned() })
     }
 

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::local::project_state::{DeploymentRecord, ProjectState};
+use mesita_client::ClientError;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::{EngineChoice, ProjectRecord};
-use mesita_client::{ClientError, Exit};
 use mesita_compose::reader::{self, Request};
 
 /// The project to stop.
@@ -67,7 +67,7 @@ fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Re
     let is_valid =
         |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_".contains(letter);
     if !name.starts_with(|letter: char| letter.is_ascii_alphanumeric()) || !name.chars().all(is_valid) {
-        return Err(ClientError::with(Exit::Usage, format!("the project name {name:?} is not valid"))
+        return Err(ClientError::usage(format!("the project name {name:?} is not valid"))
             .hint("a name has lower-case letters, digits, `-` and `_`; `mesita projects` lists what runs"));
     }
     let name = Some(name);
@@ -86,12 +86,10 @@ fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Re
 fn of_files(request: &Request) -> Result<Project, ClientError> {
     let use_name = "--project-name stops a project without its files";
     if let Some(missing) = request.files.iter().find(|file| !file.is_file()) {
-        return Err(
-            ClientError::with(Exit::Usage, format!("{} is not a file", missing.display())).hint(use_name)
-        );
+        return Err(ClientError::usage(format!("{} is not a file", missing.display())).hint(use_name));
     }
     folder::locate(request)
-        .ok_or_else(|| ClientError::with(Exit::Usage, "the files give the project no name").hint(use_name))
+        .ok_or_else(|| ClientError::usage("the files give the project no name").hint(use_name))
 }
 
 fn of_current_folder(request: &Request, records: Vec<ProjectRecord>) -> Result<Project, ClientError> {
@@ -106,11 +104,8 @@ fn of_current_folder(request: &Request, records: Vec<ProjectRecord>) -> Result<P
         return Ok(only.project);
     }
     if folder::has_compose_file(request) && clusters::of_project(&here).is_none() {
-        return Err(ClientError::with(
-            Exit::Usage,
-            "neither the compose file nor its folder gives the project a name",
-        )
-        .hint("name the project: `mesita down --project-name NAME`; `mesita projects` lists what runs"));
+        return Err(ClientError::usage("neither the compose file nor its folder gives the project a name")
+            .hint("name the project: `mesita down --project-name NAME`; `mesita projects` lists what runs"));
     }
     folder::meant()
 }

@@ -60,8 +60,7 @@ impl CommandTask {
             let mut chosen = None;
             let mut others = Vec::new();
             for offer in offers {
-                let offered = Resources::from_wire(&offer.resources)
-                    .map_err(|error| ClientError::new(error.to_string()))?;
+                let offered = Resources::from_wire(&offer.resources).map_err(ClientError::of)?;
                 let is_near = !self.needs_this_machine || instances::is_here(&offer.hostname, &self.target);
                 if chosen.is_none() && is_near && offered.unallocated().contains(wanted) {
                     chosen = Some(offer);
@@ -93,8 +92,7 @@ impl CommandTask {
 
 impl SingleTask for CommandTask {
     async fn place(&mut self, timeout: Duration) -> Result<Placement, ClientError> {
-        let wanted = Resources::from_wire(&self.task.resources)
-            .map_err(|error| ClientError::new(error.to_string()))?;
+        let wanted = Resources::from_wire(&self.task.resources).map_err(ClientError::of)?;
         tokio::time::timeout(timeout, self.launch(&wanted)).await.unwrap_or_else(|_| {
             let problem = format!("no agent offered {wanted} within {} s", timeout.as_secs());
             Err(ClientError::with(Exit::CannotBePlaced, problem)
@@ -143,7 +141,7 @@ pub fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource
     let (cpus, mem) = (cpus.unwrap_or(DEFAULT_CPUS), mem.unwrap_or(DEFAULT_MEM_MIB));
     let resources = vec![scalar_resource("cpus", cpus), scalar_resource("mem", mem)];
     Resources::from_wire(&resources)
-        .map_err(|error| ClientError::with(Exit::Usage, error.to_string()).hint("see --cpus and --mem"))?;
+        .map_err(|error| ClientError::usage(error.to_string()).hint("see --cpus and --mem"))?;
     Ok(resources)
 }
 

@@ -215,7 +215,7 @@ impl Develop {
 pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>, ClientError> {
     let wrong = |problem: String| {
         let position = service.position_of("develop").unwrap_or(&service.position);
-        ClientError::with(Exit::Usage, format!("{position}: develop.watch: {problem}"))
+        ClientError::usage(format!("{position}: develop.watch: {problem}"))
     };
     let is_rebuilt = service.watch.iter().any(|rule| rule.action == WatchAction::Rebuild);
     if is_rebuilt && service.build.is_none() {

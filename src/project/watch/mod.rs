@@ -17,7 +17,7 @@ use std::time::Duration;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder::ReadFiles;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::reader::model::FileContent;
 use serde_json::Value;
 
@@ -60,7 +60,7 @@ impl Watch {
             return Err(no_definitions("watch"));
         }
         if read.has_standard_input() {
-            return Err(ClientError::with(Exit::Usage, "--watch cannot follow standard input")
+            return Err(ClientError::usage("--watch cannot follow standard input")
                 .hint("write the definitions to a file"));
         }
         let mut watch = Self {

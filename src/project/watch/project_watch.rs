@@ -9,7 +9,7 @@ use bollard::query_parameters::RemoveImageOptions;
 use mesita_agent::containerizer::{OutputStream, RunningTask as _, Session, SessionControl};
 use mesita_api::kept_container::Hook;
 use mesita_client::services::instances::start_error;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_compose::apps::image_name;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{MountSource, Service, WatchAction, WatchRule};
@@ -87,8 +87,7 @@ impl ProjectWatch {
             watch.rules.insert(name.clone(), rules);
         }
         if watch.rules.values().all(Vec::is_empty) {
-            let error =
-                ClientError::with(Exit::Usage, "none of the selected services is configured for watch");
+            let error = ClientError::usage("none of the selected services is configured for watch");
             return Err(error.hint("add rules to `develop.watch` of a service"));
         }
         watch.follow()?;

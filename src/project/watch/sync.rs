@@ -100,7 +100,7 @@ pub(super) async fn write(
         return Ok(());
     }
     let packed = tokio::task::spawn_blocking(move || pack(&entries)).await.map_err(io::Error::other);
-    let archive = packed.and_then(|packed| packed).map_err(|error| ClientError::new(error.to_string()))?;
+    let archive = packed.and_then(|packed| packed).map_err(ClientError::of)?;
     let archive = read_archive(tokio::fs::File::from_std(archive), CHUNK_BYTES);
     task.write_files("/", archive).await.map_err(ClientError::new)
 }

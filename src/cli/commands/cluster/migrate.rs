@@ -108,7 +108,7 @@ pub(super) async fn run(
         (MigrationState::Cancelled, _) => Err(ClientError::new("the migration was cancelled")),
         (MigrationState::Paused, Some(problem)) => {
             let hint = "mend that, and then use `mesita cluster migrate --continue`; `--reverse` and `--cancel` give it up";
-            Err(ClientError::with(Exit::Error, format!("the migration has paused: {problem}")).hint(hint))
+            Err(ClientError::new(format!("the migration has paused: {problem}")).hint(hint))
         }
         _ => Ok(report(&status)),
     }

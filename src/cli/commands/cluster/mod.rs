@@ -155,7 +155,7 @@ pub(crate) async fn cluster(
         ClusterCommand::Restore(arguments) => {
             tokio::task::spawn_blocking(move || snapshot::restore(&arguments))
                 .await
-                .map_err(|error| ClientError::new(error.to_string()))?
+                .map_err(ClientError::of)?
         }
         ClusterCommand::Recover(arguments) => snapshot::recover(&arguments, node),
     }
@@ -232,7 +232,7 @@ async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report,
         once: arguments.once,
         rotate: arguments.rotate,
     };
-    let body = serde_json::to_value(&request).map_err(|error| ClientError::new(error.to_string()))?;
+    let body = serde_json::to_value(&request).map_err(ClientError::of)?;
     let reply = checked(target.client()?.post(&format!("{PATH}/join-tokens"), &body).await?)?;
     let created: CreatedToken = read(&reply)?;
     let json = json!({ "schema": 1, "token": created.token });
@@ -243,7 +243,7 @@ async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report,
 async fn replace_authority(arguments: &ReplaceAuthorityArgs, target: &Target) -> Result<Report, ClientError> {
     if !arguments.yes {
         let problem = "every node would get a new certificate, and all join tokens would end";
-        return Err(ClientError::with(Exit::Usage, problem).hint("mesita cluster replace-authority --yes"));
+        return Err(ClientError::usage(problem).hint("mesita cluster replace-authority --yes"));
     }
     let client = target.client()?;
     let before: ClusterStatus = read(&checked(client.get(PATH).await?)?)?;
@@ -287,11 +287,8 @@ async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report, Client
     let status: ClusterStatus = read(&checked(client.get(PATH).await?)?)?;
     let id = node_named(&status, &typed, arguments.yes)?;
     if !arguments.yes {
-        return Err(ClientError::with(
-            Exit::Usage,
-            format!("this removes the node {id} and its agent permanently"),
-        )
-        .hint(format!("mesita cluster remove {id} --yes")));
+        return Err(ClientError::usage(format!("this removes the node {id} and its agent permanently"))
+            .hint(format!("mesita cluster remove {id} --yes")));
     }
     let mut said = String::new();
     let asking = async {
@@ -325,7 +322,7 @@ fn check_node_name(typed: &str) -> Result<(), ClientError> {
     if typed.starts_with(|letter: char| letter.is_ascii_alphanumeric()) && typed.chars().all(is_part) {
         return Ok(());
     }
-    Err(ClientError::with(Exit::Usage, format!("{typed:?} is not a node ID or name"))
+    Err(ClientError::usage(format!("{typed:?} is not a node ID or name"))
         .hint("mesita cluster status lists them"))
 }
 
@@ -350,7 +347,7 @@ fn node_named(status: &ClusterStatus, typed: &str, is_certain: bool) -> Result<S
         {
             Ok(typed.to_owned())
         }
-        0 => Err(ClientError::with(Exit::NotFound, format!("there is no node {typed}"))
+        0 => Err(ClientError::not_found(format!("there is no node {typed}"))
             .hint("mesita cluster status lists them")),
         1 => Ok(found.into_iter().collect()),
         _ => Err(ambiguous(typed, found.into_iter())),

@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use mesita_api::backup_policy::DEFAULT_S3_REGION;
 use mesita_api::interfaces::cluster::PATH;
 use mesita_api::transfers::BackupStore;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
 use mesita_crypto::secrets::KEY_FILE;
 use mesita_node::membership::{
     Contents, Recovery, Snapshot, StoredCluster, check_empty, restore as restore_into,
@@ -107,7 +107,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
     let snapshot =
         stored.as_ref().map_or_else(|| read(&arguments.file), |stored| Ok(stored.snapshot().clone()))?;
     let root = &arguments.data_dir;
-    check_empty(root).map_err(|error| ClientError::new(error.to_string()))?;
+    check_empty(root).map_err(ClientError::of)?;
     let contents = snapshot.contents();
     let mut lines = vec![taken(&snapshot)];
     let mut json = described(&snapshot);
@@ -129,9 +129,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
         },
     )?;
     if let Some(stored) = stored {
-        let token = stored
-            .restore(root, !arguments.no_images)
-            .map_err(|error| ClientError::new(error.to_string()))?;
+        let token = stored.restore(root, !arguments.no_images).map_err(ClientError::of)?;
         json["join_token"] = json!(token);
         let mut report = report(&contents, json, lines);
         report.lines.extend([
@@ -142,7 +140,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
         ]);
         return Ok(report);
     }
-    restore_into(&snapshot, root).map_err(|error| ClientError::new(error.to_string()))?;
+    restore_into(&snapshot, root).map_err(ClientError::of)?;
     let (command, others) =
         if contents.masters.is_empty() { ("dev", "") } else { ("node", " --peer-addr IP:PORT") };
     lines.push(format!("restored; start it with: mesita {command} --data-dir {}{others}", root.display()));
@@ -160,22 +158,17 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
 
 /// Reads the state in a bucket. `None` if the arguments name a file.
 fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>, ClientError> {
-    let usage = |problem: &str, hint: &str| ClientError::with(Exit::Usage, problem).hint(hint);
     let (typed, endpoint) = (arguments.file.to_string_lossy(), arguments.s3_endpoint.as_deref());
     let (bucket, key_file) =
         match (BackupStore::parse(&typed, endpoint, &arguments.s3_region, ""), &arguments.key_file) {
             (Some(BackupStore::S3(bucket)), Some(key_file)) => (bucket, key_file),
             (Some(BackupStore::S3(_)), None) => {
-                return Err(usage(
-                    "the state in a bucket is encrypted",
-                    "name the recovery key with --key-file",
-                ));
+                return Err(ClientError::usage("the state in a bucket is encrypted")
+                    .hint("name the recovery key with --key-file"));
             }
             (_, Some(_)) => {
-                return Err(usage(
-                    "--key-file is for a bucket",
-                    "give s3://BUCKET/PREFIX, or a snapshot file alone",
-                ));
+                return Err(ClientError::usage("--key-file is for a bucket")
+                    .hint("give s3://BUCKET/PREFIX, or a snapshot file alone"));
             }
             (_, None) => return Ok(None),
         };
@@ -183,29 +176,25 @@ fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>, ClientE
     let [Some(id), Some(secret), token] =
         variables.map(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
     else {
-        return Err(usage(
-            "there is no login for the bucket",
-            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-        ));
+        return Err(ClientError::usage("there is no login for the bucket")
+            .hint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
     };
     let login = format!("{}:{}\n{}", id.trim(), secret.trim(), token.unwrap_or_default()).trim().to_owned();
     let keys = std::fs::read_to_string(key_file)
         .map_err(|error| ClientError::new(format!("{}: {error}", key_file.display())))?;
-    StoredCluster::read(bucket, login, keys).map(Some).map_err(|error| ClientError::new(error.to_string()))
+    StoredCluster::read(bucket, login, keys).map(Some).map_err(ClientError::of)
 }
 
 /// Changes the data directory of a stopped master so that the master can continue alone.
 pub(crate) fn recover(arguments: &RecoverArgs, node: &Settings) -> Result<Report, ClientError> {
     if !arguments.from_this_node {
-        return Err(ClientError::with(
-            Exit::Usage,
-            "recovery makes the state of this one node the state of the cluster, and removes all other masters permanently",
+        return Err(ClientError::usage("recovery makes the state of this one node the state of the cluster, and removes all other masters permanently",
         )
         .hint("stop every master, then mesita cluster recover --from-this-node --dry-run on the one with the highest last entry"));
     }
     let set = || node.text(&settings::DATA_DIR).map(PathBuf::from);
     let data_dir = arguments.data_dir.clone().or_else(set).unwrap_or_default();
-    let recovery = Recovery::open(&data_dir).map_err(|error| ClientError::new(error.to_string()))?;
+    let recovery = Recovery::open(&data_dir).map_err(ClientError::of)?;
     let (contents, node) = (recovery.contents(), recovery.node_id());
     let (last, committed) = recovery.indexes();
     let leaving: Vec<&(String, String)> = contents.masters.iter().filter(|(id, _)| *id != node).collect();
@@ -232,7 +221,7 @@ pub(crate) fn recover(arguments: &RecoverArgs, node: &Settings) -> Result<Report
     }
     let command = format!("mesita cluster recover --from-this-node --data-dir {} --yes", data_dir.display());
     confirm(arguments.confirmation.yes, "this removes the other masters permanently", &command)?;
-    let old = recovery.perform().map_err(|error| ClientError::new(error.to_string()))?;
+    let old = recovery.perform().map_err(ClientError::of)?;
     json["before"] = json!(old.display().to_string());
     lines.push(format!("recovered; the previous registry is kept in {}", old.display()));
     lines.push("start this node, then let new nodes join with empty data directories".to_owned());
@@ -243,11 +232,11 @@ fn confirm(is_confirmed: bool, what: &str, command: &str) -> Result<(), ClientEr
     if is_confirmed {
         return Ok(());
     }
-    Err(ClientError::with(Exit::Usage, what).hint(format!("check with --dry-run first, then run {command}")))
+    Err(ClientError::usage(what).hint(format!("check with --dry-run first, then run {command}")))
 }
 
 fn read(path: &Path) -> Result<Snapshot, ClientError> {
-    Snapshot::read(path).map_err(|error| ClientError::new(error.to_string()))
+    Snapshot::read(path).map_err(ClientError::of)
 }
 
 fn taken(snapshot: &Snapshot) -> String {

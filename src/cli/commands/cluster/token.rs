@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use mesita_api::interfaces::cluster::{ApiTokenRequest, ApiTokenStatus, CreatedToken, PATH};
+use mesita_client::ClientError;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Report, Table};
@@ -60,8 +60,9 @@ pub(crate) async fn tokens(command: TokenCommand, target: &Target) -> Result<Rep
 async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, ClientError> {
     if !arguments.admin && !arguments.read && arguments.role.is_empty() && arguments.project.is_none() {
         let problem = format!("the token {} would allow nothing", arguments.name);
-        return Err(ClientError::with(Exit::Usage, problem)
-            .hint("give one of --read, --role ROLE, --project NAME, --admin"));
+        return Err(
+            ClientError::usage(problem).hint("give one of --read, --role ROLE, --project NAME, --admin")
+        );
     }
     let request = ApiTokenRequest {
         name: arguments.name,
@@ -71,7 +72,7 @@ async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, C
         project: arguments.project,
         expires_in_seconds: arguments.expires.map(|expires| expires.as_secs()),
     };
-    let body = serde_json::to_value(&request).map_err(|error| ClientError::new(error.to_string()))?;
+    let body = serde_json::to_value(&request).map_err(ClientError::of)?;
     let reply = checked(target.client()?.post(&format!("{PATH}/api-tokens"), &body).await?)?;
     let created: CreatedToken = read(&reply)?;
     let json = json!({ "schema": 1, "name": request.name, "token": created.token });

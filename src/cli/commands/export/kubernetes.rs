@@ -119,7 +119,7 @@ pub(super) async fn of_files(
     }
     let mut ids = BTreeSet::new();
     if let Some(twin) = input.services.iter().find(|spec| !ids.insert(spec.id())) {
-        return Err(ClientError::with(Exit::Usage, format!("the app {} is defined twice", twin.id())));
+        return Err(ClientError::usage(format!("the app {} is defined twice", twin.id())));
     }
     Ok(input)
 }

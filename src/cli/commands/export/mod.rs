@@ -56,11 +56,8 @@ pub(crate) async fn export(
     printer: Printer,
 ) -> Result<Exit, ClientError> {
     if arguments.to == System::Marathon && (arguments.from_files || arguments.with_secrets) {
-        return Err(ClientError::with(
-            Exit::Usage,
-            "--from-files and --with-secrets are only for Kubernetes",
-        )
-        .hint("add --to kubernetes"));
+        return Err(ClientError::usage("--from-files and --with-secrets are only for Kubernetes")
+            .hint("add --to kubernetes"));
     }
     if arguments.from_files {
         let input = kubernetes::of_files(&arguments.names, arguments.with_secrets, printer).await?;
@@ -76,8 +73,9 @@ pub(crate) async fn export(
     }
     let root = services.groups(false).await?;
     let Some(group) = pruned(&root, &chosen).map(smallest) else {
-        return Err(ClientError::with(Exit::NotFound, "there is nothing to export")
-            .hint("`mesita ps` lists the services"));
+        return Err(
+            ClientError::not_found("there is nothing to export").hint("`mesita ps` lists the services")
+        );
     };
     for warning in warnings(&root, &group, &chosen) {
         printer.warning(&warning);

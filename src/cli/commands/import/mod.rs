@@ -99,7 +99,7 @@ pub(crate) async fn import(
     let cluster = MarathonClient::new(target)?;
     if source.framework_id.is_some() && source.framework_id == cluster.framework_id().await? {
         let message = format!("{} is this cluster itself", source.name);
-        return Err(ClientError::with(Exit::Usage, message).hint("check the URL of Marathon, and --addr"));
+        return Err(ClientError::usage(message).hint("check the URL of Marathon, and --addr"));
     }
     let here = Destination::read(target, &cluster, printer).await?;
     let options = Options {
@@ -112,7 +112,7 @@ pub(crate) async fn import(
     let plan = MovePlan::new(&source.groups, &here, &options);
     if plan.services().next().is_none() {
         let message = format!("{} has no service in {}", source.name, options.group);
-        return Err(ClientError::with(Exit::NotFound, message).hint("check --group and the URL"));
+        return Err(ClientError::not_found(message).hint("check --group and the URL"));
     }
     if arguments.dry_run {
         let plan = Box::pin(plan.with_checked_images(&here, target)).await;

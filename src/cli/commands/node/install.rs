@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use mesita_api::config::Begin;
-use mesita_client::{ClientError, Exit};
+use mesita_client::ClientError;
 use mesita_node::settings::{self, Commands, KEYS, Kind, NodeCommand, Settings, Source, Value};
 use mesita_os::files;
 
@@ -88,7 +88,7 @@ impl Systemd<'_> {
             ),
             _ => return Ok(()),
         };
-        Err(ClientError::with(Exit::Usage, problem).hint(hint))
+        Err(ClientError::usage(problem).hint(hint))
     }
 
     fn start(&self, begin: &Begin) -> Result<(), ClientError> {

@@ -61,12 +61,11 @@ pub(crate) async fn node(
     settings: &Settings,
     printer: Printer,
 ) -> Result<Exit, ClientError> {
-    mesita_os::host::check_runs_nodes().map_err(|error| ClientError::new(error.to_string()))?;
+    mesita_os::host::check_runs_nodes().map_err(ClientError::of)?;
     let config = resolve(&arguments, settings)?;
     let mut interrupt = Interrupt::install()?;
     let mut drain = DrainSignal::install()?;
-    let mut node =
-        Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
+    let mut node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     let mut line = ready::line(&node);
     line["peer"] = node.addresses().peer.map(|address| address.to_string()).into();
     line["advertised_peer"] = node.addresses().advertised_peer.clone().into();
@@ -196,7 +195,7 @@ fn resolve(arguments: &NodeArgs, settings: &Settings) -> Result<NodeConfig, Clie
     config.tasks_outlive = true;
     config.fault.clone_from(&arguments.fault);
     if config.fault.is_some() && !settings.switch(&settings::INSECURE) {
-        return Err(ClientError::with(Exit::Usage, "--fault damages this node on purpose")
+        return Err(ClientError::usage("--fault damages this node on purpose")
             .hint("it is for tests of mesita itself; they add --insecure"));
     }
     let kept = match settings.set(&settings::PEER_ADDR) {
@@ -217,12 +216,11 @@ fn resolve(arguments: &NodeArgs, settings: &Settings) -> Result<NodeConfig, Clie
 /// Decides how the node becomes a member of a cluster. A node that has joined before needs no token; it only asks the
 /// master for the addresses of the others.
 fn begin(arguments: &NodeArgs, settings: &Settings, data_dir: &DataDir) -> Result<Begin, ClientError> {
-    let usage = |message: String| ClientError::with(Exit::Usage, message);
     let joins = settings.set(&settings::JOIN_ADDR);
     if arguments.bootstrap {
         return match joins {
             None => Ok(Begin::Bootstrap),
-            Some(Setting { value, source }) => Err(usage(format!(
+            Some(Setting { value, source }) => Err(ClientError::usage(format!(
                 "--bootstrap creates a new cluster, but {source} says to join the cluster of {value}"
             ))
             .hint("remove one of the two settings")),
@@ -236,12 +234,14 @@ fn begin(arguments: &NodeArgs, settings: &Settings, data_dir: &DataDir) -> Resul
             Ok(token) => token,
             Err(_) if is_member(data_dir) => String::new(),
             Err(error) => {
-                return Err(usage(format!("{source}: the join token {value} cannot be read: {error}")));
+                return Err(ClientError::usage(format!(
+                    "{source}: the join token {value} cannot be read: {error}"
+                )));
             }
         },
         (None, None) if is_member(data_dir) => String::new(),
         (None, None) => {
-            return Err(usage("a join token is required to join a cluster".to_owned())
+            return Err(ClientError::usage("a join token is required to join a cluster")
                 .hint("give --token-file FILE, or set MESITA_JOIN_TOKEN"));
         }
     };
@@ -258,7 +258,7 @@ fn kept_address(data_dir: &DataDir) -> Result<Option<SocketAddr>, ClientError> {
     mesita_node::kept_address(path).map_err(|error| {
         let message =
             format!("the previous peer address of this node cannot be read from {}: {error}", path.display());
-        ClientError::with(Exit::Usage, message).hint("give --peer-addr IP:PORT")
+        ClientError::usage(message).hint("give --peer-addr IP:PORT")
     })
 }
 

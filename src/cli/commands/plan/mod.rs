@@ -304,7 +304,7 @@ async fn wanted(
     let (mut services, mut warnings) = (Vec::new(), app_files::warnings(&definitions.marathon));
     for definition in definitions.marathon {
         let app: App = serde_json::from_value(definition)
-            .map_err(|error| ClientError::with(Exit::Usage, format!("an app cannot be read: {error}")))?;
+            .map_err(|error| ClientError::usage(format!("an app cannot be read: {error}")))?;
         services.push((ServiceSummary::of_app(&app), app));
     }
     if let Some(mut loaded) = definitions.compose {

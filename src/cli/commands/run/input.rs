@@ -79,7 +79,7 @@ impl TaskInput {
             }
             Self::Pipe { reader, .. } => {
                 let path = mesita_os::processes::path_of_pipe(reader);
-                ("--input", path.map_err(|error| ClientError::new(error.to_string()))?.display().to_string())
+                ("--input", path.map_err(ClientError::of)?.display().to_string())
             }
             Self::Terminal(terminal) => ("--terminal", terminal.path.display().to_string()),
         };

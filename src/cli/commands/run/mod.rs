@@ -112,7 +112,7 @@ pub(crate) async fn run(arguments: Run, global: &Global, printer: Printer) -> Re
 async fn run_command(arguments: &Run, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
     arguments.changes.refuse()?;
     if arguments.words().is_empty() {
-        return Err(ClientError::with(Exit::Usage, "there is nothing to run")
+        return Err(ClientError::usage("there is nothing to run")
             .hint("type `mesita run -- COMMAND`, or `mesita run SERVICE` for a task of a service"));
     }
     // Check the arguments before a cluster starts.

@@ -87,7 +87,7 @@ pub(super) async fn for_project(
 }
 
 async fn start(config: NodeConfig) -> Result<(Target, Node), ClientError> {
-    let node = Box::pin(Node::start(config)).await.map_err(|error| ClientError::new(error.to_string()))?;
+    let node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     let first = node.addresses().master_urls().into_iter().next().unwrap_or_default();
     Ok((Target::at(first), node))
 }

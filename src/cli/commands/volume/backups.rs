@@ -11,10 +11,10 @@ use mesita_api::transfers::{
     Backup, BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
     TransferRequest, other_volume_problem,
 };
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
 use mesita_client::services::operations::OperationClient;
-use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};
@@ -135,7 +135,7 @@ impl S3Args {
     fn store(&self, typed: &str) -> Result<Option<BackupStore>, ClientError> {
         let store = BackupStore::parse(typed, self.s3_endpoint.as_deref(), &self.s3_region, &self.s3_secret);
         if store.is_none() && (typed.starts_with("node:") || typed.contains("://") || typed.is_empty()) {
-            return Err(ClientError::with(Exit::Usage, format!("{typed:?} is no place for backups"))
+            return Err(ClientError::usage(format!("{typed:?} is no place for backups"))
                 .hint("use FILE, node:NAME, node:NAME:/DIRECTORY or s3://BUCKET/PREFIX"));
         }
         Ok(store)
@@ -173,9 +173,7 @@ pub(super) async fn backup(
     let local = to.filter(|_| store.is_none()).map(PathBuf::from);
     if local.is_some() && (schedule.is_some() || start.detach) {
         let problem = "the cluster cannot write to this machine without this command";
-        return Err(
-            ClientError::with(Exit::Usage, problem).hint("use --to node:NAME:/DIRECTORY or --to s3://BUCKET")
-        );
+        return Err(ClientError::usage(problem).hint("use --to node:NAME:/DIRECTORY or --to s3://BUCKET"));
     }
     let operations = OperationClient::new(target)?;
     let (volume, hooks) =
@@ -361,8 +359,8 @@ pub(super) async fn list(
 }
 
 fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError> {
-    let mut backups: Vec<Backup> = serde_json::from_value(document["backups"].clone())
-        .map_err(|error| ClientError::new(error.to_string()))?;
+    let mut backups: Vec<Backup> =
+        serde_json::from_value(document["backups"].clone()).map_err(ClientError::of)?;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
     let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE", "VERIFIED"]), now());
     for backup @ Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in

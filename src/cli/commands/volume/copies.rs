@@ -4,8 +4,8 @@ use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::copies::{KnownCopy, VolumeCopies};
 use mesita_api::transfers::TransferRequest;
+use mesita_client::ClientError;
 use mesita_client::services::operations::OperationClient;
-use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use super::transfers::{self, StartArgs};
@@ -44,7 +44,7 @@ pub(super) async fn list(name: Option<String>, operations: &OperationClient) -> 
         let name = operations.volume_name(&typed).await?;
         volumes.retain(|volume| volume.name == name);
         if volumes.is_empty() {
-            return Err(ClientError::with(Exit::NotFound, format!("the cluster knows no copy of {name}"))
+            return Err(ClientError::not_found(format!("the cluster knows no copy of {name}"))
                 .hint("`mesita volume copies` lists all"));
         }
     }

@@ -18,11 +18,8 @@ pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Re
     let is_one = lookup::replicas(&list, services.project(), typed).next().is_none();
     let Some((replica, id)) = service.replica.as_ref().zip(service.replica_set_id()).filter(|_| is_one)
     else {
-        return Err(ClientError::with(
-            Exit::Usage,
-            format!("{typed} is no single replica of a service with templates"),
-        )
-        .hint("name one such as db-2; `mesita ps` lists them"));
+        return Err(ClientError::usage(format!("{typed} is no single replica of a service with templates"))
+            .hint("name one such as db-2; `mesita ps` lists them"));
     };
     let mut others = lookup::replicas(&list, None, id)
         .flat_map(|(_, instances)| instances)

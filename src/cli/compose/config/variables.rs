@@ -34,9 +34,7 @@ pub(super) fn text(
         Some("json") => {
             let mut serializer =
                 Serializer::with_formatter(Vec::new(), PrettyFormatter::with_indent(INDENTATION.as_bytes()));
-            document(str::to_owned)
-                .serialize(&mut serializer)
-                .map_err(|error| ClientError::new(error.to_string()))?;
+            document(str::to_owned).serialize(&mut serializer).map_err(ClientError::of)?;
             Ok(format!("{}\n", String::from_utf8_lossy(&serializer.into_inner())))
         }
         None | Some("table" | "pretty") => {

@@ -40,7 +40,7 @@ pub(super) async fn run(arguments: Images, context: &Context) -> Result<(), Clie
         return context.printer.data(&digits.collect::<Vec<_>>());
     }
     let found = try_join_all(ids.iter().map(|id| find_image(&scope.containers.client, id))).await;
-    let found = found.map_err(|error| ClientError::new(error.to_string()))?;
+    let found = found.map_err(ClientError::of)?;
     // A container can outlive its image.
     let images: BTreeMap<&str, ImageInspect> =
         ids.into_iter().zip(found.into_iter().map(Option::unwrap_or_default)).collect();

@@ -73,7 +73,7 @@ pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, Clie
         return Ok(Exit::Ok);
     }
     if arguments.detach {
-        task.exec_detached(command).await.map_err(|error| ClientError::new(error.to_string()))?;
+        task.exec_detached(command).await.map_err(ClientError::of)?;
         return Ok(Exit::Ok);
     }
     let input = streams.input()?;

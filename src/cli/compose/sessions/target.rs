@@ -4,10 +4,10 @@ use std::io::IsTerminal as _;
 
 use clap::Args;
 use mesita_agent::containerizer::RunningTask;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::instances;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
 use mesita_project::cluster_search;
 use mesita_project::containers::{ProjectContainers, ServiceContainer};
 
@@ -84,7 +84,7 @@ impl Index {
         }
         entered.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
         if entered.is_empty() {
-            return Err(ClientError::with(Exit::NotFound, format!("service {service:?} is not running")));
+            return Err(ClientError::not_found(format!("service {service:?} is not running")));
         }
         Ok(entered)
     }

@@ -481,7 +481,7 @@ impl MarathonClient {
         }
         Err(match reply.status() {
             401 | 403 => ClientError::with(Exit::NotAuthorized, message),
-            404 => ClientError::with(Exit::NotFound, message),
+            404 => ClientError::not_found(message),
             502 | 503 => ClientError::no_leader(message),
             _ => ClientError::new(message),
         })
@@ -548,7 +548,7 @@ pub fn absolute(name: &str) -> String {
 
 /// The error for an unknown name. Its hint names a service with this prefix, or the one with the most similar name.
 pub fn unknown<'a>(typed: &str, known: impl Iterator<Item = &'a str>) -> ClientError {
-    let error = ClientError::with(Exit::NotFound, format!("no service or instance is called {typed}"));
+    let error = ClientError::not_found(format!("no service or instance is called {typed}"));
     let plain = |name: &str| name.trim_matches('/').to_owned();
     let typed = plain(typed);
     let distance = |known: &&str| {
