@@ -184,10 +184,8 @@ pub(crate) enum Command {
     /// to other nodes, its agent leaves the cluster, and the node stops.
     Node(NodeArgs),
     /// Manage the nodes, tokens and snapshots of a cluster.
-    Cluster {
-        #[command(subcommand)]
-        command: ClusterCommand,
-    },
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Divide the cluster among projects and frameworks: limits, guarantees and weights.
     ///
     /// The services of a project run in the role with its name. Quota counts the resources that tasks ask for.
@@ -208,15 +206,11 @@ pub(crate) enum Command {
     ///
     /// The cluster keeps them encrypted. An app uses a secret by its name in `secrets`, and a compose file with
     /// `external: true`.
-    Secret {
-        #[command(subcommand)]
-        command: SecretCommand,
-    },
+    #[command(subcommand)]
+    Secret(SecretCommand),
     /// Move services from another system to this cluster.
-    Import {
-        #[command(subcommand)]
-        command: ImportCommand,
-    },
+    #[command(subcommand)]
+    Import(ImportCommand),
     /// Print the definitions of services as a group in Marathon's JSON, or as manifests for Kubernetes.
     ///
     /// `mesita deploy FILE` accepts the JSON, and so does Marathon:
@@ -228,18 +222,14 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Image(ImageCommand),
     /// List, move, back up, restore and remove the volumes of services.
-    Volume {
-        #[command(subcommand)]
-        command: VolumeCommand,
-    },
+    #[command(subcommand)]
+    Volume(VolumeCommand),
     /// Name clusters on other machines, and choose the one that commands talk to.
     #[command(subcommand)]
     Context(ContextCommand),
     /// Show and explain configuration settings.
-    Config {
-        #[command(subcommand)]
-        command: ConfigCommand,
-    },
+    #[command(subcommand)]
+    Config(ConfigCommand),
     /// Print a completion script for a shell.
     Completion(Completion),
     /// Print the versions of mesita and of the APIs that it implements.
@@ -277,7 +267,7 @@ impl Command {
                 | Self::Reap(_)
                 | Self::Doctor
                 | Self::Context(_)
-                | Self::Config { .. }
+                | Self::Config(_)
                 | Self::Completion(_)
                 | Self::Version
                 | Self::Man(_)

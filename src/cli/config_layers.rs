@@ -36,7 +36,7 @@ pub(crate) fn add_flags(cli: &Cli, layers: &mut Layers) {
     match &cli.command {
         Command::Dev(arguments) => arguments.flags.add_to(layers),
         Command::Node(arguments) => arguments.flags.add_to(layers),
-        Command::Config { command: ConfigCommand::Show(arguments) } => arguments.flags.add_to(layers),
+        Command::Config(ConfigCommand::Show(arguments)) => arguments.flags.add_to(layers),
         _ => {}
     }
 }
@@ -61,8 +61,8 @@ pub(crate) fn add_environment(_: &Cli, layers: &mut Layers) -> Result<(), Client
 pub(crate) fn add_files(cli: &Cli, layers: &mut Layers) -> Result<(), ClientError> {
     let named = match &cli.command {
         Command::Node(arguments) => arguments.config.as_ref(),
-        Command::Config { command: ConfigCommand::Show(arguments) } => arguments.config.as_ref(),
-        Command::Config { command: ConfigCommand::Default | ConfigCommand::Explain(_) }
+        Command::Config(ConfigCommand::Show(arguments)) => arguments.config.as_ref(),
+        Command::Config(ConfigCommand::Default | ConfigCommand::Explain(_))
         | Command::Completion(_)
         | Command::Man(_)
         | Command::Version

@@ -109,29 +109,34 @@ async fn dispatch(
     printer: Printer,
 ) -> Result<Exit, ClientError> {
     let target = || Box::pin(cluster_finder::of_current_folder(&global.cluster, &printer));
+    let show = |report: Report| printer.report(&report).map(|()| Exit::Ok);
     let of_dev = || layers.effective(NodeCommand::Dev);
     match command {
         Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global, printer)).await,
         Command::Up(arguments) => Box::pin(up::up(arguments, &of_dev(), global, printer)).await,
         Command::Down(arguments) => Box::pin(down::down(arguments, global, printer)).await,
-        Command::Projects => projects::projects(global).await.and_then(|report| show(printer, &report)),
+        Command::Projects => show(projects::projects(global).await?),
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
         Command::Deploy(deploy::Deploy { sources, dry_run: true, .. })
-        | Command::Plan(plan::Plan { sources }) => Box::pin(plan::plan(plan::Plan { sources }, global))
-            .await
-            .and_then(|plan| show(printer, &plan.report())),
+        | Command::Plan(plan::Plan { sources }) => {
+            show(Box::pin(plan::plan(&sources, global)).await?.report())
+        }
         Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global, printer)).await,
-        Command::Releases(flags) => show(printer, &releases::releases(&flags, &target().await?).await?),
+        Command::Releases(flags) => show(releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {
             Box::pin(rollback::rollback(arguments, &target().await?, printer)).await
         }
         Command::Job(command) => Box::pin(job::job(command, &target().await?, printer)).await,
         Command::Ps(arguments) => Box::pin(list_services(&arguments, global, &target().await?)).await,
         Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
-        Command::Scale(arguments) => Box::pin(scale::scale(arguments, &target().await?, printer)).await,
-        Command::Restart(arguments) => Box::pin(restart::restart(arguments, &target().await?, printer)).await,
-        Command::Stop(arguments) => Box::pin(stop::stop(arguments, &target().await?, printer)).await,
+        Command::Scale(arguments) => {
+            show(Box::pin(scale::scale(arguments, &target().await?, printer)).await?)
+        }
+        Command::Restart(arguments) => {
+            show(Box::pin(restart::restart(arguments, &target().await?, printer)).await?)
+        }
+        Command::Stop(arguments) => show(Box::pin(stop::stop(arguments, &target().await?, printer)).await?),
         Command::Exec(arguments) => Box::pin(exec::exec(arguments, &target().await?, printer)).await,
         Command::Cp(arguments) => Box::pin(cp::cp(arguments, &target().await?, printer)).await,
         Command::Top(arguments) => Box::pin(top::top(&arguments, global, &target().await?, printer)).await,
@@ -139,34 +144,32 @@ async fn dispatch(
         Command::Run(arguments) => Box::pin(run::run(arguments, global, printer)).await,
         Command::Reap(arguments) => reap::reap(&arguments, printer).await,
         Command::With(arguments) => Box::pin(with::with(arguments, printer)).await,
-        Command::Explain(arguments) => show(printer, &explain::explain(&arguments, &target().await?).await?),
+        Command::Explain(arguments) => show(explain::explain(&arguments, &target().await?).await?),
         Command::Fault(Explore(arguments)) => Box::pin(explore::explore(arguments, printer)).await,
         Command::Fault(Running(command)) => Box::pin(fault::fault(command, global, &target().await?)).await,
-        Command::Checkpoint(command) => Box::pin(checkpoint::run(command, global, &target().await?)).await,
+        Command::Checkpoint(verb) => show(Box::pin(checkpoint::run(verb, global, &target().await?)).await?),
         Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global), printer)).await,
-        Command::Debug(command) => {
-            Box::pin(debug::debug(command, layers, any_cluster(global), printer)).await
-        }
-        Command::Cluster { command } => {
+        Command::Debug(command) => show(Box::pin(debug::debug(command, layers, any_cluster(global))).await?),
+        Command::Cluster(command) => {
             let node = layers.effective(NodeCommand::Node);
-            show(printer, &cluster::cluster(command, || any_cluster(global), &node, printer).await?)
+            show(cluster::cluster(command, || any_cluster(global), &node, printer).await?)
         }
-        Command::Import { command } => Box::pin(import::import(command, &target().await?, printer)).await,
+        Command::Import(command) => Box::pin(import::import(command, &target().await?, printer)).await,
         Command::Export(arguments) => Box::pin(export::export(&arguments, global, printer)).await,
-        Command::Image(command) => {
-            show(printer, &Box::pin(image::image(command, &target().await?, printer)).await?)
+        Command::Image(command) => show(Box::pin(image::image(command, &target().await?, printer)).await?),
+        Command::Quota(command) => show(Box::pin(quota::quota(command, &target().await?)).await?),
+        Command::Rebalance(flags) => {
+            show(Box::pin(rebalance::run(&flags, &any_cluster(global)?, printer)).await?)
         }
-        Command::Quota(command) => show(printer, &Box::pin(quota::quota(command, &target().await?)).await?),
-        Command::Rebalance(flags) => Box::pin(rebalance::run(&flags, &any_cluster(global)?, printer)).await,
-        Command::Alert(verb) => show(printer, &Box::pin(alert::alert(verb, &any_cluster(global)?)).await?),
-        Command::Secret { command } => Box::pin(secret::secret(command, &target().await?, printer)).await,
-        Command::Volume { command } => Box::pin(volume::volume(command, &target().await?, printer)).await,
+        Command::Alert(verb) => show(Box::pin(alert::alert(verb, &any_cluster(global)?)).await?),
+        Command::Secret(command) => Box::pin(secret::secret(command, &target().await?, printer)).await,
+        Command::Volume(command) => show(Box::pin(volume::volume(command, &target().await?, printer)).await?),
         Command::Node(arguments) => Box::pin(run_node(arguments, global, layers, printer)).await,
-        Command::Context(command) => show(printer, &context::context(command, || any_cluster(global)).await?),
-        Command::Config { command } => show(printer, &config::config(&command, layers)?),
-        Command::Completion(shell) => show(printer, &completion::completion(&shell, documented_program())?),
+        Command::Context(command) => show(context::context(command, || any_cluster(global)).await?),
+        Command::Config(command) => show(config::config(&command, layers)?),
+        Command::Completion(shell) => show(completion::completion(&shell, documented_program())?),
         Command::Man(arguments) => man::man(&arguments, documented_program()),
-        Command::Version => show(printer, &version::report()),
+        Command::Version => show(version::report()),
         Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
         Command::DataPlane { directory } => node::data_plane(&directory).await,
         Command::Launcher { .. } => Err(ClientError::usage("the launcher was started above")),
@@ -178,7 +181,7 @@ async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> 
     let global = arguments.options(global);
     match arguments.watch {
         true => ps::watch(arguments, &global, target, global.printer()).await,
-        false => show(global.printer(), &ps::ps(arguments, &global, target).await?),
+        false => global.printer().report(&ps::ps(arguments, &global, target).await?).map(|()| Exit::Ok),
     }
 }
 
@@ -204,10 +207,6 @@ fn any_cluster(global: &Global) -> Result<Target, ClientError> {
     Ok(Target::find(global.cluster.addr.as_deref())?
         .with_token(global.cluster.token()?)
         .with_current_project())
-}
-
-fn show(printer: Printer, report: &Report) -> Result<Exit, ClientError> {
-    printer.report(report).map(|()| Exit::Ok)
 }
 
 #[cfg(test)]

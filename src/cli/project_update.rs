@@ -112,5 +112,5 @@ pub(crate) async fn started(project: &Project, services: &MarathonClient) -> Res
         "address": target.address(),
         "services": ids,
     });
-    Ok(Report { json, items: None, lines, ids })
+    Ok(Report::new(json, lines, ids))
 }

@@ -87,7 +87,7 @@ pub(crate) async fn alert(command: AlertCommand, target: &Target) -> Result<Repo
 
 fn done(verb: &str, names: Vec<String>) -> Report {
     let lines = names.iter().map(|name| format!("{verb} the receiver {name}")).collect();
-    Report { json: json!({ "schema": 1, verb: names }), items: None, lines, ids: names }
+    Report::new(json!({ "schema": 1, verb: names }), lines, names)
 }
 
 async fn add(

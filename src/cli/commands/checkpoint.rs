@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit};
 use mesita_testkit::checkpoint;
 use serde_json::json;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(
     command: CheckpointCommand,
     global: &Global,
     target: &Target,
-) -> Result<Exit, ClientError> {
+) -> Result<Report, ClientError> {
     let deployed = MarathonClient::new(target)?.with_live_instances().await?;
     let project = meant_project(target, global, &deployed)?.ok_or_else(|| {
         ClientError::usage("a checkpoint belongs to a compose project, and the cluster has none or several")
@@ -59,7 +59,7 @@ pub(crate) async fn run(
             .hint("`mesita checkpoint ls` lists them, and `mesita checkpoint save` makes one")),
     };
     let (verb, name) = match command {
-        CheckpointCommand::Ls => return show(global, names.clone(), names),
+        CheckpointCommand::Ls => return Ok(report(names.clone(), names)),
         CheckpointCommand::Save(Operation { name, timeout }) => {
             Box::pin(checkpoint::save(target, &project, &checkpoint::named(&directory, &name)?, timeout))
                 .await?;
@@ -77,13 +77,10 @@ pub(crate) async fn run(
             ("removed", name)
         }
     };
-    show(global, vec![format!("{verb} the checkpoint {name} of {project}")], vec![name])
+    Ok(report(vec![format!("{verb} the checkpoint {name} of {project}")], vec![name]))
 }
 
-fn show(global: &Global, lines: Vec<String>, names: Vec<String>) -> Result<Exit, ClientError> {
+fn report(lines: Vec<String>, names: Vec<String>) -> Report {
     let json = json!({ "schema": 1, "checkpoints": Vec::from_iter(names.iter().map(|name| json!({ "name": name }))) });
-    global
-        .printer()
-        .report(&Report { json, items: Some("checkpoints"), lines, ids: names })
-        .map(|()| Exit::Ok)
+    Report { json, items: Some("checkpoints"), lines, ids: names }
 }

@@ -106,7 +106,7 @@ fn default() -> Report {
     let text = settings::sample();
     let ids = KEYS.iter().map(|key| key.name.to_owned()).collect();
     let lines = text.lines().map(str::to_owned).collect();
-    Report { json: json!({ "schema": 1, "text": text }), items: None, lines, ids }
+    Report::new(json!({ "schema": 1, "text": text }), lines, ids)
 }
 
 /// Explains one key, or every key of a table.

@@ -71,11 +71,11 @@ pub(crate) async fn context(
         ContextCommand::Authority => {
             let digest = checked(target()?.client()?.get(AUTHORITY_PATH).await?)?.text();
             let json = json!({ "schema": 1, "authority": digest });
-            Ok(Report { json, items: None, lines: vec![digest.clone()], ids: vec![digest] })
+            Ok(Report::new(json, vec![digest.clone()], vec![digest]))
         }
         ContextCommand::OwnToken { port, file } => {
             let token = own_token(&format!("http://127.0.0.1:{port}"), &file).map_err(ClientError::new)?;
-            Ok(Report { json: json!(token), items: None, lines: vec![token.clone()], ids: vec![token] })
+            Ok(Report::new(json!(token), vec![token.clone()], vec![token]))
         }
     }
 }
@@ -117,12 +117,7 @@ fn change(edit: impl FnOnce(&mut Contexts) -> Result<(), ClientError>) -> Result
 }
 
 fn said(name: &str, line: String) -> Report {
-    Report {
-        json: json!({ "schema": 1, "context": name }),
-        items: None,
-        lines: vec![line],
-        ids: vec![name.to_owned()],
-    }
+    Report::new(json!({ "schema": 1, "context": name }), vec![line], vec![name.to_owned()])
 }
 
 fn list(contexts: &Contexts) -> Report {

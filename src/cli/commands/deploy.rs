@@ -71,11 +71,10 @@ pub(crate) async fn deploy(
     }
     let verb = |id: &String| if unchanged.contains(id) { "unchanged" } else { "deployed" };
     let lines = ids.iter().map(|id| format!("{} {id}", verb(id))).collect();
-    printer.report(&Report {
-        json: json!({ "schema": 1, "deployment": change.deployment, "services": ids, "unchanged": unchanged }),
-        items: None,
+    printer.report(&Report::new(
+        json!({ "schema": 1, "deployment": change.deployment, "services": ids, "unchanged": unchanged }),
         lines,
         ids,
-    })?;
+    ))?;
     Ok(Exit::Ok)
 }

@@ -81,7 +81,7 @@ pub(crate) async fn down(arguments: Down, global: &Global, printer: Printer) -> 
     let lines = stopped.iter().map(|service| format!("stopped {service}"));
     let lines = lines.chain(removed.iter().map(|volume| format!("removed the volume {volume}"))).collect();
     let json = json!({ "schema": 1, "project": project.name, "services": stopped, "volumes": removed });
-    printer.report(&Report { json, items: None, lines, ids: stopped })?;
+    printer.report(&Report::new(json, lines, stopped))?;
     match other_owner {
         Some(other) if volumes => Err(ClientError::new(format!("the volumes stay, because {other}"))),
         Some(other) => {

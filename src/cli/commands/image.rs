@@ -55,7 +55,7 @@ pub(crate) async fn image(
             }
             let lines = images.iter().map(|name| format!("the cluster forgets the image {name}")).collect();
             let json = json!({ "schema": 1, "removed": images });
-            Ok(Report { json, items: None, lines, ids: images })
+            Ok(Report::new(json, lines, images))
         }
     }
 }

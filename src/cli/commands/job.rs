@@ -64,7 +64,7 @@ pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) 
             let numbers = client.cancel(&client.find(&job).await?).await?;
             let lines = numbers.iter().map(|number| format!("cancelled run {number} of {job}")).collect();
             let ids = numbers.iter().map(u64::to_string).collect();
-            Report { json: json!({ "schema": 1, "cancelled": numbers }), items: None, lines, ids }
+            Report::new(json!({ "schema": 1, "cancelled": numbers }), lines, ids)
         }
         JobCommand::Logs { job, number } => {
             let job = client.find(&job).await?;
@@ -87,7 +87,7 @@ pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) 
             }
             let (json, lines) =
                 (json!({ "schema": 1, "run": run }), vec![format!("started run {number} of {name}")]);
-            Report { json, items: None, lines, ids: vec![number.to_string()] }
+            Report::new(json, lines, vec![number.to_string()])
         }
     };
     printer.report(&report).map(|()| Exit::Ok)

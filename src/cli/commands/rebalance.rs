@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::migration::{InstanceMove, RebalanceRequest, RebalancingStatus};
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
-use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table};
@@ -36,11 +36,7 @@ pub(crate) async fn run(
     arguments: &Rebalance,
     target: &Target,
     printer: Printer,
-) -> Result<Exit, ClientError> {
-    printer.report(&rebalance(arguments, target, printer).await?).map(|()| Exit::Ok)
-}
-
-async fn rebalance(arguments: &Rebalance, target: &Target, printer: Printer) -> Result<Report, ClientError> {
+) -> Result<Report, ClientError> {
     let operations = OperationClient::new(target)?;
     let request = match *arguments {
         Rebalance { dry_run: true, .. } => return Ok(plan(&operations.rebalancing().await?)),

@@ -68,7 +68,7 @@ fn details(release: &Release) -> Report {
     lines.extend(release.changes.iter().map(|(name, change)| format!("  {}", change_text(name, change))));
     let lines = lines.iter().map(|line| plain(line)).collect();
     let json = json!({ "schema": 1, "release": release });
-    Report { json, items: None, lines, ids: vec![release.number.to_string()] }
+    Report::new(json, lines, vec![release.number.to_string()])
 }
 
 fn result(release: &Release) -> String {

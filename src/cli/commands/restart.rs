@@ -1,10 +1,10 @@
 //! `mesita restart`: replaces all instances of services.
 
 use clap::Args;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
-use mesita_client::{ClientError, Exit};
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ pub(crate) async fn restart(
     arguments: Restart,
     target: &Target,
     printer: Printer,
-) -> Result<Exit, ClientError> {
+) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     let found = lookup::find_all(&services, &arguments.services, Purpose::Change).await?;
     for resolved in &found {
@@ -50,6 +50,5 @@ pub(crate) async fn restart(
     let names = found.iter().map(|resolved| resolved.service.short_name(services.project()));
     let lines = names.map(|name| format!("restarted {name}")).collect();
     let json = json!({ "schema": 1, "deployment": change.deployment, "services": ids });
-    printer.report(&Report { json, items: None, lines, ids })?;
-    Ok(Exit::Ok)
+    Ok(Report::new(json, lines, ids))
 }

@@ -63,5 +63,5 @@ pub(crate) async fn rollback(
     let json =
         json!({ "schema": 1, "release": release, "restores": receipt.restores, "changes": receipt.changes });
     let ids = release.iter().map(u64::to_string).collect();
-    printer.report(&Report { json, items: None, lines, ids }).map(|()| Exit::Ok)
+    printer.report(&Report::new(json, lines, ids)).map(|()| Exit::Ok)
 }

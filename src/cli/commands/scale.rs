@@ -1,10 +1,10 @@
 //! `mesita scale`: changes the number of instances of a service.
 
 use clap::Args;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
-use mesita_client::{ClientError, Exit};
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -29,7 +29,11 @@ pub(crate) struct Scale {
 }
 
 /// Sets the number of instances, and waits until they run.
-pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn scale(
+    arguments: Scale,
+    target: &Target,
+    printer: Printer,
+) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     let (name, instances) = wanted(&arguments.service, arguments.instances)?;
     let service = lookup::find(&services, name, Purpose::Change).await?.service;
@@ -57,8 +61,7 @@ pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -
     let name = service.short_name(services.project());
     let lines = vec![format!("scaled {name} from {} to {instances}", service.instances)];
     let json = json!({ "schema": 1, "deployment": change.deployment, "service": service.id, "instances": instances });
-    printer.report(&Report { json, items: None, lines, ids })?;
-    Ok(Exit::Ok)
+    Ok(Report::new(json, lines, ids))
 }
 
 /// The name of the service and the number of its instances, from `web 3` or from `web=3`, as docker compose has it.
@@ -75,6 +78,8 @@ fn wanted(service: &str, instances: Option<u32>) -> Result<(&str, u32), ClientEr
 
 #[cfg(test)]
 mod tests {
+    use mesita_client::Exit;
+
     use super::*;
 
     #[test]

@@ -182,7 +182,7 @@ impl Secrets {
             lines.push("its value ends with a line break; `printf %s VALUE` writes none".to_owned());
         }
         let json = json!({ "schema": 1, "name": name, "created": is_new });
-        Ok(Report { json, items: None, lines, ids: vec![name.to_owned()] })
+        Ok(Report::new(json, lines, vec![name.to_owned()]))
     }
 
     async fn list(&self) -> Result<Report, ClientError> {
@@ -214,7 +214,7 @@ impl Secrets {
             })?;
         }
         let lines = names.iter().map(|name| format!("removed the secret {name}")).collect();
-        Ok(Report { json: json!({ "schema": 1, "removed": names }), items: None, lines, ids: names })
+        Ok(Report::new(json!({ "schema": 1, "removed": names }), lines, names))
     }
 }
 

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use clap::Args;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose, ResolvedName};
-use mesita_client::{ClientError, Exit};
 use mesita_project::deployments::stop;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ pub(crate) struct Stop {
 }
 
 /// Stops the named services and instances, and waits until the tasks have ended.
-pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     // This resolves every name first, so that a wrong one stops nothing.
     let found = lookup::find_all(&services, &arguments.services, Purpose::Change).await?;
@@ -53,6 +53,5 @@ pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> 
     data_loss::confirm(&services, &whole, arguments.yes, printer).await?;
     let timeout = (!arguments.detach).then_some(arguments.timeout);
     stop::stop(&services, &whole, &single, timeout, &printer).await?;
-    printer.report(&Report { json: json!({ "schema": 1, "services": ids }), items: None, lines, ids })?;
-    Ok(Exit::Ok)
+    Ok(Report::new(json!({ "schema": 1, "services": ids }), lines, ids))
 }

@@ -29,12 +29,7 @@ pub(crate) async fn ui(arguments: &Ui, target: &Target, printer: Printer) -> Res
         None => page,
     };
     let lines = vec![address.clone()];
-    printer.report(&Report {
-        json: json!({ "schema": 1, "ui": address }),
-        items: None,
-        lines,
-        ids: vec![address.clone()],
-    })?;
+    printer.report(&Report::new(json!({ "schema": 1, "ui": address }), lines, vec![address.clone()]))?;
     if printer.is_json() {
         return Ok(Exit::Ok);
     }

@@ -30,6 +30,11 @@ pub(crate) struct Report {
 }
 
 impl Report {
+    /// Creates a report whose document is a single line in `--output jsonl`.
+    pub(crate) fn new(json: Value, lines: Vec<String>, ids: Vec<String>) -> Self {
+        Self { json, items: None, lines, ids }
+    }
+
     /// Creates a report from a table.
     pub(crate) fn table(items: &'static str, rows: Vec<Value>, table: &Table, ids: Vec<String>) -> Self {
         Self { json: json!({ "schema": 1, items: rows }), items: Some(items), lines: table.lines(), ids }

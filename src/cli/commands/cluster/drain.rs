@@ -149,5 +149,5 @@ fn not_drained(node: &str, status: &DrainStatus) -> ClientError {
 fn report(node: &str, status: &DrainStatus, lines: Vec<String>) -> Report {
     let mut json = json!(status);
     (json["schema"], json["node"]) = (json!(1), json!(node));
-    Report { json, items: None, lines, ids: vec![node.to_owned()] }
+    Report::new(json, lines, vec![node.to_owned()])
 }

@@ -52,24 +52,18 @@ pub(crate) enum ClusterCommand {
         node: String,
     },
     /// Save or inspect snapshots of the cluster's registry.
-    Snapshot {
-        #[command(subcommand)]
-        command: SnapshotCommand,
-    },
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
     /// Create the data directory for the first node of a new cluster from a snapshot, or from the bucket of its backups.
     Restore(RestoreArgs),
     /// Recover a cluster from one stopped master after all other masters are lost for good.
     Recover(RecoverArgs),
     /// Manage API tokens and their permissions.
-    Token {
-        #[command(subcommand)]
-        command: TokenCommand,
-    },
+    #[command(subcommand)]
+    Token(TokenCommand),
     /// Manage authentication of API clients.
-    Auth {
-        #[command(subcommand)]
-        command: AuthCommand,
-    },
+    #[command(subcommand)]
+    Auth(AuthCommand),
     /// Replace the cluster's certificate authority and all node certificates, for example after a key leaked.
     ///
     /// The cluster keeps running. Every node gets a new certificate within a minute; after that, nodes no longer
@@ -144,14 +138,12 @@ pub(crate) async fn cluster(
             Box::pin(migrate::migrate(arguments, &target()?, printer)).await
         }
         ClusterCommand::Reactivate { node } => drain::reactivate(&node, &target()?).await,
-        ClusterCommand::Token { command } => token::tokens(command, &target()?).await,
-        ClusterCommand::Auth { command: AuthCommand::Enable } => token::enable(&target()?).await,
+        ClusterCommand::Token(command) => token::tokens(command, &target()?).await,
+        ClusterCommand::Auth(AuthCommand::Enable) => token::enable(&target()?).await,
         ClusterCommand::ReplaceAuthority(arguments) => replace_authority(&arguments, &target()?).await,
         ClusterCommand::Remove(arguments) => remove(arguments, &target()?).await,
-        ClusterCommand::Snapshot { command: SnapshotCommand::Save { file } } => {
-            snapshot::save(&file, &target()?).await
-        }
-        ClusterCommand::Snapshot { command: SnapshotCommand::Inspect { file } } => snapshot::inspect(&file),
+        ClusterCommand::Snapshot(SnapshotCommand::Save { file }) => snapshot::save(&file, &target()?).await,
+        ClusterCommand::Snapshot(SnapshotCommand::Inspect { file }) => snapshot::inspect(&file),
         ClusterCommand::Restore(arguments) => {
             tokio::task::spawn_blocking(move || snapshot::restore(&arguments))
                 .await
@@ -236,7 +228,7 @@ async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report,
     let reply = checked(target.client()?.post(&format!("{PATH}/join-tokens"), &body).await?)?;
     let created: CreatedToken = read(&reply)?;
     let json = json!({ "schema": 1, "token": created.token });
-    Ok(Report { json, items: None, lines: vec![created.token.clone()], ids: vec![created.token] })
+    Ok(Report::new(json, vec![created.token.clone()], vec![created.token]))
 }
 
 /// Starts the replacement of the authority, or continues to wait for one that is in progress.
@@ -272,7 +264,7 @@ async fn replace_authority(arguments: &ReplaceAuthorityArgs, target: &Target) ->
             "join tokens from before have ended: mesita cluster join-token makes new ones".to_owned(),
         ];
         let json = json!({ "schema": 1, "replaced": true });
-        return Ok(Report { json, items: None, lines, ids: Vec::new() });
+        return Ok(Report::new(json, lines, Vec::new()));
     }
     let problem = format!("these nodes have no new certificate yet: {}", awaited.join(", "));
     Err(ClientError::with(Exit::TimedOut, problem).hint(
@@ -314,7 +306,7 @@ async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report, Client
         lines.extend(status.warnings.iter().map(|warning| format!("warning: {warning}")));
     }
     let json = json!({ "schema": 1, "removed": id });
-    Ok(Report { json, items: None, lines, ids: vec![id] })
+    Ok(Report::new(json, lines, vec![id]))
 }
 
 fn check_node_name(typed: &str) -> Result<(), ClientError> {

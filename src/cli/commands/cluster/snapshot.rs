@@ -278,5 +278,5 @@ fn report(contents: &Contents, mut json: Value, mut lines: Vec<String>) -> Repor
     json["secrets"] = json!(contents.secrets);
     json["masters"] =
         contents.masters.iter().map(|(id, address)| json!({ "id": id, "peer_address": address })).collect();
-    Report { json, items: None, lines, ids: contents.apps.clone() }
+    Report::new(json, lines, contents.apps.clone())
 }

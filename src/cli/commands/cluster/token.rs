@@ -76,7 +76,7 @@ async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, C
     let reply = checked(target.client()?.post(&format!("{PATH}/api-tokens"), &body).await?)?;
     let created: CreatedToken = read(&reply)?;
     let json = json!({ "schema": 1, "name": request.name, "token": created.token });
-    Ok(Report { json, items: None, lines: vec![created.token.clone()], ids: vec![created.token] })
+    Ok(Report::new(json, vec![created.token.clone()], vec![created.token]))
 }
 
 async fn list(target: &Target) -> Result<Report, ClientError> {
@@ -100,7 +100,7 @@ async fn list(target: &Target) -> Result<Report, ClientError> {
 async fn revoke(name: String, target: &Target) -> Result<Report, ClientError> {
     checked(target.client()?.delete(&format!("{PATH}/api-tokens/{name}")).await?)?;
     let json = json!({ "schema": 1, "revoked": name });
-    Ok(Report { json, items: None, lines: vec![format!("revoked {name}")], ids: vec![name] })
+    Ok(Report::new(json, vec![format!("revoked {name}")], vec![name]))
 }
 
 /// Makes the APIs require a token.
@@ -108,5 +108,5 @@ pub(crate) async fn enable(target: &Target) -> Result<Report, ClientError> {
     checked(target.client()?.put(&format!("{PATH}/authentication"), &json!({})).await?)?;
     let line = "the APIs now require a token. Commands on the machine of a node find its token themselves; all other clients need one (mesita cluster token create)";
     let json = json!({ "schema": 1, "authentication": true });
-    Ok(Report { json, items: None, lines: vec![line.to_owned()], ids: Vec::new() })
+    Ok(Report::new(json, vec![line.to_owned()], Vec::new()))
 }

@@ -6,13 +6,13 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
 use serde_json::json;
 
 use self::archive::{Entry, pack};
-use crate::output::{Printer, Report, now, private_file};
+use crate::output::{Report, now, private_file};
 
 mod archive;
 mod collect;
@@ -45,8 +45,7 @@ pub(crate) async fn debug(
     command: DebugCommand,
     layers: &Layers,
     target: Result<Target, ClientError>,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+) -> Result<Report, ClientError> {
     let DebugCommand::Bundle { file } = command;
     let now = now();
     let path = file.unwrap_or_else(|| {
@@ -77,6 +76,5 @@ pub(crate) async fn debug(
     lines.extend(collected.missing.iter().map(|missing| format!("missing: {missing}")));
     let file = path.display().to_string();
     let json = json!({ "schema": 1, "file": file, "contents": names, "missing": collected.missing });
-    printer.report(&Report { json, items: None, lines, ids: vec![file] })?;
-    Ok(Exit::Ok)
+    Ok(Report::new(json, lines, vec![file]))
 }

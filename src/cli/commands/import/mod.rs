@@ -156,7 +156,7 @@ fn result(plan: &MovePlan, stopped: &[String]) -> Report {
         }
     }
     let json = json!({ "schema": 1, "services": ids(&moved), "left": ids(&left), "stopped": stopped });
-    Report { json, items: None, lines, ids: ids(&moved) }
+    Report::new(json, lines, ids(&moved))
 }
 
 impl Source {

@@ -48,8 +48,8 @@ pub(crate) struct Plan {
 }
 
 /// Compares the definitions with what runs.
-pub(crate) async fn plan(arguments: Plan, global: &Global) -> Result<DeploymentPlan, ClientError> {
-    let mut definitions = arguments.sources.to_sources().read()?;
+pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<DeploymentPlan, ClientError> {
+    let mut definitions = sources.to_sources().read()?;
     if definitions.is_empty() {
         return Err(no_definitions("plan"));
     }

@@ -327,12 +327,7 @@ pub(super) async fn create_key(file: &Path, target: &Target) -> Result<Report, C
         format!("wrote the recovery key to {path}; the cluster encrypts its backups from now on"),
         "keep this file elsewhere, such as in a password manager: if the cluster is lost, nothing else opens them".to_owned(),
     ];
-    Ok(Report {
-        json: json!({ "schema": 1, "path": path, "publicKey": public }),
-        items: None,
-        lines,
-        ids: vec![public],
-    })
+    Ok(Report::new(json!({ "schema": 1, "path": path, "publicKey": public }), lines, vec![public]))
 }
 
 pub(super) async fn list(
@@ -349,7 +344,7 @@ pub(super) async fn list(
         let verb = if warning.is_some() { "forgot" } else { "removed" };
         let (json, lines) =
             (json!({ "schema": 1, "removed": number }), vec![format!("{verb} the backup {number}")]);
-        return Ok(Report { json, items: None, lines, ids: vec![number.to_string()] });
+        return Ok(Report::new(json, lines, vec![number.to_string()]));
     }
     let volume = match &arguments.name {
         Some(name) => Some(operations.volume_name(name).await?),

@@ -104,10 +104,5 @@ pub(super) async fn remove(
         let number = operations.begin(&request, false).await?.number;
         lines.extend(transfers::report(&transfers::follow(number, operations, printer).await?).lines);
     }
-    Ok(Report {
-        json: json!({ "schema": 1, "removed": names, "node": copy }),
-        items: None,
-        lines,
-        ids: names,
-    })
+    Ok(Report::new(json!({ "schema": 1, "removed": names, "node": copy }), lines, names))
 }

@@ -8,13 +8,13 @@ mod replace;
 pub(crate) mod transfers;
 
 use clap::Subcommand;
+use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::agent_names::NamesOfAgents;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
-use mesita_client::{ClientError, Exit};
 use serde_json::{Value, json};
 
 use self::backups::{BackupArgs, BackupsArgs, RestoreArgs, VerifyArgs};
@@ -113,9 +113,9 @@ pub(crate) async fn volume(
     command: VolumeCommand,
     target: &Target,
     printer: Printer,
-) -> Result<Exit, ClientError> {
+) -> Result<Report, ClientError> {
     let (services, operations) = (MarathonClient::new(target)?, OperationClient::new(target)?);
-    let report = match command {
+    Ok(match command {
         VolumeCommand::Move(arguments) => transfers::move_volume(arguments, &operations, printer).await?,
         VolumeCommand::Backup(arguments) => Box::pin(backups::backup(*arguments, target, printer)).await?,
         VolumeCommand::Backups(arguments) => backups::list(arguments, &operations, printer).await?,
@@ -160,10 +160,9 @@ pub(crate) async fn volume(
             }
             operations.staying_copies(&names).await?.iter().for_each(|warning| printer.warning(warning));
             let lines = names.iter().map(|name| format!("gave up the data in {name}")).collect();
-            Report { json: json!({ "schema": 1, "removed": names }), items: None, lines, ids: names }
+            Report::new(json!({ "schema": 1, "removed": names }), lines, names)
         }
-    };
-    printer.report(&report).map(|()| Exit::Ok)
+    })
 }
 
 /// Asks for all volumes before the first one is removed. The cluster refuses those that it does not list.

@@ -56,12 +56,7 @@ pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Re
         }
     }
     lines.push(format!("{typed} is empty at its next start; `mesita ps {typed}` shows when it is healthy"));
-    Ok(Report {
-        json: json!({ "schema": 1, "service": service.id, "removed": names }),
-        items: None,
-        lines,
-        ids: names,
-    })
+    Ok(Report::new(json!({ "schema": 1, "service": service.id, "removed": names }), lines, names))
 }
 
 async fn volumes(services: &MarathonClient, id: &str) -> Result<Vec<String>, ClientError> {

@@ -211,12 +211,7 @@ pub(crate) fn report(transfer: &Transfer) -> Report {
             names.join(" ")
         ));
     }
-    Report {
-        json: json!({ "schema": 1, "transfer": transfer }),
-        items: None,
-        lines,
-        ids: vec![number.to_string()],
-    }
+    Report::new(json!({ "schema": 1, "transfer": transfer }), lines, vec![number.to_string()])
 }
 
 pub(super) fn list(transfers: &[Transfer]) -> Report {
