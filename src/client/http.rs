@@ -244,7 +244,7 @@ impl HttpClient {
     }
 
     async fn send(&self, method: Method, path: &str, body: Option<Content>) -> Result<Reply, ApiError> {
-        self.reply_in_time(Box::pin(self.request_with(method, path, body, None))).await
+        self.reply_in_time(Box::pin(self.request(method, path, body, None))).await
     }
 
     /// Reads the whole body of a response.
@@ -269,18 +269,8 @@ impl HttpClient {
         })
     }
 
-    /// Sends a request, whose body is a JSON document. Returns when the head of the response has arrived.
+    /// Sends a request. Returns when the head of the response has arrived.
     pub(super) async fn request(
-        &self,
-        method: Method,
-        path: &str,
-        body: Option<String>,
-        stream_id: Option<&str>,
-    ) -> Result<Response<Incoming>, ApiError> {
-        self.request_with(method, path, body.map(|text| (JSON, text.into())), stream_id).await
-    }
-
-    async fn request_with(
         &self,
         method: Method,
         path: &str,
@@ -346,8 +336,7 @@ impl HttpClient {
 
     /// Sends a POST request whose response is a stream. Only the head of the response must arrive now.
     async fn open_stream<M: Json>(&self, path: &str, message: &M) -> Result<Response<Incoming>, ApiError> {
-        self.checked_stream(self.request(Method::POST, path, Some(json::to_string(message)), None).await?)
-            .await
+        self.checked_stream(self.request(Method::POST, path, content_of(message), None).await?).await
     }
 
     /// Passes on the response that begins a stream, or reads the error that came instead.
@@ -368,7 +357,7 @@ impl HttpClient {
         message: &M,
         stream_id: Option<&str>,
     ) -> Result<Reply, ApiError> {
-        let request = self.request(Method::POST, path, Some(json::to_string(message)), stream_id);
+        let request = self.request(Method::POST, path, content_of(message), stream_id);
         let reply = self.reply_in_time(Box::pin(request)).await?;
         if reply.is_success() { Ok(reply) } else { Err(reply.error()) }
     }
@@ -377,6 +366,11 @@ impl HttpClient {
 pub(super) fn parse<M: Json>(reply: &Reply) -> Result<M, ApiError> {
     json::from_slice(&reply.body)
         .map_err(|error| ApiError::Internal(format!("the response is not a Mesos message: {error}")))
+}
+
+/// A Mesos message as the body of a request.
+pub(super) fn content_of<M: Json>(message: &M) -> Option<Content> {
+    Some((JSON, json::to_string(message).into()))
 }
 
 /// The scheduler API over HTTP.

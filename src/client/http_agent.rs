@@ -3,6 +3,8 @@
 use async_trait::async_trait;
 use mesita_api::ApiError;
 use mesita_api::interfaces::{AgentApi, AgentDocument, FileChunk, FileEntry};
+use mesita_api::v1::agent::Call;
+use mesita_api::v1::agent::call::Type;
 use mesita_api::v1::{self, agent};
 use mesita_base::id::AgentId;
 
@@ -22,6 +24,11 @@ impl HttpAgent {
     }
 }
 
+/// A call without arguments.
+pub(super) fn call_of(kind: Type) -> Call {
+    Call { r#type: Some(kind.into()), ..Call::default() }
+}
+
 #[async_trait]
 impl AgentApi for HttpAgent {
     /// Always `None`: the agent's API over HTTP does not return the id.
@@ -30,12 +37,8 @@ impl AgentApi for HttpAgent {
     }
 
     async fn list_files(&self, path: String) -> Result<Vec<FileEntry>, ApiError> {
-        let call = agent::Call {
-            r#type: Some(agent::call::Type::ListFiles.into()),
-            list_files: Some(agent::call::ListFiles { path }),
-            ..Default::default()
-        };
-        let response: agent::Response = parse(&self.client.call("/api/v1", &call, None).await?)?;
+        let list_files = Some(agent::call::ListFiles { path });
+        let response = self.read_state(Call { list_files, ..call_of(Type::ListFiles) }).await?;
         let infos = response.list_files.map(|list| list.file_infos).unwrap_or_default();
         Ok(infos
             .into_iter()
@@ -52,17 +55,13 @@ impl AgentApi for HttpAgent {
     }
 
     async fn read_file(&self, path: String, offset: u64, length: Option<u64>) -> Result<FileChunk, ApiError> {
-        let call = agent::Call {
-            r#type: Some(agent::call::Type::ReadFile.into()),
-            read_file: Some(agent::call::ReadFile { path, offset, length }),
-            ..Default::default()
-        };
-        let response: agent::Response = parse(&self.client.call("/api/v1", &call, None).await?)?;
+        let read_file = Some(agent::call::ReadFile { path, offset, length });
+        let response = self.read_state(Call { read_file, ..call_of(Type::ReadFile) }).await?;
         let read = response.read_file.unwrap_or_default();
         Ok(FileChunk { size: read.size, data: read.data })
     }
 
-    async fn read_state(&self, call: agent::Call) -> Result<agent::Response, ApiError> {
+    async fn read_state(&self, call: Call) -> Result<agent::Response, ApiError> {
         parse(&self.client.call("/api/v1", &call, None).await?)
     }
 
@@ -79,12 +78,8 @@ impl AgentApi for HttpAgent {
     }
 
     async fn get_metrics(&self) -> Result<Vec<v1::Metric>, ApiError> {
-        let call = agent::Call {
-            r#type: Some(agent::call::Type::GetMetrics.into()),
-            get_metrics: Some(agent::call::GetMetrics::default()),
-            ..Default::default()
-        };
-        let response: agent::Response = parse(&self.client.call("/api/v1", &call, None).await?)?;
+        let get_metrics = Some(agent::call::GetMetrics::default());
+        let response = self.read_state(Call { get_metrics, ..call_of(Type::GetMetrics) }).await?;
         Ok(response.get_metrics.unwrap_or_default().metrics)
     }
 }

@@ -13,16 +13,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::HttpAgent;
-use super::http::{EventReader, parse, read_events};
+use super::http::{EventReader, content_of, parse, read_events};
+use super::http_agent::call_of;
 
 /// The path of an agent's operator API.
 const PATH: &str = "/api/v1";
 /// Pieces of output that a client buffers. Then the agent waits until the client reads them.
 const OUTPUT_BUFFER: usize = 16;
-
-fn call_of(kind: Type) -> Call {
-    Call { r#type: Some(kind.into()), ..Call::default() }
-}
 
 fn record(call: &Call) -> Bytes {
     Bytes::from(recordio::encode(json::to_string(call).as_bytes()))
@@ -31,7 +28,7 @@ fn record(call: &Call) -> Bytes {
 impl HttpAgent {
     /// Sends a call whose answer can take any time.
     async fn send(&self, call: &Call) -> Result<Response<Incoming>, ApiError> {
-        let response = self.client.request(Method::POST, PATH, Some(json::to_string(call)), None).await?;
+        let response = self.client.request(Method::POST, PATH, content_of(call), None).await?;
         if response.status().is_success() {
             Ok(response)
         } else {

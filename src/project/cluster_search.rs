@@ -11,7 +11,6 @@ use futures_util::future::join_all;
 use mesita_api::interfaces::cluster::{ClusterStatus, PATH};
 use mesita_api::task_labels::PROJECT;
 use mesita_client::cluster::options::ClusterOptions;
-use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
@@ -198,7 +197,7 @@ impl Candidate {
     }
 
     async fn status(&self) -> Result<ClusterStatus, ClientError> {
-        read(&checked(self.target.client()?.get(PATH).await?)?)
+        self.target.get(PATH).await
     }
 
     /// Whether the cluster runs the project with the engine of this command. `None` if it does not have the project.

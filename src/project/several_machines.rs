@@ -20,14 +20,13 @@ use mesita_api::marathon::Parameter;
 use mesita_api::task_labels::{PROJECT, SERVICE};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::services::secret_value::read_value;
+use mesita_client::services::secret_value::value_of;
 use mesita_client::services::secrets::store;
 use mesita_client::{ClientError, ProgressDisplay, Reporter};
 use mesita_compose::apps::{
     HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
 };
 use mesita_compose::reader::Project;
-use mesita_compose::reader::model::FileContent;
 use mesita_docker::engine::{Engine, ImageOrigin, RegistryLogins, origin_of};
 use mesita_images::archives::{ClusterArchives, archive_of, local_pin};
 use serde_json::{Value, json};
@@ -57,11 +56,7 @@ fn returns_from_bucket(project: &Project) -> bool {
 /// A secret cannot be read, or the store refuses it.
 pub(crate) async fn prepare_secrets(project: &mut Project, target: &Target) -> Result<(), ClientError> {
     for (name, content) in take_secrets_from_store(project) {
-        let value = match content {
-            FileContent::File(path) => read_value(Some(&path))?,
-            FileContent::Text(text) => text.into_bytes(),
-            FileContent::Stored(_) => continue,
-        };
+        let Some(value) = value_of(content)? else { continue };
         store(&MarathonClient::new(target)?, &name, &value).await?;
     }
     Ok(())

@@ -8,15 +8,16 @@ use futures_util::stream;
 use futures_util::stream::StreamExt as _;
 use mesita_api::copies::KnownCopy;
 use mesita_api::docker::{MountSource, Parameter};
-use mesita_api::interfaces::OperatorApi as _;
 use mesita_api::marathon;
 use mesita_api::task_labels::{PROJECT, SERVICE};
-use mesita_api::v1::{self, master};
-use mesita_client::services::client::MarathonClient;
+use mesita_api::v1;
+use mesita_client::cluster::target::Target;
+use mesita_client::services::client::{MarathonClient, if_found};
+use mesita_client::services::instances::active_agents;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::services::state::Service;
 use mesita_client::services::volumes::{self, UnusedVolume, VOLUMES_PATH};
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Reporter};
 use mesita_definitions::AppSpec;
 use serde_json::Value;
 
@@ -46,15 +47,10 @@ impl ProjectVolumes {
     pub async fn of(services: MarathonClient, list: &[Service]) -> Result<Self, ClientError> {
         let (mut unnamed, mut named) = (BTreeSet::new(), BTreeSet::new());
         for service in list {
-            match services.definition(&service.id).await {
-                Ok(definition) => {
-                    unnamed.extend(unnamed_volumes(&definition));
-                    named.extend(named_volumes(&definition));
-                }
-                // The service was removed meanwhile.
-                Err(error) if error.exit == Exit::NotFound => {}
-                Err(error) => return Err(error),
-            }
+            // The service may have been removed meanwhile.
+            let Some(definition) = if_found(services.definition(&service.id).await)? else { continue };
+            unnamed.extend(unnamed_volumes(&definition));
+            named.extend(named_volumes(&definition));
         }
         Ok(Self { services, unnamed, named })
     }
@@ -84,12 +80,8 @@ impl ProjectVolumes {
         if unwanted.is_empty() {
             return Ok(Vec::new());
         }
-        let listed = match self.services.get(VOLUMES_PATH).await {
-            Ok(listed) => listed,
-            // Marathon does not list volumes.
-            Err(error) if error.exit == Exit::NotFound => return Ok(Vec::new()),
-            Err(error) => return Err(error),
-        };
+        // Marathon does not list volumes.
+        let Some(listed) = if_found(self.services.get(VOLUMES_PATH).await)? else { return Ok(Vec::new()) };
         let target = self.services.target();
         let unused = UnusedVolume::all(&listed).filter(|volume| unwanted.contains(volume.name));
         let removing = unused.map(|volume| async move { (volume, volume.remove(target).await) });
@@ -120,10 +112,7 @@ impl ProjectVolumes {
             return Ok(());
         }
         let target = self.services.target();
-        let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
-        let agents = target.operator()?.call(call, None).await?.and_then(|response| response.get_agents);
-        let connected = agents.into_iter().flat_map(|agents| agents.agents).filter(|agent| agent.active);
-        let agents: Vec<v1::AgentInfo> = connected.map(|agent| agent.agent_info).collect();
+        let agents = active_agents(target).await?;
         let places = forgotten(listed, &self.unnamed, &agents).into_iter().take(MAX_SEARCHED_PLACES);
         let searching = stream::iter(places).for_each_concurrent(CONCURRENT_SEARCHES, |volume| async move {
             if let Err(problem) = volume.remove(target).await {
@@ -155,12 +144,10 @@ impl TemporaryVolumes {
     }
 
     /// Those of the target, if it is the cluster of a `mesita with` that runs this command.
-    pub(crate) fn of_parent(target: &mesita_client::cluster::target::Target) -> Option<Self> {
+    pub(crate) fn of_parent(target: &Target) -> Option<Self> {
         let ready: Value = serde_json::from_str(&std::env::var("MESITA_READY").ok()?).ok()?;
         let mut masters = ready["masters"].as_array()?.iter().filter_map(Value::as_str);
-        masters
-            .any(|base| target.is_at(&mesita_client::cluster::target::Target::at(base)))
-            .then(|| Self::of(&ready))
+        masters.any(|base| target.is_at(&Target::at(base))).then(|| Self::of(&ready))
     }
 
     /// Gives the apps volumes that no other cluster has.

@@ -101,7 +101,7 @@ pub(crate) async fn secret(
             return Err(ClientError::usage(problem).hint(hint));
         }
         SecretCommand::Show { name, reveal: true } => {
-            let value = secrets.value(&name).await?;
+            let value = secrets.services.get(&path(&name)?).await?;
             if !printer.is_json() {
                 // As it is: a password must not change on its way into a pipe.
                 printer.write(decoded(&value)?).await?;
@@ -150,13 +150,9 @@ fn users_of<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, 
 }
 
 impl Secrets {
-    async fn get(&self, path: &str) -> Result<Value, ClientError> {
-        self.services.check(self.client.get(path).await?)
-    }
-
     /// The definitions of all apps, and what pods have in common with them.
     async fn apps(&self) -> Result<Vec<Value>, ClientError> {
-        let mut list = self.get("/v2/apps?embed=podsAsApps").await?;
+        let mut list = self.services.get("/v2/apps?embed=podsAsApps").await?;
         Ok(list.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
     }
 
@@ -197,10 +193,6 @@ impl Secrets {
             rows.push(json!({ "name": name, "used_by": own.cloned().unwrap_or_default() }));
         }
         Ok(Report::table("secrets", rows, &table, names))
-    }
-
-    async fn value(&self, name: &str) -> Result<Value, ClientError> {
-        self.get(&path(name)?).await
     }
 
     async fn remove(&self, names: Vec<String>, force: bool) -> Result<Report, ClientError> {

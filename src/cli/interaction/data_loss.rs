@@ -8,10 +8,10 @@
 
 use std::io::{BufRead as _, IsTerminal as _};
 
-use mesita_client::services::client::MarathonClient;
+use mesita_client::ClientError;
+use mesita_client::services::client::{MarathonClient, if_found};
 use mesita_client::services::state::Service;
 use mesita_client::services::volumes::VOLUMES_PATH;
-use mesita_client::{ClientError, Exit};
 use mesita_definitions::ids;
 use serde_json::Value;
 
@@ -37,12 +37,8 @@ pub(crate) async fn confirm(
     if is_confirmed || !services.iter().any(|service| service.has_persistent_volumes) {
         return Ok(());
     }
-    let volumes = match client.get(VOLUMES_PATH).await {
-        Ok(volumes) => Some(volumes),
-        // Marathon destroys volumes, too, but does not list them.
-        Err(error) if error.exit == Exit::NotFound => None,
-        Err(error) => return Err(error),
-    };
+    // Marathon destroys volumes, too, but does not list them.
+    let volumes = if_found(client.get(VOLUMES_PATH).await)?;
     let losses = losses(services, volumes.as_ref());
     let project = client.project();
     if !std::io::stdin().is_terminal() {

@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use hyper::http::uri::Authority;
 use mesita_api::config::MASTER_PORT;
+use mesita_api::interfaces::OperatorApi;
+use mesita_api::v1::master;
 use mesita_base::text::url_without_password;
 use mesita_os::connection_owner;
 
 use super::local_node::LocalNode;
+use super::replies;
 use super::route::{PinnedTls, Route, parse_authority};
 use super::ssh::Ssh;
 use crate::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKEN, Token};
@@ -241,6 +244,23 @@ impl Target {
     /// The address is not valid.
     pub fn agent(&self, id: &str) -> Result<HttpAgent, ClientError> {
         Ok(HttpAgent::new(self.client_below(&format!("{AGENTS_PATH}/{id}"))?))
+    }
+
+    /// Gets a JSON document from the master.
+    ///
+    /// # Errors
+    /// The master does not answer, refuses, or sends another document.
+    pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+        replies::read(&replies::checked(self.client()?.get(path).await?)?)
+    }
+
+    /// Makes a call of the operator API that has no arguments.
+    ///
+    /// # Errors
+    /// The master does not answer, or refuses.
+    pub async fn ask(&self, kind: master::call::Type) -> Result<master::Response, ClientError> {
+        let call = master::Call { r#type: Some(kind.into()), ..Default::default() };
+        Ok(self.operator()?.call(call, None).await?.unwrap_or_default())
     }
 }
 

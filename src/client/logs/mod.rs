@@ -5,4 +5,3 @@ pub(crate) mod read_times;
 pub mod reader;
 pub mod since;
 pub mod stream_merger;
-pub(crate) mod task_sandboxes;

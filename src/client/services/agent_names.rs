@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use mesita_api::agent_names::{AgentNames, node_name};
-use mesita_api::interfaces::OperatorApi as _;
 use mesita_api::v1::master;
 
 use super::state::Instance;
@@ -44,9 +43,7 @@ impl NamesOfAgents {
     }
 
     async fn ask(target: &Target) -> Result<Self, ClientError> {
-        let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
-        let response = target.operator()?.call(call, None).await?;
-        let agents = response.and_then(|response| response.get_agents).unwrap_or_default().agents;
+        let agents = target.ask(master::call::Type::GetAgents).await?.get_agents.unwrap_or_default().agents;
         let names = AgentNames::of(agents.iter().map(|agent| &agent.agent_info));
         let by_id = agents.iter().filter_map(|agent| {
             let id = agent.agent_info.id.as_ref()?;

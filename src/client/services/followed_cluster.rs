@@ -13,7 +13,6 @@ use mesita_base::time::{Clock as _, Mono};
 use mesita_os::host;
 
 use super::client::MarathonClient;
-use crate::cluster::replies::{checked, read};
 use crate::cluster::target::Target;
 use crate::local::clusters;
 use crate::{ClientError, Exit};
@@ -146,7 +145,7 @@ fn is_permanent(error: &ClientError) -> bool {
 }
 
 async fn other_masters(target: &Target) -> Result<Vec<MarathonClient>, ClientError> {
-    let status: ClusterStatus = read(&checked(target.client()?.get(PATH).await?)?)?;
+    let status: ClusterStatus = target.get(PATH).await?;
     let addresses = reachable(&status.masters, target.address(), host::is_own);
     addresses.into_iter().map(|address| MarathonClient::new(&target.at_master(address))).collect()
 }

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use mesita_agent::containerizer::{ExecError, RunningTask, TaskLocation};
-use mesita_api::interfaces::OperatorApi as _;
 use mesita_api::interfaces::sessions::SessionTask;
 use mesita_api::v1::{self, master};
 use mesita_node::find_task;
@@ -105,9 +104,16 @@ pub async fn tasks(target: &Target) -> Result<Vec<v1::Task>, ClientError> {
 
 /// All tasks that the master knows, also those that have ended.
 pub async fn all_tasks(target: &Target) -> Result<master::response::GetTasks, ClientError> {
-    let call = master::Call { r#type: Some(master::call::Type::GetTasks.into()), ..Default::default() };
-    let response = target.operator()?.call(call, None).await?;
-    Ok(response.and_then(|response| response.get_tasks).unwrap_or_default())
+    Ok(target.ask(master::call::Type::GetTasks).await?.get_tasks.unwrap_or_default())
+}
+
+/// The agents that take tasks.
+///
+/// # Errors
+/// The cluster does not answer.
+pub async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>, ClientError> {
+    let agents = target.ask(master::call::Type::GetAgents).await?.get_agents.unwrap_or_default().agents;
+    Ok(agents.into_iter().filter(|agent| agent.active).map(|agent| agent.agent_info).collect())
 }
 
 /// Whether an agent with this host name runs on this machine.

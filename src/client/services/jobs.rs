@@ -2,15 +2,14 @@
 
 use mesita_api::jobs::{JobStatus, PATH, Run};
 use mesita_base::nearest::similar;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::client::MarathonClient;
+use super::client::{MarathonClient, if_found, typed};
 use super::outage::through_outage;
 use super::projects::author_query;
+use crate::ClientError;
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
-use crate::{ClientError, Exit};
 
 /// Lists and runs the jobs of a cluster.
 #[derive(Clone, Debug)]
@@ -45,12 +44,9 @@ impl JobClient {
     }
 
     async fn all(&self) -> Result<Vec<JobStatus>, ClientError> {
-        match self.services.get(PATH).await {
-            Err(error) if error.exit == Exit::NotFound => {
-                Err(ClientError::new("this cluster does not know scheduled jobs").hint("upgrade its masters"))
-            }
-            answer => read(answer?["jobs"].take()),
-        }
+        let too_old =
+            || ClientError::new("this cluster does not know scheduled jobs").hint("upgrade its masters");
+        typed(if_found(self.services.get(PATH).await)?.ok_or_else(too_old)?["jobs"].take())
     }
 
     /// Finds a job by the name of its service, or by the id of its app.
@@ -76,7 +72,7 @@ impl JobClient {
     /// There is no job with this app, or the cluster does not answer.
     pub async fn status(&self, id: &str) -> Result<JobStatus, ClientError> {
         let path = format!("{PATH}{id}");
-        read(through_outage(|| self.services.get(&path)).await?)
+        typed(through_outage(|| self.services.get(&path)).await?)
     }
 
     /// Asks for a run outside of the schedule. The cluster carries it through, whatever becomes of this client.
@@ -85,7 +81,7 @@ impl JobClient {
     /// The cluster refuses, for example because an earlier run is open.
     pub async fn run(&self, id: &str) -> Result<Run, ClientError> {
         let reply = self.client.post(&format!("{PATH}{id}?{}", author_query()), &json!({})).await?;
-        read(self.services.check(reply)?)
+        typed(self.services.check(reply)?)
     }
 
     /// Removes the apps of a job's open attempts, which cancels their runs. Returns the numbers of these runs.
@@ -96,11 +92,9 @@ impl JobClient {
         let mut cancelled = Vec::new();
         for run in &job.runs {
             let Some(attempt) = run.attempts.last().filter(|attempt| attempt.end.is_none()) else { continue };
-            match self.services.remove(&attempt.app_id).await {
-                Ok(_) => cancelled.push(run.number),
-                // The attempt has ended meanwhile.
-                Err(error) if error.exit == Exit::NotFound => {}
-                Err(error) => return Err(error),
+            // The attempt may have ended meanwhile.
+            if if_found(self.services.remove(&attempt.app_id).await)?.is_some() {
+                cancelled.push(run.number);
             }
         }
         if cancelled.is_empty() {
@@ -108,9 +102,4 @@ impl JobClient {
         }
         Ok(cancelled)
     }
-}
-
-pub(super) fn read<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {
-    serde_json::from_value(answer)
-        .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
 }

@@ -16,8 +16,7 @@ use mesita_api::transfers::{
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::client::MarathonClient;
-use super::jobs::read;
+use super::client::{MarathonClient, typed};
 use super::outage::through_outage;
 use super::volumes::VOLUMES_PATH;
 use crate::cluster::target::Target;
@@ -83,12 +82,12 @@ impl OperationClient {
 
     /// The open transfers, and the last ones that have ended.
     pub async fn transfers(&self) -> Result<Vec<Transfer>, ClientError> {
-        read(self.get(TRANSFERS_PATH).await?["transfers"].take())
+        typed(self.get(TRANSFERS_PATH).await?["transfers"].take())
     }
 
     /// One of these transfers.
     pub async fn transfer(&self, number: u64) -> Result<Transfer, ClientError> {
-        read(self.get(&format!("{TRANSFERS_PATH}/{number}")).await?)
+        typed(self.get(&format!("{TRANSFERS_PATH}/{number}")).await?)
     }
 
     /// Waits for the end of a transfer, also through a change of the leader. `show` gets each state that it finds.
@@ -120,7 +119,7 @@ impl OperationClient {
     /// How the lost volumes would return.
     pub async fn recovery_plan(&self) -> Result<RecoveryPlan, ClientError> {
         self.check_has_copies().await?;
-        read(self.backups().await?["recovery"].take())
+        typed(self.backups().await?["recovery"].take())
     }
 
     /// Waits until the buckets have a state of the cluster that knows a backup. Returns the warnings of those that fail.
@@ -132,7 +131,7 @@ impl OperationClient {
                 && !one.last.backups.contains(&backup)
         };
         loop {
-            let all: Option<Vec<ClusterSchedule>> = read(self.backups().await?["cluster"].take())?;
+            let all: Option<Vec<ClusterSchedule>> = typed(self.backups().await?["cluster"].take())?;
             if !all.iter().flatten().any(is_awaited) {
                 return Ok(all.iter().flatten().filter_map(|one| one.last.warning()).collect());
             }
@@ -144,7 +143,7 @@ impl OperationClient {
     pub async fn copies(&self) -> Result<Vec<VolumeCopies>, ClientError> {
         match self.get(COPIES_PATH).await {
             Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
-            listed => read(listed?["volumes"].take()),
+            listed => typed(listed?["volumes"].take()),
         }
     }
 
@@ -216,7 +215,7 @@ impl OperationClient {
 
     /// The last migration.
     pub async fn migration(&self) -> Result<MigrationStatus, ClientError> {
-        read(self.get(MIGRATION_PATH).await?)
+        typed(self.get(MIGRATION_PATH).await?)
     }
 
     /// Begins the rebalancing, or changes it.
@@ -226,7 +225,7 @@ impl OperationClient {
 
     /// What the rebalancing does, or would do.
     pub async fn rebalancing(&self) -> Result<RebalancingStatus, ClientError> {
-        read(self.get(REBALANCING_PATH).await?)
+        typed(self.get(REBALANCING_PATH).await?)
     }
 
     async fn get(&self, path: &str) -> Result<Value, ClientError> {
@@ -247,7 +246,7 @@ impl OperationClient {
             };
             self.services.check(reply?)
         };
-        read(self.through_election(ask).await?)
+        typed(self.through_election(ask).await?)
     }
 
     /// Repeats a request while the cluster has no leader. A cluster that does not answer is an error at once.

@@ -4,6 +4,7 @@ use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
 
 use mesita_api::secrets::MAX_SECRET_BYTES;
+use mesita_compose::reader::model::FileContent;
 
 use crate::ClientError;
 
@@ -27,4 +28,16 @@ pub fn read_value(file: Option<&Path>) -> Result<Vec<u8>, ClientError> {
         return Err(ClientError::new(format!("a secret may have at most {} KiB", MAX_SECRET_BYTES / 1024)));
     }
     Ok(value)
+}
+
+/// The value of a secret of a compose file. `None` if the store of the cluster has it.
+///
+/// # Errors
+/// As [`read_value`].
+pub fn value_of(content: FileContent) -> Result<Option<Vec<u8>>, ClientError> {
+    match content {
+        FileContent::File(path) => read_value(Some(&path)).map(Some),
+        FileContent::Text(text) => Ok(Some(text.into_bytes())),
+        FileContent::Stored(_) => Ok(None),
+    }
 }

@@ -170,9 +170,7 @@ impl Service {
         let definitions = app["portDefinitions"].as_array().map(|list| (list, "port"));
         let mappings = app["container"]["portMappings"].as_array().map(|list| (list, "servicePort"));
         let ports = definitions.or(mappings).map_or_else(Vec::new, |(list, key)| {
-            list.iter()
-                .filter_map(|port| port[key].as_u64().and_then(|port| u32::try_from(port).ok()))
-                .collect()
+            list.iter().filter_map(|port| u32::try_from(port[key].as_u64()?).ok()).collect()
         });
         let time = |value: &Value| value.as_str().and_then(|text| Timestamp::parse_rfc3339(text).ok());
         let configured_at = time(&app["versionInfo"]["lastConfigChangeAt"]);
@@ -363,17 +361,12 @@ impl Instance {
     fn from_json(task: &Value, has_checks: bool) -> Self {
         let text = |key: &str| task[key].as_str().map(str::to_owned);
         let results = task["healthCheckResults"].as_array();
-        let health = match results {
-            Some(results) if !results.is_empty() => {
-                if results.iter().all(|result| result["alive"] == true) {
-                    Health::Healthy
-                } else {
-                    Health::Unhealthy
-                }
-            }
+        let health = match results.map(Vec::as_slice) {
             // Containers of pods without a check have no list.
-            Some(_) if has_checks => Health::Unknown,
-            _ => Health::Unchecked,
+            Some([]) if has_checks => Health::Unknown,
+            None | Some([]) => Health::Unchecked,
+            Some(results) if results.iter().all(|result| result["alive"] == true) => Health::Healthy,
+            Some(_) => Health::Unhealthy,
         };
         Self {
             task_id: text("id").unwrap_or_default(),
@@ -383,9 +376,7 @@ impl Instance {
             role: None,
             host: text("host").unwrap_or_default(),
             agent_id: text("slaveId").unwrap_or_default(),
-            ports: task["ports"]
-                .as_array()
-                .map_or_else(Vec::new, |ports| ports.iter().filter_map(Value::as_u64).collect()),
+            ports: task["ports"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect(),
             is_udp: Vec::new(),
             bound_to: Vec::new(),
             staged_at: text("stagedAt"),

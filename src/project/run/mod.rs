@@ -11,4 +11,4 @@ pub mod output;
 pub mod service;
 mod task;
 
-pub use task::{InputSetup, Placement, SingleTask, TaskOptions, active_agents, agent_for_input};
+pub use task::{InputSetup, Placement, SingleTask, TaskOptions, agent_for_input};

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use mesita_agent::containerizer::{RunningTask, TaskLocation};
-use mesita_api::interfaces::OperatorApi as _;
-use mesita_api::v1::{self, master};
+use mesita_api::v1;
 use mesita_client::cluster::target::Target;
-use mesita_client::services::instances::{enter_task, is_here};
+use mesita_client::services::instances::{active_agents, enter_task, is_here};
 use mesita_client::{ClientError, Reporter};
 
 /// What the user asks of a task.
@@ -78,17 +77,6 @@ impl Placement {
         let location = location.ok_or_else(|| ClientError::new("its agent does not name its container"))?;
         enter_task(target, &self.agent_id, &self.framework_id, &location).await
     }
-}
-
-/// The agents that take tasks.
-///
-/// # Errors
-/// The cluster does not answer.
-pub async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>, ClientError> {
-    let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
-    let response = target.operator()?.call(call, None).await?;
-    let agents = response.and_then(|response| response.get_agents).unwrap_or_default().agents;
-    Ok(agents.into_iter().filter(|agent| agent.active).map(|agent| agent.agent_info).collect())
 }
 
 /// The host name of an agent on this machine, because only such an agent can pass the input to a plain process. If there is none, tells

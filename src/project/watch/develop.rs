@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mesita_agent::containerizer::{ExecCommand, RunningTask};
+use mesita_agent::containerizer::ExecCommand;
 use mesita_api::kept_container::Hook;
-use mesita_api::v1;
+use mesita_client::ClientError;
 use mesita_client::escape::shell_command;
+use mesita_client::services::client::if_found;
 use mesita_client::services::instances::{enter, tasks};
 use mesita_client::services::state::Instance;
-use mesita_client::{ClientError, Exit};
 use mesita_compose::apps::{app_id, image_name};
 use mesita_compose::reader::model::{Build, BuildContext, Service, WatchAction, WatchRule};
 
@@ -183,7 +183,8 @@ impl Develop {
         if changed.is_empty() && (copied.files.is_empty() || copied.instances.len() == instances.len()) {
             return Ok(());
         }
-        let tasks = tasks(deployer.target).await?;
+        let target = deployer.services.target();
+        let tasks = tasks(target).await?;
         let user = self.users.get(service).cloned().unwrap_or_default();
         let mut is_copied = false;
         for instance in instances {
@@ -193,7 +194,8 @@ impl Develop {
                 continue;
             }
             // Otherwise the next round tries again.
-            let Some(task) = enter_if_running(instance, &tasks, deployer).await? else { continue };
+            // The instance may have just ended, or its agent has not yet said where it runs.
+            let Some(task) = if_found(enter(target, &tasks, &instance.task_id).await)? else { continue };
             // Also if this fails: a second attempt would fail in the same way.
             copied.instances.insert(instance.task_id.clone());
             Box::pin(write(task.as_ref(), files, &user)).await?;
@@ -242,19 +244,6 @@ fn excluded_files(context: &Path) -> Vec<String> {
     text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
-/// The way into an instance. `None` if it has just ended, or if its agent has not yet said where it runs.
-async fn enter_if_running(
-    instance: &Instance,
-    tasks: &[v1::Task],
-    deployer: &Deployer<'_>,
-) -> Result<Option<Box<dyn RunningTask>>, ClientError> {
-    match enter(deployer.target, tasks, &instance.task_id).await {
-        Ok(task) => Ok(Some(task)),
-        Err(error) if error.exit == Exit::NotFound => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 /// Starts a command in all instances. It goes on in the background, and an error is printed if it fails.
 async fn run_in_instances(
     service: &str,
@@ -263,9 +252,10 @@ async fn run_in_instances(
     deployer: &Deployer<'_>,
 ) -> Result<(), ClientError> {
     let shown = shell_command(command.command.iter().map(String::as_str));
-    let tasks = tasks(deployer.target).await?;
+    let target = deployer.services.target();
+    let tasks = tasks(target).await?;
     for instance in instances {
-        let Some(task) = enter_if_running(instance, &tasks, deployer).await? else { continue };
+        let Some(task) = if_found(enter(target, &tasks, &instance.task_id).await)? else { continue };
         let command = command_of(command);
         let (service, reporter) = (service.to_owned(), deployer.reporter);
         deployer.in_background(async move {

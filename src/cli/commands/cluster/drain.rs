@@ -93,7 +93,7 @@ pub(super) async fn reactivate(node: &str, target: &Target) -> Result<Report, Cl
 
 /// The name of the node whose ID a user has typed. Any other text stays as it is.
 async fn name_of(typed: &str, target: &Target) -> Result<String, ClientError> {
-    let status: ClusterStatus = read(&checked(target.client()?.get(PATH).await?)?)?;
+    let status: ClusterStatus = target.get(PATH).await?;
     let id = node_named(&status, typed, false).unwrap_or_default();
     let of_master = status.masters.into_iter().map(|master| (master.id, master.name));
     let mut all = of_master.chain(status.agent_nodes.into_iter().map(|node| (node.id, node.agent_id)));
@@ -103,7 +103,7 @@ async fn name_of(typed: &str, target: &Target) -> Result<String, ClientError> {
 }
 
 async fn drain_path(node: &str, target: &Target) -> Result<String, ClientError> {
-    let status: ClusterStatus = read(&checked(target.client()?.get(PATH).await?)?)?;
+    let status: ClusterStatus = target.get(PATH).await?;
     Ok(format!("{PATH}/nodes/{}/drain", node_named(&status, node, false)?))
 }
 

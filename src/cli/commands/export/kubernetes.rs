@@ -9,7 +9,7 @@ use mesita_api::kept_container::ServiceExtras;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::groups::ListedGroup;
-use mesita_client::services::secret_value::read_value;
+use mesita_client::services::secret_value::value_of;
 use mesita_client::services::secrets;
 use mesita_client::{ClientError, Exit};
 use mesita_compose::apps::{self, Options};
@@ -137,11 +137,7 @@ async fn add_project(
     });
     let private: Vec<PathBuf> = secret_files.collect();
     for (name, content) in apps::take_secrets_from_store(&mut project).into_iter().filter(|_| with_secrets) {
-        let value = match content {
-            FileContent::File(path) => read_value(Some(&path))?,
-            FileContent::Text(text) => text.into_bytes(),
-            FileContent::Stored(_) => continue,
-        };
+        let Some(value) = value_of(content)? else { continue };
         input.secrets.insert(name, value);
     }
     let images = Box::pin(known(&project.name, &project.services)).await;

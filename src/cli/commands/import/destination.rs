@@ -11,9 +11,9 @@ use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::groups::ListedGroup;
+use mesita_client::services::instances::active_agents;
 use mesita_definitions::AppSpec;
 use mesita_marathon::core::{PlacementFailure, placement_failure_alone};
-use mesita_project::run::active_agents;
 
 use crate::output::Printer;
 

@@ -7,7 +7,6 @@ use futures_util::StreamExt as _;
 use mesita_api::history::{ClusterHistory, HistorySample, PATH};
 use mesita_api::interfaces::AgentApi as _;
 use mesita_api::v1::agent;
-use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::state::{Instance, Service};
@@ -180,7 +179,7 @@ async fn overview(
     paint: Paint,
 ) -> Result<Report, ClientError> {
     let target = services.target();
-    let history: ClusterHistory = read(&checked(target.client()?.get(PATH).await?)?)?;
+    let history: ClusterHistory = target.get(PATH).await?;
     let list = running_instances(services).await?;
     let now = containers(target, &list).await?;
     let mut rows: Vec<(&Service, usize, Option<ServiceUse>)> = list

@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesita_api::ApiError;
 use mesita_api::interfaces::{AgentApi, FileEntry};
 use mesita_api::task_exit::TaskExit;
+use mesita_api::tasks::sandbox;
 use mesita_api::v1::TaskState;
 use mesita_base::time::Timestamp;
 
 use self::cursor::{Cursor, RotatedFiles, Step, rotated_among};
 use super::line_splitter::LineSplitter;
 use super::read_times::ReadTimes;
-use super::task_sandboxes::TaskSandboxes;
 use crate::cluster::target::Target;
 use crate::services::instances;
-use crate::services::names::service_of;
+use crate::services::names::{container_of, service_of};
 use crate::services::state::Instance;
 use crate::{ClientError, HttpAgent};
 
@@ -170,7 +170,8 @@ pub struct LogReader {
     pub framework_id: String,
     agents: BTreeMap<String, HttpAgent>,
     readings: BTreeMap<(String, Stream), Reading>,
-    sandboxes: TaskSandboxes,
+    /// The sandboxes whose paths do not follow from the ID of their task.
+    sandboxes: BTreeMap<String, String>,
     /// Ended tasks that were found on their agents, by task ID.
     stored: BTreeMap<String, EndedTask>,
     /// Tasks that were skipped because their agent does not answer, by agent.
@@ -190,7 +191,7 @@ impl LogReader {
             agents: BTreeMap::new(),
             readings: BTreeMap::new(),
             stored: BTreeMap::new(),
-            sandboxes: TaskSandboxes::default(),
+            sandboxes: BTreeMap::new(),
             skipped: BTreeMap::new(),
             times: LineTimes::Never,
             since: None,
@@ -234,7 +235,7 @@ impl LogReader {
         agent_id: &str,
         stream: Stream,
     ) -> Result<Vec<u8>, ClientError> {
-        let sandbox = self.sandboxes.find(&self.target, &self.framework_id, task_id).await?;
+        let sandbox = self.sandbox_of(task_id).await?;
         let other_offset = self
             .cursor(task_id, stream.other())
             .map_or(Some(0), |cursor| (cursor.number == 0).then_some(cursor.offset));
@@ -294,7 +295,7 @@ impl LogReader {
         stream: Stream,
         count: usize,
     ) -> Result<usize, ClientError> {
-        let sandbox = self.sandboxes.find(&self.target, &self.framework_id, &source.task_id).await?;
+        let sandbox = self.sandbox_of(&source.task_id).await?;
         let path = format!("{sandbox}/{}", stream.name());
         let agent = self.agent(&source.agent_id)?;
         let reading = self.readings.entry((source.task_id.clone(), stream)).or_default();
@@ -313,7 +314,7 @@ impl LogReader {
         for stream in [Stream::Stdout, Stream::Stderr] {
             self.readings.remove(&(task_id.to_owned(), stream));
         }
-        self.sandboxes.forget(task_id);
+        self.sandboxes.remove(task_id);
     }
 
     /// Searches the agents for ended tasks, so that [`LogReader::ended`] includes those that the master has forgotten.
@@ -327,7 +328,7 @@ impl LogReader {
         }
         let stored = Box::pin(stored::find(&self.target, &self.framework_id, is_wanted)).await?;
         for stored::StoredTask { task, sandbox } in stored.tasks {
-            self.sandboxes.insert(&task.source.task_id, sandbox);
+            self.sandboxes.insert(task.source.task_id.clone(), sandbox);
             self.stored.insert(task.source.task_id.clone(), task);
         }
         Ok(stored.failures)
@@ -363,6 +364,18 @@ impl LogReader {
 
     fn cursor(&self, task_id: &str, stream: Stream) -> Option<&Cursor> {
         self.readings.get(&(task_id.to_owned(), stream))?.cursor.as_ref()
+    }
+
+    /// The path of a task's sandbox on its agent. For a container of a pod, only the master knows it.
+    async fn sandbox_of(&mut self, task_id: &str) -> Result<String, ClientError> {
+        if !self.sandboxes.contains_key(task_id) && container_of(task_id).is_some() {
+            let all = instances::all_tasks(&self.target).await?;
+            let mut tasks = all.tasks.iter().chain(&all.completed_tasks).chain(&all.unreachable_tasks);
+            let found = tasks.find(|task| task.task_id.value == task_id).and_then(sandbox);
+            self.sandboxes.extend(found.map(|path| (task_id.to_owned(), path)));
+        }
+        let usual = || format!("/frameworks/{}/executors/{task_id}/runs/latest", self.framework_id);
+        Ok(self.sandboxes.get(task_id).cloned().unwrap_or_else(usual))
     }
 
     /// A client for the API of an agent. The requests go through a master, because the agent may listen on loopback

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use mesita_api::ApiError;
-use mesita_api::interfaces::{AgentApi as _, FileEntry, OperatorApi as _};
+use mesita_api::interfaces::{AgentApi as _, FileEntry};
 use mesita_api::tasks::{is_terminal, state_of};
 use mesita_api::v1::master;
 use mesita_base::time::Timestamp;
@@ -44,9 +44,7 @@ pub(super) async fn find(
     framework_id: &str,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Stored, ClientError> {
-    let call = master::Call { r#type: Some(master::call::Type::GetAgents.into()), ..Default::default() };
-    let agents = target.operator()?.call(call, None).await?.and_then(|response| response.get_agents);
-    let agents = agents.unwrap_or_default();
+    let agents = target.ask(master::call::Type::GetAgents).await?.get_agents.unwrap_or_default();
     let infos = agents.agents.into_iter().map(|agent| agent.agent_info).chain(agents.recovered_agents);
     let searches = infos.map(|info| async move {
         let agent_id = info.id.unwrap_or_default().value;

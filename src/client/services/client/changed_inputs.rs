@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::task_labels::PROJECT;
 use mesita_base::time::Timestamp;
+use mesita_compose::reader::model::FileContent;
 use serde_json::Value;
 
 use super::{MarathonClient, if_found};
@@ -68,21 +69,10 @@ impl MarathonClient {
     }
 
     /// Whether the cluster has a secret with another value than this one. False if it has none, or does not show it.
-    pub async fn has_other_secret(
-        &self,
-        name: &str,
-        content: mesita_compose::reader::model::FileContent,
-    ) -> Result<bool, ClientError> {
+    pub async fn has_other_secret(&self, name: &str, content: FileContent) -> Result<bool, ClientError> {
         use base64::Engine as _;
-        use mesita_compose::reader::model::FileContent;
-
-        let value = match content {
-            // The deployment explains a file that cannot be read.
-            FileContent::File(path) => crate::services::secret_value::read_value(Some(&path)).ok(),
-            FileContent::Text(text) => Some(text.into_bytes()),
-            FileContent::Stored(_) => None,
-        };
-        let Some(value) = value else { return Ok(false) };
+        // The deployment explains a file that cannot be read.
+        let Ok(Some(value)) = crate::services::secret_value::value_of(content) else { return Ok(false) };
         let stored = match self.get(&format!("{}/{name}", super::SECRETS_PATH)).await {
             Err(error) if matches!(error.exit, Exit::NotFound | Exit::NotAuthorized) => return Ok(false),
             answer => answer?,

@@ -155,8 +155,7 @@ impl MarathonClient {
         let embed =
             ["tasks", "counts", "deployments", "lastTaskFailure"].map(|part| format!("embed=apps.{part}"));
         let body = self.get(&format!("/v2/apps?{}&embed=podsAsApps", embed.join("&"))).await?;
-        let apps = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default();
-        Ok(apps.iter().map(Instance::of_app).collect())
+        Ok(body["apps"].as_array().into_iter().flatten().map(Instance::of_app).collect())
     }
 
     /// Lists the instances of a service. A service that does not exist has none.
