@@ -45,7 +45,7 @@ pub(crate) fn add_flags(cli: &Cli, layers: &mut Layers) {
 ///
 /// # Errors
 /// A variable has a value that its key does not accept.
-pub(crate) fn add_environment(_: &Cli, layers: &mut Layers) -> Result<(), ClientError> {
+pub(crate) fn add_environment(layers: &mut Layers) -> Result<(), ClientError> {
     for key in KEYS.iter().copied() {
         if matches!(env::var(key.variable), Err(env::VarError::NotUnicode(_))) {
             return Err(ClientError::usage(format!("the variable {} is not valid UTF-8", key.variable)));

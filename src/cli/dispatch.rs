@@ -21,7 +21,7 @@ use crate::commands::{
 };
 use crate::options::global::Global;
 use crate::options::project;
-use crate::output::{self, Printer, Report};
+use crate::output::{self, Report};
 use crate::routing::{self, Route, documented_program};
 use crate::{compose, config_layers, own_log, runtime, suggestions};
 
@@ -53,7 +53,7 @@ pub fn main() -> ExitCode {
     }
     let mut layers = Layers::default();
     config_layers::add_flags(&cli, &mut layers);
-    let outcome = config_layers::add_environment(&cli, &mut layers)
+    let outcome = config_layers::add_environment(&mut layers)
         .and_then(|()| config_layers::add_files(&cli, &mut layers))
         .and_then(|()| folder::choose(choice));
     // The global options do not depend on the command. If a configuration source has a mistake, the error is printed
@@ -62,7 +62,7 @@ pub fn main() -> ExitCode {
     let printer = global.printer();
     let outcome = outcome
         .and_then(|()| if cli.command.uses_context() { global.use_context(&cli.global) } else { Ok(()) });
-    match outcome.and_then(|()| start(cli.command, &global, &layers, printer)) {
+    match outcome.and_then(|()| start(cli.command, &global, &layers)) {
         Ok(exit) => exit.into(),
         Err(error) => {
             printer.error(&error);
@@ -97,24 +97,20 @@ fn usage(error: &clap::Error) -> ExitCode {
     if !is_help { Exit::Usage.into() } else { Exit::Ok.into() }
 }
 
-fn start(command: Command, global: &Global, layers: &Layers, printer: Printer) -> Result<Exit, ClientError> {
+fn start(command: Command, global: &Global, layers: &Layers) -> Result<Exit, ClientError> {
     own_log::start(global)?;
-    runtime::block_on(dispatch(command, global, layers, printer))
+    runtime::block_on(dispatch(command, global, layers))
 }
 
-async fn dispatch(
-    command: Command,
-    global: &Global,
-    layers: &Layers,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let target = || Box::pin(cluster_finder::of_current_folder(&global.cluster, &printer));
     let show = |report: Report| printer.report(&report).map(|()| Exit::Ok);
     let of_dev = || layers.effective(NodeCommand::Dev);
     match command {
-        Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global, printer)).await,
-        Command::Up(arguments) => Box::pin(up::up(arguments, &of_dev(), global, printer)).await,
-        Command::Down(arguments) => Box::pin(down::down(arguments, global, printer)).await,
+        Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global)).await,
+        Command::Up(arguments) => Box::pin(up::up(arguments, &of_dev(), global)).await,
+        Command::Down(arguments) => Box::pin(down::down(arguments, global)).await,
         Command::Projects => show(projects::projects(global).await?),
         Command::Wait(arguments) => Box::pin(wait::wait(arguments, &target().await?, printer)).await,
         Command::Events(arguments) => Box::pin(events::events(arguments, &target().await?, printer)).await,
@@ -122,14 +118,14 @@ async fn dispatch(
         | Command::Plan(plan::Plan { sources }) => {
             show(Box::pin(plan::plan(&sources, global)).await?.report())
         }
-        Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global, printer)).await,
+        Command::Deploy(arguments) => Box::pin(deploy::deploy(arguments, global)).await,
         Command::Releases(flags) => show(releases::releases(&flags, &target().await?).await?),
         Command::Rollback(arguments) => {
             Box::pin(rollback::rollback(arguments, &target().await?, printer)).await
         }
         Command::Job(command) => Box::pin(job::job(command, &target().await?, printer)).await,
         Command::Ps(arguments) => Box::pin(list_services(&arguments, global, &target().await?)).await,
-        Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?, printer)).await,
+        Command::Logs(arguments) => Box::pin(logs::logs(arguments, global, &target().await?)).await,
         Command::Scale(arguments) => {
             show(Box::pin(scale::scale(arguments, &target().await?, printer)).await?)
         }
@@ -139,23 +135,23 @@ async fn dispatch(
         Command::Stop(arguments) => show(Box::pin(stop::stop(arguments, &target().await?, printer)).await?),
         Command::Exec(arguments) => Box::pin(exec::exec(arguments, &target().await?, printer)).await,
         Command::Cp(arguments) => Box::pin(cp::cp(arguments, &target().await?, printer)).await,
-        Command::Top(arguments) => Box::pin(top::top(&arguments, global, &target().await?, printer)).await,
+        Command::Top(arguments) => Box::pin(top::top(&arguments, global, &target().await?)).await,
         Command::Ui(arguments) => ui::ui(&arguments, &target().await?, printer).await,
-        Command::Run(arguments) => Box::pin(run::run(arguments, global, printer)).await,
+        Command::Run(arguments) => Box::pin(run::run(arguments, global)).await,
         Command::Reap(arguments) => reap::reap(&arguments, printer).await,
         Command::With(arguments) => Box::pin(with::with(arguments, printer)).await,
         Command::Explain(arguments) => show(explain::explain(&arguments, &target().await?).await?),
         Command::Fault(Explore(arguments)) => Box::pin(explore::explore(arguments, printer)).await,
         Command::Fault(Running(command)) => Box::pin(fault::fault(command, global, &target().await?)).await,
         Command::Checkpoint(verb) => show(Box::pin(checkpoint::run(verb, global, &target().await?)).await?),
-        Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global), printer)).await,
+        Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global))).await,
         Command::Debug(command) => show(Box::pin(debug::debug(command, layers, any_cluster(global))).await?),
         Command::Cluster(command) => {
             let node = layers.effective(NodeCommand::Node);
             show(cluster::cluster(command, || any_cluster(global), &node, printer).await?)
         }
         Command::Import(command) => Box::pin(import::import(command, &target().await?, printer)).await,
-        Command::Export(arguments) => Box::pin(export::export(&arguments, global, printer)).await,
+        Command::Export(arguments) => Box::pin(export::export(&arguments, global)).await,
         Command::Image(command) => show(Box::pin(image::image(command, &target().await?, printer)).await?),
         Command::Quota(command) => show(Box::pin(quota::quota(command, &target().await?)).await?),
         Command::Rebalance(flags) => {
@@ -164,7 +160,7 @@ async fn dispatch(
         Command::Alert(verb) => show(Box::pin(alert::alert(verb, &any_cluster(global)?)).await?),
         Command::Secret(command) => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume(command) => show(Box::pin(volume::volume(command, &target().await?, printer)).await?),
-        Command::Node(arguments) => Box::pin(run_node(arguments, global, layers, printer)).await,
+        Command::Node(arguments) => Box::pin(run_node(arguments, global, layers)).await,
         Command::Context(command) => show(context::context(command, || any_cluster(global)).await?),
         Command::Config(command) => show(config::config(&command, layers)?),
         Command::Completion(shell) => show(completion::completion(&shell, documented_program())?),
@@ -180,17 +176,13 @@ async fn dispatch(
 async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> Result<Exit, ClientError> {
     let global = arguments.options(global);
     match arguments.watch {
-        true => ps::watch(arguments, &global, target, global.printer()).await,
+        true => ps::watch(arguments, &global, target).await,
         false => global.printer().report(&ps::ps(arguments, &global, target).await?).map(|()| Exit::Ok),
     }
 }
 
-async fn run_node(
-    arguments: node::NodeArgs,
-    global: &Global,
-    layers: &Layers,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+async fn run_node(arguments: node::NodeArgs, global: &Global, layers: &Layers) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let settings = layers.effective(NodeCommand::Node);
     if arguments.action.is_none() {
         return Box::pin(node::node(arguments, &settings, printer)).await;
@@ -199,7 +191,7 @@ async fn run_node(
         Some(master) => global.cluster.token().map(|token| master.with_token(token)),
         None => any_cluster(global),
     };
-    Box::pin(doctor::doctor(global, layers, target, printer)).await
+    Box::pin(doctor::doctor(global, layers, target)).await
 }
 
 /// The target of a command that is about a cluster, and must work although that cluster does not list its services.

@@ -40,8 +40,8 @@ pub(crate) async fn update(
     afterwards: AfterUpdate,
     timeout: Duration,
     global: &Global,
-    printer: Printer,
 ) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let (project, target) = (definitions.project()?, &cluster.target);
     let services = MarathonClient::new(target)?;
     Box::pin(start::take_over(cluster, &definitions, &global.cluster, &printer)).await?;
@@ -71,12 +71,12 @@ pub(crate) async fn update(
     printer.note(&format!("the project runs already at {}; Ctrl-C ends only this output", target.address()));
     let watching = Box::pin(async {
         match watch {
-            Some(watch) => watch.run(plan.apps.clone(), &services, target, &printer).await,
+            Some(watch) => watch.run(plan.apps.clone(), &services, &printer).await,
             None => std::future::pending().await,
         }
     });
     tokio::select! {
-        followed = Box::pin(service_logs::follow_all(&services, target, definitions.unattached(), global, printer)) => followed?,
+        followed = Box::pin(service_logs::follow_all(&services, definitions.unattached(), global)) => followed?,
         () = watching => {}
         () = interrupt.wait() => printer.note("the project goes on; `mesita down` stops it"),
     }

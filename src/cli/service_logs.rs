@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use mesita_api::tasks::instance_of;
 use mesita_base::time::Timestamp;
 use mesita_client::ClientError;
-use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::{EndedTask, Line, LineTimes, LogReader, NewOutput, Source, Stream};
 use mesita_client::logs::stream_merger::StreamMerger;
 use mesita_client::services::client::MarathonClient;
@@ -76,16 +75,15 @@ impl NewServices {
 /// the services in `unattached`.
 pub(crate) async fn follow_all(
     services: &MarathonClient,
-    target: &Target,
     unattached: BTreeSet<String>,
     global: &Global,
-    printer: Printer,
 ) -> Result<(), ClientError> {
     let framework_id = services.framework_id().await?;
-    let reader = LogReader::new(target, framework_id.unwrap_or_default());
+    let reader = LogReader::new(services.target(), framework_id.unwrap_or_default());
     let selection = every_service(services).await?;
     let hidden = hidden_tasks(services, &reader, &selection.services).await?;
-    let mut log_printer = LogPrinter::new(reader, services.project(), Paint::stdout(global.color), printer);
+    let mut log_printer =
+        LogPrinter::new(reader, services.project(), Paint::stdout(global.color), global.printer());
     log_printer.skip_tasks(hidden);
     log_printer.unattached = unattached;
     log_printer.report_failures();
@@ -201,8 +199,6 @@ pub(crate) struct LogPrinter {
     pub(crate) only: Option<String>,
     pub(crate) since: Option<Timestamp>,
     pub(crate) until: Option<Timestamp>,
-    /// Whether each line is printed as a JSON object.
-    as_json: bool,
 }
 
 impl LogPrinter {
@@ -226,7 +222,6 @@ impl LogPrinter {
             only: None,
             since: None,
             until: None,
-            as_json: printer.is_json(),
         }
     }
 
@@ -237,7 +232,7 @@ impl LogPrinter {
 
     /// Also says on stderr how tasks failed, except for those that were skipped before this call.
     pub(crate) fn report_failures(&mut self) {
-        self.reported = Some(self.done.clone()).filter(|_| !self.as_json);
+        self.reported = Some(self.done.clone()).filter(|_| !self.printer.is_json());
     }
 
     /// Says how a task failed, once.
@@ -361,7 +356,7 @@ impl LogPrinter {
     async fn print(&mut self, source: &Source, lines: &[(Stream, Line)]) -> Result<(), ClientError> {
         let timestamps = self.timestamps;
         let time = |line: &Line| line.time.filter(|_| timestamps).map(Timestamp::rfc3339_millis);
-        if self.as_json {
+        if self.printer.is_json() {
             let events = lines.iter().map(|(stream, line)| log_event(source, *stream, line, time(line)));
             return self.printer.write_lines(&events.collect::<Vec<_>>()).await;
         }

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::interaction::signals;
 use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
-use crate::output::{Printer, Report};
+use crate::output::Report;
 
 /// Arguments of `deploy`.
 #[derive(Debug, Args)]
@@ -42,11 +42,8 @@ pub(crate) struct Deploy {
 ///
 /// # Errors
 /// The definitions have mistakes, another owner runs one of the services, or the deployment fails.
-pub(crate) async fn deploy(
-    arguments: Deploy,
-    global: &Global,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let definitions = arguments.sources.to_sources().read()?;
     if definitions.is_empty() {
         return Err(no_definitions("deploy"));

@@ -21,7 +21,6 @@ use mesita_project::watch::Watch;
 use crate::options::flags::{DevKeys, Flags};
 use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
-use crate::output::Printer;
 use crate::own_cluster::background;
 use crate::own_cluster::foreground::in_new_cluster;
 use crate::own_cluster::setup::kept_data_dir;
@@ -49,12 +48,8 @@ pub(crate) struct Dev {
 }
 
 /// Runs the cluster until it is interrupted or fails.
-pub(crate) async fn dev(
-    arguments: Dev,
-    settings: &Settings,
-    global: &Global,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn dev(arguments: Dev, settings: &Settings, global: &Global) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     if let Some(name) = arguments.background {
         return Box::pin(background::serve(name, arguments.end_if_unused, settings, printer)).await;
     }
@@ -73,7 +68,7 @@ pub(crate) async fn dev(
     }
     if !definitions.are_compose() {
         Box::pin(leftovers::clean_up_before_start(&definitions.project()?, &printer)).await?;
-        return Box::pin(in_new_cluster(definitions, watch, None, settings, global, printer)).await;
+        return Box::pin(in_new_cluster(definitions, watch, None, settings, global)).await;
     }
     let data_dir = kept_data_dir(settings);
     let (data_dir, timeout) = (data_dir.as_deref(), DEPLOY_TIMEOUT);
@@ -90,7 +85,7 @@ pub(crate) async fn dev(
             if LocalNode::find().is_some() {
                 printer.warning("`dev` starts a separate cluster beside the node of this machine; `mesita deploy` uses the node");
             }
-            Box::pin(in_new_cluster(definitions, watch, lock, settings, global, printer)).await
+            Box::pin(in_new_cluster(definitions, watch, lock, settings, global)).await
         }
         (Destination::Running(cluster, _), Some(flag)) => {
             let (title, address) = (definitions.project()?.title(), cluster.target.address());
@@ -101,8 +96,7 @@ pub(crate) async fn dev(
         }
         (Destination::Running(cluster, _), None) => {
             let afterwards = AfterUpdate::Develop(watch.map(Box::new));
-            Box::pin(project_update::update(&cluster, definitions, afterwards, timeout, global, printer))
-                .await
+            Box::pin(project_update::update(&cluster, definitions, afterwards, timeout, global)).await
         }
     }
 }

@@ -67,7 +67,8 @@ impl DataLossConsent for TerminalConsent {
 }
 
 /// Stops the project.
-pub(crate) async fn down(arguments: Down, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn down(arguments: Down, global: &Global) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let Down { project_name, files, volumes, timeout, remove_orphans, yes } = arguments;
     let options = DownOptions { project_name, files, volumes, timeout, remove_orphans };
     let consent = TerminalConsent { yes, volumes, printer };

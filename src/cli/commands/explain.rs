@@ -24,13 +24,13 @@ pub(crate) struct Explain {
 pub(crate) async fn explain(arguments: &Explain, target: &Target) -> Result<Report, ClientError> {
     let services = MarathonClient::new(target)?;
     let service = lookup::find(&services, &arguments.service, Purpose::Show).await?.service;
-    let (mut json, mut lines) = explanation(&services, target, &service).await?;
+    let (mut json, mut lines) = explanation(&services, &service).await?;
     if let Some(id) = service.replica_set_id() {
         let list = services.with_instances().await?;
         for (other, _) in lookup::replicas(&list, services.project(), &arguments.service)
             .filter(|(one, _)| one.id != service.id)
         {
-            let (own, more) = explanation(&services, target, other).await?;
+            let (own, more) = explanation(&services, other).await?;
             json["otherReplicas"][&other.id] = own;
             lines.extend(more);
         }

@@ -16,7 +16,7 @@ use mesita_client::{ClientError, Exit};
 use crate::interaction::signals;
 use crate::options::global::Global;
 use crate::output::formats::Color;
-use crate::output::{Paint, Printer, now};
+use crate::output::{Paint, now};
 use crate::service_logs::{LogPrinter, NewServices, Selection, every_service, follow, hidden_tasks};
 
 /// Arguments of `logs`.
@@ -67,12 +67,7 @@ fn parse_tail(text: &str) -> Result<usize, String> {
 }
 
 /// Prints the logs of services or of single instances.
-pub(crate) async fn logs(
-    mut arguments: Logs,
-    global: &Global,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn logs(mut arguments: Logs, global: &Global, target: &Target) -> Result<Exit, ClientError> {
     let now = now();
     let time = |text: &Option<String>| text.as_deref().map(|text| since::parse(text, now)).transpose();
     let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
@@ -94,7 +89,7 @@ pub(crate) async fn logs(
     };
     reader.since = since;
     let paint = Paint::stdout(if arguments.no_color { Color::Never } else { global.color });
-    let mut log_printer = LogPrinter::new(reader, services.project(), paint, printer);
+    let mut log_printer = LogPrinter::new(reader, services.project(), paint, global.printer());
     log_printer.skip_tasks(hidden);
     log_printer.prefix = !arguments.no_prefix;
     log_printer.tail = arguments.tail.filter(|count| *count != usize::MAX);

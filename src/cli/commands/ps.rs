@@ -236,12 +236,8 @@ async fn note_remedies(
 }
 
 /// Repeats the list until an interrupt.
-pub(crate) async fn watch(
-    arguments: &Ps,
-    global: &Global,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn watch(arguments: &Ps, global: &Global, target: &Target) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let mut interrupt = Interrupt::install()?;
     let paint = Paint::stdout(global.color);
     let refreshed = live_view::refresh(

@@ -19,7 +19,6 @@ use mesita_project::start::{Destination, Start};
 use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
-use crate::output::Printer;
 use crate::own_cluster::{foreground, setup};
 use crate::project_update::{AfterUpdate, interrupted, started, update};
 
@@ -37,12 +36,7 @@ pub(crate) struct Up {
 }
 
 /// Starts or updates the project.
-pub(crate) async fn up(
-    arguments: Up,
-    settings: &Settings,
-    global: &Global,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn up(arguments: Up, settings: &Settings, global: &Global) -> Result<Exit, ClientError> {
     // Report mistakes in the files before anything starts.
     let definitions = arguments.sources.to_sources().read()?;
     let (project, timeout) = (definitions.project()?, arguments.timeout);
@@ -53,10 +47,10 @@ pub(crate) async fn up(
     let (named, data_dir) = (global.cluster.addr.as_deref(), data_dir.as_deref());
     let start =
         Start { definitions: &definitions, named, data_dir, is_one_off: false, uses_node: true, timeout };
-    let lock = match Box::pin(start.prepare(&global.cluster, &printer)).await? {
+    let lock = match Box::pin(start.prepare(&global.cluster, &global.printer())).await? {
         Destination::Running(cluster, _) => {
             let afterwards = if arguments.detach { AfterUpdate::Report } else { AfterUpdate::Follow };
-            return Box::pin(update(&cluster, definitions, afterwards, timeout, global, printer)).await;
+            return Box::pin(update(&cluster, definitions, afterwards, timeout, global)).await;
         }
         Destination::New(lock) => lock,
     };
@@ -65,10 +59,9 @@ pub(crate) async fn up(
             .hint("name a compose file or a Marathon definition; `mesita dev` starts an empty cluster"));
     }
     if !arguments.detach {
-        return Box::pin(foreground::in_new_cluster(definitions, None, lock, settings, global, printer))
-            .await;
+        return Box::pin(foreground::in_new_cluster(definitions, None, lock, settings, global)).await;
     }
-    Box::pin(start_in_background(definitions, lock, timeout, settings, global, printer)).await
+    Box::pin(start_in_background(definitions, lock, timeout, settings, global)).await
 }
 
 /// Starts a cluster for the project, and deploys to it.
@@ -78,8 +71,8 @@ async fn start_in_background(
     timeout: Duration,
     settings: &Settings,
     global: &Global,
-    printer: Printer,
 ) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let project = definitions.project()?;
     let mut interrupt = Interrupt::install()?;
     let (cluster, mut plan) = tokio::select! {

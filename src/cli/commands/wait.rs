@@ -55,7 +55,7 @@ pub(crate) async fn wait(arguments: Wait, target: &Target, printer: Printer) -> 
     let waiting = async {
         let mut codes = Vec::new();
         for service in &mut awaited {
-            codes.push(service.exit_code(&services, target).await?);
+            codes.push(service.exit_code(&services).await?);
         }
         Ok::<_, ClientError>(codes)
     };
@@ -91,7 +91,7 @@ async fn tasks_of(services: &MarathonClient, id: &str) -> Result<BTreeSet<String
 
 impl Awaited {
     /// Waits for the end of all tasks. Returns the first exit code that is not 0, or else 0.
-    async fn exit_code(&mut self, services: &MarathonClient, target: &Target) -> Result<u8, ClientError> {
+    async fn exit_code(&mut self, services: &MarathonClient) -> Result<u8, ClientError> {
         while self.tasks.is_empty() {
             let service = services.find(&self.id).await?;
             if service.is_none_or(|service| service.instances == 0) {
@@ -105,7 +105,7 @@ impl Awaited {
             let running = services.instances(&self.id).await?;
             if !running.iter().any(|instance| self.tasks.contains(&instance.task_id)) {
                 rounds += 1;
-                let codes = self.known_codes(services, target).await?;
+                let codes = self.known_codes(services).await?;
                 if codes.len() == self.tasks.len() || rounds > ROUNDS_UNTIL_UNKNOWN {
                     // A task without an exit code was lost, or could not start.
                     let missing = u8::from(codes.len() < self.tasks.len());
@@ -117,7 +117,7 @@ impl Awaited {
     }
 
     /// The exit codes of the tasks that are known to have ended.
-    async fn known_codes(&self, services: &MarathonClient, target: &Target) -> Result<Vec<u8>, ClientError> {
+    async fn known_codes(&self, services: &MarathonClient) -> Result<Vec<u8>, ClientError> {
         let service = services.find(&self.id).await?;
         let mut ends: Vec<(String, Option<TaskExit>)> = Vec::new();
         for task in service.into_iter().flat_map(|service| service.ended) {
@@ -125,7 +125,7 @@ impl Awaited {
             ends.push((task.task_id, exit));
         }
         if let Some(framework_id) = services.framework_id().await? {
-            let ended = LogReader::new(target, framework_id).ended().await?;
+            let ended = LogReader::new(services.target(), framework_id).ended().await?;
             ends.extend(ended.into_iter().map(|task| (task.source.task_id, task.exit)));
         }
         let code = |task: &String| {

@@ -188,7 +188,7 @@ fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings), Cl
     }
     let mut layers = Layers::default();
     config_layers::add_flags(own, &mut layers);
-    config_layers::add_environment(own, &mut layers)?;
+    config_layers::add_environment(&mut layers)?;
     config_layers::add_files(own, &mut layers)?;
     let mut global = Global::new(&own.global, &layers.effective(NodeCommand::Node));
     global.use_context(&own.global)?;

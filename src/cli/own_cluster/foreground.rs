@@ -28,7 +28,7 @@ use super::ready;
 use super::setup::{allow_project, resolve, wait_for_agents};
 use crate::interaction::signals::Interrupt;
 use crate::options::global::Global;
-use crate::output::{Paint, Printer};
+use crate::output::Paint;
 use crate::service_logs::{self, LogPrinter, NewServices, Selection};
 
 /// Time for which `dev` shows only the progress of the deployment to a person. After that, it shows the logs, too.
@@ -55,8 +55,8 @@ pub(crate) async fn in_new_cluster(
     lock: Option<ProjectLock>,
     settings: &Settings,
     global: &Global,
-    printer: Printer,
 ) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let project = definitions.project()?;
     let mut config = resolve(settings)?;
     if definitions.are_compose() {
@@ -81,8 +81,7 @@ pub(crate) async fn in_new_cluster(
     let mut node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     drop(held);
     let content = Content { plan, lock, unattached, watch };
-    let outcome =
-        Box::pin(serve_until_interrupt(&mut node, project, content, global, printer, &mut interrupt)).await;
+    let outcome = Box::pin(serve_until_interrupt(&mut node, project, content, global, &mut interrupt)).await;
     if !printer.is_json() {
         printer.note("stopping all tasks; press Ctrl-C again to kill them at once");
     }
@@ -102,9 +101,9 @@ async fn serve_until_interrupt(
     project: Project,
     content: Content,
     global: &Global,
-    printer: Printer,
     interrupt: &mut Interrupt,
 ) -> Result<(), ClientError> {
+    let printer = global.printer();
     if !wait_for_agents(node, interrupt).await {
         return Ok(());
     }
@@ -131,7 +130,7 @@ async fn serve_until_interrupt(
         () = interrupt.wait() => Ok(()),
         fatal = node.wait_for_failure() => Err(ClientError::new(fatal.to_string())),
         never = Box::pin(adoption::adopt_started(&client, name.as_deref().unwrap_or_default())), if name.is_some() => match never {},
-        served = serve(&target, content, ready_info, global, printer) => served,
+        served = serve(&target, content, ready_info, global) => served,
     }
 }
 
@@ -141,18 +140,18 @@ async fn serve(
     content: Content,
     ready_info: Value,
     global: &Global,
-    printer: Printer,
 ) -> Result<(), ClientError> {
+    let printer = global.printer();
     let services = MarathonClient::new(target)?;
-    let before = ended_before(&services, target).await?;
+    let before = ended_before(&services).await?;
     let Content { plan, lock, unattached, watch } = content;
     let is_watched = watch.is_some();
     let streaming = Box::pin(async {
-        let logs = stream(&services, target, before, unattached, global, printer);
+        let logs = stream(&services, before, unattached, global);
         let Some(watch) = watch else { return logs.await };
         tokio::select! {
             outcome = logs => outcome,
-            () = Box::pin(watch.run(plan.apps.clone(), &services, target, &printer)) => Ok(()),
+            () = Box::pin(watch.run(plan.apps.clone(), &services, &printer)) => Ok(()),
         }
     });
     if plan.apps.is_empty() {
@@ -207,15 +206,14 @@ async fn serve(
 /// Only an output error ends the stream.
 async fn stream(
     services: &MarathonClient,
-    target: &Target,
     before: BTreeSet<String>,
     unattached: BTreeSet<String>,
     global: &Global,
-    printer: Printer,
 ) -> Result<(), ClientError> {
     // `follow` asks for the ID of the framework as soon as it has registered.
-    let reader = LogReader::new(target, "");
-    let mut log_printer = LogPrinter::new(reader, services.project(), Paint::stdout(global.color), printer);
+    let reader = LogReader::new(services.target(), "");
+    let mut log_printer =
+        LogPrinter::new(reader, services.project(), Paint::stdout(global.color), global.printer());
     log_printer.skip_tasks(before);
     log_printer.unattached = unattached;
     log_printer.report_failures();
@@ -224,9 +222,9 @@ async fn stream(
 }
 
 /// Tasks that ended before this run of `dev` deployed anything. Their output is old.
-async fn ended_before(services: &MarathonClient, target: &Target) -> Result<BTreeSet<String>, ClientError> {
+async fn ended_before(services: &MarathonClient) -> Result<BTreeSet<String>, ClientError> {
     let Some(framework_id) = services.framework_id().await? else { return Ok(BTreeSet::new()) };
-    let ended = LogReader::new(target, framework_id).ended().await?;
+    let ended = LogReader::new(services.target(), framework_id).ended().await?;
     Ok(ended.into_iter().map(|task| task.source.task_id).collect())
 }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use mesita_api::marathon::Explanation;
 use mesita_client::ClientError;
-use mesita_client::cluster::target::Target;
 use mesita_client::escape::plain;
 use mesita_client::logs::reader::{Line, LogReader, Source, Stream};
 use mesita_client::services::client::{MarathonClient, typed};
@@ -19,7 +18,6 @@ const LAST_LINES: usize = 5;
 /// What a service is waiting for, as JSON and as lines for people.
 pub async fn explanation(
     services: &MarathonClient,
-    target: &Target,
     service: &Service,
 ) -> Result<(Value, Vec<String>), ClientError> {
     let mut json = services.explain(&service.id).await?;
@@ -37,7 +35,7 @@ pub async fn explanation(
             String::new()
         }
     )];
-    let faults = Box::pin(faults::affecting(target, service.project.as_deref())).await;
+    let faults = Box::pin(faults::affecting(services.target(), service.project.as_deref())).await;
     lines.extend(faults.iter().map(|fault| format!("- {}", faults::reminder(fault))));
     lines.extend(
         found.reasons.iter().map(|reason| format!("- {}", with_short_names(reason, services.project()))),
@@ -56,7 +54,7 @@ pub async fn explanation(
     // A service that crashes again and again looks settled between two crashes.
     let is_quiet = service.is_settled() && found.recent_ends == 0;
     let output = match last_ended(found) {
-        Some(source) if !is_quiet => last_output(services, target, &source).await?,
+        Some(source) if !is_quiet => last_output(services, &source).await?,
         _ => Vec::new(),
     };
     lines.extend(shown_output(&output));
@@ -87,7 +85,7 @@ async fn unfinished_others(services: &MarathonClient, service: &Service) -> Resu
 pub(crate) async fn output_of_last_task(services: &MarathonClient, service_id: &str) -> String {
     let lines = async {
         let Some(source) = last_ended(services.explanation(service_id).await?) else { return Ok(Vec::new()) };
-        Ok::<_, ClientError>(shown_output(&last_output(services, services.target(), &source).await?))
+        Ok::<_, ClientError>(shown_output(&last_output(services, &source).await?))
     };
     let lines = lines.await.unwrap_or_else(|error| vec![format!("- its output cannot be read: {error}")]);
     lines.iter().flat_map(|line| ["\n", line]).collect()
@@ -111,11 +109,10 @@ fn last_ended(explanation: Explanation) -> Option<Source> {
 /// The last lines of a task, by stream. Streams without output are left out.
 async fn last_output(
     services: &MarathonClient,
-    target: &Target,
     source: &Source,
 ) -> Result<Vec<(Stream, Vec<String>)>, ClientError> {
     let Some(framework_id) = services.framework_id().await? else { return Ok(Vec::new()) };
-    let mut reader = LogReader::new(target, framework_id);
+    let mut reader = LogReader::new(services.target(), framework_id);
     let mut output = Vec::new();
     for stream in [Stream::Stdout, Stream::Stderr] {
         reader.skip_to_tail(source, stream, LAST_LINES).await?;

@@ -121,7 +121,7 @@ pub async fn run(
         hold_lease(project, id.rsplit('/').next().unwrap_or_default()).await
     };
     let exit = tokio::select! {
-        exit = Box::pin(follow(AppTask { services: &services, target, id: &id })) => exit,
+        exit = Box::pin(follow(AppTask { services: &services, id: &id })) => exit,
         never = Box::pin(lease) => match never {},
     };
     match services.remove(&id).await {
@@ -169,7 +169,6 @@ fn add_input(app: &mut Value, input: &InputSetup) {
 /// A task that was deployed as an app of its own.
 pub struct AppTask<'a> {
     services: &'a MarathonClient,
-    target: &'a Target,
     id: &'a str,
 }
 
@@ -177,7 +176,7 @@ impl AppTask<'_> {
     /// Waits until the cluster has found an agent for the task.
     async fn placed(&self) -> Result<v1::Task, ClientError> {
         for poll in 1_u32.. {
-            let found = instances::all_tasks(self.target).await?;
+            let found = instances::all_tasks(self.services.target()).await?;
             let mut all = found.tasks.into_iter().chain(found.completed_tasks);
             if let Some(task) = all.find(|task| service_of(&task.task_id.value) == self.id) {
                 return Ok(task);
@@ -220,7 +219,7 @@ impl SingleTask for AppTask<'_> {
     /// Waits a moment, and returns the newest status of the task.
     async fn next_status(&mut self, placement: &Placement) -> Result<v1::TaskStatus, ClientError> {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let found = instances::all_tasks(self.target).await?;
+        let found = instances::all_tasks(self.services.target()).await?;
         let mut all = found.tasks.into_iter().chain(found.completed_tasks).chain(found.unreachable_tasks);
         let task = all.find(|task| task.task_id.value == placement.task_id);
         let task = task.ok_or_else(|| ClientError::new("the master does not know the task any more"))?;

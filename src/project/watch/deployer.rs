@@ -6,7 +6,6 @@ use std::path::PathBuf;
 use futures_util::future::{FutureExt as _, LocalBoxFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use mesita_api::task_labels::SERVICE;
-use mesita_client::cluster::target::Target;
 use mesita_client::services::client::{Change, MarathonClient};
 use mesita_client::services::state::Instance;
 use mesita_client::{ClientError, Reporter};
@@ -20,7 +19,6 @@ use crate::sources::Definitions;
 /// Deploys to the cluster of `dev`.
 pub(super) struct Deployer<'a> {
     pub(super) services: &'a MarathonClient,
-    pub(super) target: &'a Target,
     pub(super) reporter: &'a dyn Reporter,
     /// Sends apps to the cluster. It leaves the orphans to [`Deployer::update`].
     rollout: Rollout,
@@ -37,19 +35,11 @@ impl<'a> Deployer<'a> {
         apps: Vec<Value>,
         definitions: &Definitions,
         services: &'a MarathonClient,
-        target: &'a Target,
         reporter: &'a dyn Reporter,
     ) -> Self {
         let (mounts, background) = (BTreeMap::new(), FuturesUnordered::new());
-        Self {
-            services,
-            target,
-            reporter,
-            rollout: Rollout::keeping_orphans(definitions),
-            apps,
-            mounts,
-            background,
-        }
+        let rollout = Rollout::keeping_orphans(definitions);
+        Self { services, reporter, rollout, apps, mounts, background }
     }
 
     /// Runs the work in the background until a part of it ends. Never completes if there is none.

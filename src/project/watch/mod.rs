@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mesita_client::cluster::target::Target;
 use mesita_client::local::folder::ReadFiles;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Reporter};
@@ -86,14 +85,8 @@ impl Watch {
     }
 
     /// Brings changes into the cluster, to which `apps` were deployed. Never completes.
-    pub async fn run(
-        mut self,
-        apps: Vec<Value>,
-        services: &MarathonClient,
-        target: &Target,
-        reporter: &dyn Reporter,
-    ) {
-        let mut deployer = Deployer::new(apps, &self.definitions, services, target, reporter);
+    pub async fn run(mut self, apps: Vec<Value>, services: &MarathonClient, reporter: &dyn Reporter) {
+        let mut deployer = Deployer::new(apps, &self.definitions, services, reporter);
         self.develop.adopt(&self.definitions, &mut deployer).await;
         loop {
             tokio::select! {
@@ -117,13 +110,11 @@ impl Watch {
         if let Err(error) = self.follow() {
             deployer.reporter.error(&error);
         }
+        let rebuilt = self.develop.on_changes(changed, deployer).await;
+        if !rebuilt.is_empty()
+            && let Err(error) = self.deploy(self.definitions.clone(), &rebuilt, deployer).await
         {
-            let rebuilt = self.develop.on_changes(changed, deployer).await;
-            if !rebuilt.is_empty()
-                && let Err(error) = self.deploy(self.definitions.clone(), &rebuilt, deployer).await
-            {
-                deployer.reporter.error(&error);
-            }
+            deployer.reporter.error(&error);
         }
     }
 

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use self::findings::{Finding, findings};
 use crate::options::global::Global;
-use crate::output::{Paint, Printer, Report, Tint};
+use crate::output::{Paint, Report, Tint};
 
 mod facts;
 mod findings;
@@ -29,11 +29,10 @@ pub(crate) async fn doctor(
     global: &Global,
     layers: &Layers,
     target: Result<Target, ClientError>,
-    printer: Printer,
 ) -> Result<Exit, ClientError> {
     let findings = findings(&facts::collect(&layers.effective(NodeCommand::Node), target.as_ref()).await?);
     let has_failure = findings.iter().any(|finding| finding.level == Level::Failure);
-    printer.report(&report(&findings, Paint::stdout(global.color)))?;
+    global.printer().report(&report(&findings, Paint::stdout(global.color)))?;
     Ok(if has_failure { Exit::Error } else { Exit::Ok })
 }
 

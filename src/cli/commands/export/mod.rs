@@ -18,7 +18,6 @@ use mesita_project::cluster_search;
 use serde_json::{Map, Value, json};
 
 use crate::options::global::Global;
-use crate::output::Printer;
 
 /// Members of an app that only the cluster sets.
 const READ_ONLY: [&str; 2] = ["version", "versionInfo"];
@@ -50,11 +49,8 @@ enum System {
 }
 
 /// Prints the chosen services as the smallest group that contains them, or as manifests.
-pub(crate) async fn export(
-    arguments: &Export,
-    global: &Global,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     if arguments.to == System::Marathon && (arguments.from_files || arguments.with_secrets) {
         return Err(ClientError::usage("--from-files and --with-secrets are only for Kubernetes")
             .hint("add --to kubernetes"));

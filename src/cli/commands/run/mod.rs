@@ -27,7 +27,6 @@ use crate::interaction::signals::Interrupt;
 use crate::interaction::terminal::InputKind;
 use crate::options::global::Global;
 use crate::options::one_off::{ServiceChanges, variable};
-use crate::output::Printer;
 
 /// Arguments of `run`.
 #[derive(Debug, Args)]
@@ -101,15 +100,16 @@ impl Run {
 }
 
 /// Runs the task and returns its exit code. If mesita itself fails, the code is 125, as with `docker run`.
-pub(crate) async fn run(arguments: Run, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn run(arguments: Run, global: &Global) -> Result<Exit, ClientError> {
     let exit = match arguments.service() {
-        Some(_) => Box::pin(run_service(&arguments, global, printer)).await,
-        None => Box::pin(run_command(&arguments, global, printer)).await,
+        Some(_) => Box::pin(run_service(&arguments, global)).await,
+        None => Box::pin(run_command(&arguments, global)).await,
     };
     exit.map_err(|error| ClientError { exit: error.exit.beside_command(), ..error })
 }
 
-async fn run_command(arguments: &Run, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
+async fn run_command(arguments: &Run, global: &Global) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     arguments.changes.refuse()?;
     if arguments.words().is_empty() {
         return Err(ClientError::usage("there is nothing to run")
@@ -119,7 +119,7 @@ async fn run_command(arguments: &Run, global: &Global, printer: Printer) -> Resu
     command::resources(arguments.cpus, arguments.mem)?;
     let (options, image) = (arguments.options()?, arguments.image.as_deref());
     let mut interrupt = Interrupt::install()?;
-    let (target, node) = temporary_cluster::find_or_start(global, printer).await?;
+    let (target, node) = temporary_cluster::find_or_start(global).await?;
     let running = async {
         let mut kind = InputKind::detect(arguments.no_tty);
         let needs_agent_here = kind != InputKind::Nothing && node.is_none() && image.is_none();
@@ -142,11 +142,12 @@ async fn run_command(arguments: &Run, global: &Global, printer: Printer) -> Resu
 }
 
 /// Runs a task of a service. Unless a compose file in this folder defines the service, it must run in the cluster.
-async fn run_service(arguments: &Run, global: &Global, printer: Printer) -> Result<Exit, ClientError> {
+async fn run_service(arguments: &Run, global: &Global) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let options = arguments.options()?;
     let (name, command) = (arguments.service().unwrap_or_default(), arguments.words());
     if let Some(definitions) = Definitions::of_service(name, !arguments.no_deps)? {
-        return Box::pin(run_from_file(definitions, &options, arguments, global, printer)).await;
+        return Box::pin(run_from_file(definitions, &options, arguments, global)).await;
     }
     arguments.changes.refuse()?;
     let target = cluster_search::of_current_folder(&global.cluster, &printer).await?;
@@ -171,8 +172,8 @@ async fn run_from_file(
     options: &TaskOptions,
     arguments: &Run,
     global: &Global,
-    printer: Printer,
 ) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let name = arguments.service().unwrap_or_default();
     definitions.rebuild = arguments.changes.build;
     if let Some(loaded) = definitions.compose.as_mut().filter(|_| !arguments.changes.are_empty())

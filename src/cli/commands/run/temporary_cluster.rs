@@ -24,10 +24,8 @@ use crate::own_cluster::{ready, setup};
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the running cluster, or starts a temporary one for this task.
-pub(super) async fn find_or_start(
-    global: &Global,
-    printer: Printer,
-) -> Result<(Target, Option<Node>), ClientError> {
+pub(super) async fn find_or_start(global: &Global) -> Result<(Target, Option<Node>), ClientError> {
+    let printer = global.printer();
     let target = cluster_search::of_current_folder(&global.cluster, &printer).await?;
     let answers = target.client()?.get("/health").await;
     match answers {

@@ -19,7 +19,7 @@ use crate::interaction::signals::Interrupt;
 use crate::interaction::terminal::{RawTerminal, can_read_keys};
 use crate::options::global::Global;
 use crate::output::plot::{averages, plot};
-use crate::output::{Paint, Printer, Report, Table, Tint, or_dash};
+use crate::output::{Paint, Report, Table, Tint, or_dash};
 
 /// Time between two measurements. The use of processors is the difference between them.
 const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,7 +60,8 @@ struct ServiceUse {
 }
 
 /// Shows the cluster until `q` or Ctrl-C, or once if the output is not for people at a terminal.
-pub(crate) async fn show(global: &Global, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn show(global: &Global, target: &Target) -> Result<Exit, ClientError> {
+    let printer = global.printer();
     let paint = Paint::stdout(global.color);
     let services = MarathonClient::new(target)?;
     let mut before = containers(target, &running_instances(&services).await?).await?;

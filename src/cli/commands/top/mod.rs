@@ -11,7 +11,7 @@ use mesita_client::{ClientError, Exit};
 use serde_json::json;
 
 use crate::options::global::Global;
-use crate::output::{Printer, Report, Table};
+use crate::output::{Report, Table};
 
 pub(crate) mod cluster_usage;
 
@@ -26,16 +26,11 @@ pub(crate) struct Top {
 }
 
 /// Lists the processes of services, or shows the use of the cluster.
-pub(crate) async fn top(
-    arguments: &Top,
-    global: &Global,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn top(arguments: &Top, global: &Global, target: &Target) -> Result<Exit, ClientError> {
     if arguments.services.is_empty() {
-        return cluster_usage::show(global, target, printer).await;
+        return cluster_usage::show(global, target).await;
     }
-    printer.report(&processes(&arguments.services, target).await?).map(|()| Exit::Ok)
+    global.printer().report(&processes(&arguments.services, target).await?).map(|()| Exit::Ok)
 }
 
 /// Lists the processes of instances. An instance that cannot be reached becomes a warning.

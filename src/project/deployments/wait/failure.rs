@@ -97,9 +97,7 @@ impl DeploymentFailure {
                 for (id, _) in &change.wanted {
                     let lines = match services.find(id).await {
                         Ok(Some(service)) if !service.is_up_to_date() => {
-                            explanation::explanation(services, services.target(), &service)
-                                .await
-                                .map(|(_, lines)| lines)
+                            explanation::explanation(services, &service).await.map(|(_, lines)| lines)
                         }
                         Ok(_) => continue,
                         Err(error) => Err(error),
@@ -182,7 +180,7 @@ async fn late(services: &MarathonClient, change: &Change, timeout: Duration) -> 
             message.push_str(&format!("\n{name}: {}", text_of(service)));
             continue;
         }
-        reasons = match Box::pin(explanation::explanation(services, services.target(), service)).await {
+        reasons = match Box::pin(explanation::explanation(services, service)).await {
             Ok((_, lines)) => lines,
             Err(error) => vec![format!("{name} cannot be explained: {error}")],
         };
