@@ -9,7 +9,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::{ClientError, Exit};
 use mesita_node::settings::{Layers, NodeCommand};
-use mesita_project::cluster_finder;
+use mesita_project::{cluster_finder, cluster_search};
 
 use crate::args::{Cli, Command};
 use crate::commands::fault::FaultCommand::{Explore, Running};
@@ -106,6 +106,8 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
     let printer = global.printer();
     let target = || Box::pin(cluster_finder::of_current_folder(&global.cluster, &printer));
     let show = |report: Report| printer.report(&report).map(|()| Exit::Ok);
+    // A command about a cluster must work although that cluster does not list its services.
+    let any_cluster = || cluster_search::any_cluster(&global.cluster);
     let of_dev = || layers.effective(NodeCommand::Dev);
     match command {
         Command::Dev(arguments) => Box::pin(dev::dev(arguments, &of_dev(), global)).await,
@@ -144,29 +146,27 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
         Command::Fault(Explore(arguments)) => Box::pin(explore::explore(arguments, printer)).await,
         Command::Fault(Running(command)) => Box::pin(fault::fault(command, global, &target().await?)).await,
         Command::Checkpoint(verb) => show(Box::pin(checkpoint::run(verb, global, &target().await?)).await?),
-        Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster(global))).await,
-        Command::Debug(command) => show(Box::pin(debug::debug(command, layers, any_cluster(global))).await?),
+        Command::Doctor => Box::pin(doctor::doctor(global, layers, any_cluster())).await,
+        Command::Debug(command) => show(Box::pin(debug::debug(command, layers, any_cluster())).await?),
         Command::Cluster(command) => {
             let node = layers.effective(NodeCommand::Node);
-            show(cluster::cluster(command, || any_cluster(global), &node, printer).await?)
+            show(cluster::cluster(command, any_cluster, &node, printer).await?)
         }
         Command::Import(command) => Box::pin(import::import(command, &target().await?, printer)).await,
         Command::Export(arguments) => Box::pin(export::export(&arguments, global)).await,
         Command::Image(command) => show(Box::pin(image::image(command, &target().await?, printer)).await?),
         Command::Quota(command) => show(Box::pin(quota::quota(command, &target().await?)).await?),
-        Command::Rebalance(flags) => {
-            show(Box::pin(rebalance::run(&flags, &any_cluster(global)?, printer)).await?)
-        }
-        Command::Alert(verb) => show(Box::pin(alert::alert(verb, &any_cluster(global)?)).await?),
+        Command::Rebalance(flags) => show(Box::pin(rebalance::run(&flags, &any_cluster()?, printer)).await?),
+        Command::Alert(verb) => show(Box::pin(alert::alert(verb, &any_cluster()?)).await?),
         Command::Secret(command) => Box::pin(secret::secret(command, &target().await?, printer)).await,
         Command::Volume(command) => show(Box::pin(volume::volume(command, &target().await?, printer)).await?),
         Command::Node(arguments) => Box::pin(run_node(arguments, global, layers)).await,
-        Command::Context(command) => show(context::context(command, || any_cluster(global)).await?),
+        Command::Context(command) => show(context::context(command, any_cluster).await?),
         Command::Config(command) => show(config::config(&command, layers)?),
         Command::Completion(shell) => show(completion::completion(&shell, documented_program())?),
         Command::Man(arguments) => man::man(&arguments, documented_program()),
         Command::Version => show(version::report()),
-        Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster(global)?).await,
+        Command::DemoWeb(arguments) => demo_web::serve(arguments, any_cluster()?).await,
         Command::DataPlane { directory } => node::data_plane(&directory).await,
         Command::Launcher { .. } => Err(ClientError::usage("the launcher was started above")),
     }
@@ -189,16 +189,9 @@ async fn run_node(arguments: node::NodeArgs, global: &Global, layers: &Layers) -
     }
     let target = match node::install(&arguments, &settings, printer)? {
         Some(master) => global.cluster.token().map(|token| master.with_token(token)),
-        None => any_cluster(global),
+        None => cluster_search::any_cluster(&global.cluster),
     };
     Box::pin(doctor::doctor(global, layers, target)).await
-}
-
-/// The target of a command that is about a cluster, and must work although that cluster does not list its services.
-fn any_cluster(global: &Global) -> Result<Target, ClientError> {
-    Ok(Target::find(global.cluster.addr.as_deref())?
-        .with_token(global.cluster.token()?)
-        .with_current_project())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::path::Path;
 use tar::{Builder, EntryType, Header};
 
 use super::context::{Selection, SendError, describe_files};
+use super::patterns::Patterns;
 use super::proto::FileDescription;
 
 /// The name of the Dockerfile in the archive. The real one may be outside of the context, or excluded from it.
@@ -70,22 +71,10 @@ pub(super) fn excluded(context: &Path, dockerfile: &Path) -> Result<Vec<String>,
 
 /// Reads a `.dockerignore`: leaves out comments, and resolves `.` and `..` in paths.
 fn patterns(text: &str) -> Vec<String> {
-    let clean = |line: &str| {
-        let (mark, path) = line.trim().strip_prefix('!').map_or(("", line), |path| ("!", path));
-        let mut parts = Vec::new();
-        for part in path.trim().split('/') {
-            match part {
-                "" | "." => {}
-                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
-                _ => parts.push(part),
-            }
-        }
-        (!parts.is_empty()).then(|| format!("{mark}{}", parts.join("/")))
-    };
     text.trim_start_matches('\u{feff}')
         .lines()
         .filter(|line| !line.starts_with('#'))
-        .filter_map(clean)
+        .filter_map(Patterns::clean)
         .collect()
 }
 

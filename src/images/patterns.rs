@@ -43,6 +43,21 @@ impl Patterns {
         Ok(Self(patterns))
     }
 
+    /// Resolves `.` and `..` in a pattern as a user wrote it. `None` if nothing is left of it.
+    #[must_use]
+    pub fn clean(line: &str) -> Option<String> {
+        let (mark, path) = line.trim().strip_prefix('!').map_or(("", line), |path| ("!", path));
+        let mut parts = Vec::new();
+        for part in path.trim().split('/') {
+            match part {
+                "" | "." => {}
+                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+                _ => parts.push(part),
+            }
+        }
+        (!parts.is_empty()).then(|| format!("{mark}{}", parts.join("/")))
+    }
+
     /// Whether a path, or a folder above it, matches and no later exception does. Paths are relative, with `/`.
     #[must_use]
     pub fn matches(&self, path: &str) -> bool {

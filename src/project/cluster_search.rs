@@ -69,16 +69,20 @@ pub async fn of_current_folder(
     reporter: &dyn Reporter,
 ) -> Result<Target, ClientError> {
     let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
-    let Some(project) = project else {
-        return Ok(Target::find(options.addr.as_deref())?
-            .with_token(options.token()?)
-            .with_current_project());
-    };
+    let Some(project) = project else { return any_cluster(options) };
     let Search::Found(cluster) = search(&project, options).await? else { return fallback(&project, options) };
     if let Some(origin) = cluster.origin(&project).filter(|origin| project.is_copy_of(origin)) {
         reporter.warning(&project.copy_warning(&origin));
     }
     Ok(cluster.target)
+}
+
+/// The cluster that the user names, or else the nearest one, whether or not it runs the project of the current folder.
+///
+/// # Errors
+/// The address or the token is wrong, or several clusters may be meant.
+pub fn any_cluster(options: &ClusterOptions) -> Result<Target, ClientError> {
+    Ok(Target::find(options.addr.as_deref())?.with_token(options.token()?).with_current_project())
 }
 
 /// The target for a project that no cluster is known to run.

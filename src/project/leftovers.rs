@@ -94,11 +94,6 @@ pub async fn check_use(data_dir: PathBuf) -> Result<DirectoryUse, ClientError> {
         })
 }
 
-/// The verb for a line about something that was found.
-pub fn did(dry_run: bool) -> &'static str {
-    if dry_run { "would remove" } else { "removed" }
-}
-
 /// What was found, and removed unless the command only lists it.
 #[derive(Default)]
 pub struct Findings {
@@ -133,12 +128,17 @@ impl Findings {
     }
 
     /// Notes one thing that was found.
-    pub fn add(&mut self, kind: &str, name: &str, mut item: Value, line: String) {
+    fn add(&mut self, kind: &str, name: &str, mut item: Value, line: String) {
         item["kind"] = kind.into();
         item["name"] = name.into();
         self.items.push(item);
         self.lines.push(line);
         self.ids.push(name.to_owned());
+    }
+
+    /// Notes something that was removed, or that a dry run would remove.
+    pub fn add_removed(&mut self, kind: &str, name: &str, dry_run: bool) {
+        self.add(kind, name, json!({}), format!("{} the {kind} {name}", did(dry_run)));
     }
 
     async fn containers(&mut self, reaper: &Reaper, leftovers: &Leftovers, dry_run: bool) {
@@ -153,12 +153,7 @@ impl Findings {
                     self.tasks.insert(task);
                 }
                 for network in reaped.networks {
-                    self.add(
-                        "network",
-                        &network,
-                        json!({}),
-                        format!("{} the network {network}", did(dry_run)),
-                    );
+                    self.add_removed("network", &network, dry_run);
                 }
                 self.problems.extend(reaped.problems);
             }
@@ -190,12 +185,14 @@ impl Findings {
             let path = path.display().to_string();
             match problem {
                 Some(problem) => self.problems.push(format!("the directory {path} stays: {problem}")),
-                None => {
-                    self.add("directory", &path, json!({}), format!("{} the directory {path}", did(dry_run)))
-                }
+                None => self.add_removed("directory", &path, dry_run),
             }
         }
     }
+}
+
+fn did(dry_run: bool) -> &'static str {
+    if dry_run { "would remove" } else { "removed" }
 }
 
 /// The ID of the task that a sandbox belongs to: the name after `executors` in its path, as in Mesos.

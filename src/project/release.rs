@@ -1,8 +1,7 @@
 //! From a compose project to the request that makes a cluster run it.
 //!
 //! [`select`] keeps the services that a command means. [`prepare`] gets their images, maps them to apps, and returns an
-//! [`Apply`]; [`preview`] does the same without changing anything. A caller that has the apps already uses [`assemble`], or
-//! [`service_definitions`] for the services alone.
+//! [`Apply`]; [`preview`] does the same without changing anything. A caller that has the apps already uses [`assemble`].
 //!
 //! This module does not decide which containers are replaced, or in which order. The cluster does.
 
@@ -153,31 +152,9 @@ pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply,
 /// The engine does not describe an image.
 pub async fn assemble(
     loaded: &Loaded,
-    apps: Vec<Value>,
-    options: &ReleaseOptions,
-) -> Result<Apply, ClientError> {
-    let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
-    Ok(Apply {
-        services: service_definitions(loaded, apps, options).await?,
-        remove_all_but: options.removes_orphans.then(|| defined.cloned().collect()),
-        goal: options.goal,
-        stops_first: options.acts_as_compose,
-        takes_over: options.acts_as_compose,
-        waits_its_turn: false,
-        stop_timeout_seconds: options.stop_timeout_seconds,
-        ..Apply::default()
-    })
-}
-
-/// Adds to each app what the cluster needs to know besides it. The label with its service links it to `loaded`.
-///
-/// # Errors
-/// The engine does not describe an image.
-pub async fn service_definitions(
-    loaded: &Loaded,
     mut apps: Vec<Value>,
     options: &ReleaseOptions,
-) -> Result<Vec<ServiceDefinition>, ClientError> {
+) -> Result<Apply, ClientError> {
     if options.fits_machine {
         let machine = host::detect(&loaded.project.folder);
         fit(&mut apps, f64::from(machine.cpus), machine.mem_mib as f64);
@@ -193,7 +170,17 @@ pub async fn service_definitions(
     };
     let definitions =
         apps.into_iter().map(|app| definition((&engine, &remote), loaded, &graph, app, options));
-    try_join_all(definitions).await
+    let defined = loaded.project.services.keys().chain(loaded.project.disabled_services.keys());
+    Ok(Apply {
+        services: try_join_all(definitions).await?,
+        remove_all_but: options.removes_orphans.then(|| defined.cloned().collect()),
+        goal: options.goal,
+        stops_first: options.acts_as_compose,
+        takes_over: options.acts_as_compose,
+        waits_its_turn: false,
+        stop_timeout_seconds: options.stop_timeout_seconds,
+        ..Apply::default()
+    })
 }
 
 /// The name of the service that a definition belongs to.

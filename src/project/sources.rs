@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
-use mesita_client::local::folder::{self, ReadFiles};
+use mesita_client::local::folder::{self, ProjectChoice, ReadFiles};
 use mesita_client::local::project::Project;
 use mesita_client::{ClientError, Reporter};
 use mesita_compose::apps::app_id;
@@ -32,16 +32,8 @@ pub struct Sources {
     /// Compose files, Marathon definitions (JSON or YAML), or names of services in the compose file. Without any, all
     /// services of the compose file in this folder.
     pub names: Vec<PathBuf>,
-    /// Compose file or Marathon definition. Later compose files are merged into the first.
-    pub files: Vec<PathBuf>,
-    /// Name of the compose project. By default, the one in the file, or that of the folder.
-    pub project_name: Option<String>,
-    /// Folder of the compose project, at which relative paths start. By default, that of the first file.
-    pub project_directory: Option<PathBuf>,
-    /// Also start the services of this profile. `*` means all profiles.
-    pub profiles: Vec<String>,
-    /// Read the variables for the compose file from this file instead of `.env`.
-    pub env_files: Vec<PathBuf>,
+    /// The flags that choose the project. Its files may also be Marathon definitions.
+    pub project: ProjectChoice,
     /// Build images again, even if the engine has them.
     pub build: bool,
     /// Remove services of the compose project that its file no longer has.
@@ -66,7 +58,8 @@ pub struct Definitions {
 impl Sources {
     /// The definitions in these files.
     pub fn of_files(files: &[PathBuf]) -> Self {
-        Self { files: files.to_vec(), ..Self::default() }
+        let project = ProjectChoice { files: files.to_vec(), ..ProjectChoice::default() };
+        Self { project, ..Self::default() }
     }
 
     /// Reads the definitions. Without names and without a compose file in the current folder, there are none.
@@ -85,11 +78,12 @@ impl Sources {
     pub fn read_and_note(&self, read: &ReadFiles) -> Result<Definitions, ClientError> {
         let (words, paths): (Vec<&PathBuf>, Vec<&PathBuf>) =
             self.names.iter().partition(|name| name.to_str().is_some_and(is_service_name));
-        let other_files = self.files.iter().chain(paths).filter(|path| !is_marathon(path));
+        let other_files = self.project.files.iter().chain(paths).filter(|path| !is_marathon(path));
         let of_words = self.request(other_files.cloned().collect(), Vec::new())?;
         let services: Vec<&PathBuf> =
             words.into_iter().filter(|word| means_service(word, &of_words)).collect();
-        let files = self.files.iter().chain(self.names.iter().filter(|name| !services.contains(name)));
+        let files =
+            self.project.files.iter().chain(self.names.iter().filter(|name| !services.contains(name)));
         if let Some(folder) = files.clone().find(|path| path.is_dir()) {
             return Err(folder_as_file(folder));
         }
@@ -116,15 +110,7 @@ impl Sources {
 
     /// The request for the compose project.
     fn request(&self, files: Vec<PathBuf>, services: Vec<String>) -> Result<Request, ClientError> {
-        Ok(Request {
-            files,
-            services,
-            project_directory: self.project_directory.clone(),
-            project_name: self.project_name.clone(),
-            profiles: self.profiles.clone(),
-            env_files: self.env_files.clone(),
-            ..folder::request()?
-        })
+        Ok(Request { files, services, ..folder::request_for(self.project.clone())? })
     }
 }
 
@@ -201,10 +187,7 @@ impl Definitions {
 
     /// Whether the compose project defines volumes that belong to it, and that outlive `mesita down`.
     pub(crate) fn has_named_volumes(&self) -> bool {
-        self.compose
-            .iter()
-            .flat_map(|loaded| loaded.project.volumes.values())
-            .any(|volume| !volume.is_external)
+        self.compose_project().is_some_and(|project| project.volumes.values().any(|one| !one.is_external))
     }
 
     /// Whether the definitions are a compose project.
@@ -240,7 +223,7 @@ impl Definitions {
     }
 
     /// The compose project, if there is one.
-    pub(crate) fn compose_project(&self) -> Option<&mesita_compose::reader::Project> {
+    pub fn compose_project(&self) -> Option<&mesita_compose::reader::Project> {
         self.compose.as_ref().map(|loaded| &loaded.project)
     }
 
@@ -286,7 +269,7 @@ impl Definitions {
             None => None,
         };
         let remote = archives.as_ref().filter(|_| target.is_some_and(cluster_search::is_remote));
-        let project = self.compose.as_ref().map(|loaded| &loaded.project);
+        let project = self.compose_project();
         let shared = archives.as_ref().filter(|archives| several_machines::needs_shipment(archives, project));
         let (Some(archives), Some(target)) = (shared, target) else {
             let mut apps = Box::pin(self.apps(remote, reporter)).await?;

@@ -9,7 +9,7 @@ use mesita_client::{ClientError, Exit};
 use mesita_docker::containerizer::Reaper;
 use mesita_node::DirectoryUse;
 use mesita_os::cgroup;
-use mesita_project::leftovers::{Findings, check_use, did};
+use mesita_project::leftovers::{Findings, check_use};
 use serde_json::json;
 
 use crate::output::{Printer, Report};
@@ -56,12 +56,7 @@ pub(crate) async fn reap(arguments: &Reap, printer: Printer) -> Result<Exit, Cli
     // A control group does not record its data directory, so this step runs only if no directory is given.
     if data_dir.is_none() {
         for group in cgroup::end_dead(dry_run) {
-            found.add(
-                "control group",
-                &group,
-                json!({}),
-                format!("{} the control group {group}", did(dry_run)),
-            );
+            found.add_removed("control group", &group, dry_run);
         }
     }
     found.directories(data_dir.as_deref(), dry_run);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use mesita_client::local::folder::ProjectChoice;
 use mesita_project::sources::Sources;
 
 /// Arguments that choose the definitions.
@@ -38,16 +39,9 @@ pub(crate) struct SourceArgs {
 impl SourceArgs {
     /// The same choice for the client library.
     pub(crate) fn to_sources(&self) -> Sources {
-        let Self {
-            names,
-            files,
-            project_name,
-            project_directory,
-            profiles,
-            env_files,
-            build,
-            remove_orphans,
-        } = self.clone();
-        Sources { names, files, project_name, project_directory, profiles, env_files, build, remove_orphans }
+        let Self { names, files, project_name, project_directory, profiles, env_files, .. } = self.clone();
+        let project =
+            ProjectChoice { files, name: project_name, folder: project_directory, profiles, env_files };
+        Sources { names, project, build: self.build, remove_orphans: self.remove_orphans }
     }
 }

@@ -86,9 +86,7 @@ pub fn as_started(started: impl Iterator<Item = ProjectRecord>) -> Result<Projec
     if let Some(name) = chosen_name() {
         return Ok(Project { name: Some(name), ..here });
     }
-    if here.name.is_some()
-        && CHOICE.get().is_some_and(|choice| !choice.files.is_empty() || !choice.env_files.is_empty())
-    {
+    if here.name.is_some() && !(choice().files.is_empty() && choice().env_files.is_empty()) {
         // Other files of the same folder may describe another project.
         return Ok(here);
     }
@@ -97,8 +95,7 @@ pub fn as_started(started: impl Iterator<Item = ProjectRecord>) -> Result<Projec
 
 /// The name that the command line or the environment gives to the project.
 pub fn chosen_name() -> Option<String> {
-    let typed = CHOICE.get().and_then(|choice| choice.name.clone());
-    typed.or_else(|| env::var("COMPOSE_PROJECT_NAME").ok()).filter(|name| !name.is_empty())
+    choice().name.or_else(|| env::var("COMPOSE_PROJECT_NAME").ok()).filter(|name| !name.is_empty())
 }
 
 /// The project that a command without definitions means: that of the current folder as it runs, or else that of the
@@ -178,10 +175,22 @@ pub fn has_compose_file(request: &Request) -> bool {
 /// # Errors
 /// The current directory does not exist any more.
 pub fn request() -> Result<Request, ClientError> {
+    request_for(choice())
+}
+
+/// What [`choose`] was given.
+pub fn choice() -> ProjectChoice {
+    CHOICE.get().cloned().unwrap_or_default()
+}
+
+/// The same as [`request`] for another choice.
+///
+/// # Errors
+/// The current directory does not exist.
+pub fn request_for(choice: ProjectChoice) -> Result<Request, ClientError> {
     let variables = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let ProjectChoice { files, name, folder, profiles, env_files } =
-        CHOICE.get().cloned().unwrap_or_default();
+    let ProjectChoice { files, name, folder, profiles, env_files } = choice;
     Ok(Request {
         files,
         project_name: name,

@@ -6,6 +6,7 @@ use bollard::Docker;
 use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnum};
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
+use mesita_api::projects::ProjectStatus;
 use mesita_client::ClientError;
 use mesita_docker::containerizer::labels;
 use mesita_docker::engine::{Engine, explain, is_absent};
@@ -60,6 +61,12 @@ impl ServiceContainer {
     pub fn is_running(&self) -> bool {
         use ContainerSummaryStateEnum::{PAUSED, RESTARTING, RUNNING};
         matches!(self.summary.state, Some(RUNNING | PAUSED | RESTARTING))
+    }
+
+    /// Whether the cluster that reports `status` looks after it.
+    pub(crate) fn is_owned_by(&self, status: Option<&ProjectStatus>) -> bool {
+        let name = if self.is_one_off { &self.name } else { &self.service };
+        self.is_managed && status.is_some_and(|status| status.services.contains_key(name))
     }
 
     /// Its project.

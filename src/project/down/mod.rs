@@ -292,7 +292,7 @@ async fn clean_up(
         state.remove(is_used)?;
     }
     if let Some(name) = project.name.as_ref().filter(|_| outcome.other_owner.is_none()) {
-        outcome.removed = remove_unnamed_volumes(&reaper, name).await?;
+        outcome.removed = reaper.remove_project_volumes(name, false).await.map_err(ClientError::new)?;
         if options.volumes {
             let mut spared = subject.defined_volumes().1;
             if let Some(in_cluster) = &outcome.in_cluster {
@@ -332,8 +332,4 @@ async fn remove_named_volumes(
 
 fn shown(list: &[Service], project: Option<&str>) -> Vec<String> {
     list.iter().map(|service| service.short_name(project).to_owned()).collect()
-}
-
-async fn remove_unnamed_volumes(reaper: &Reaper, project: &str) -> Result<Vec<String>, ClientError> {
-    reaper.remove_project_volumes(project, false).await.map_err(ClientError::new)
 }

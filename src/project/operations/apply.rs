@@ -158,11 +158,7 @@ impl<'a> PreparedApply<'a> {
         };
         let is_shared = found.as_ref().is_some_and(|found| found.cluster.own.is_none());
         let members = Member::list(&containers, status.as_ref().filter(|_| is_shared));
-        let is_owned = |one: &ServiceContainer| {
-            let name = if one.is_one_off { &one.name } else { &one.service };
-            one.is_managed && status.as_ref().is_some_and(|status| status.services.contains_key(name))
-        };
-        let unowned = containers.iter().filter(|one| !is_owned(one)).collect();
+        let unowned = containers.iter().filter(|one| !one.is_owned_by(status.as_ref())).collect();
         self.handle_orphans(&members, Unowned { session, engine: &self.engine, graph, containers: unowned })
             .await?;
         if session.has_all_resources {
@@ -362,18 +358,11 @@ async fn replace_volumes(
     let services: BTreeSet<String> = users.map(|(name, _)| name.clone()).collect();
     let existing = ExistingProject::find(session, files.name.clone(), Some(files.clone())).await?;
     let removal = Removal { services: Some(services.clone()), ..Removal::default() };
-    if let Some(mut follower) = existing.send(&ProjectChange::Remove(removal)).await? {
-        existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
-        follower.finish().await?;
-    }
+    existing.carry_out(&ProjectChange::Remove(removal), |_| [STOP, REMOVE].concat()).await?;
     existing
         .unowned(&services)
         .end(&[ContainerChange::Stop(None), ContainerChange::Remove { with_volumes: false }])
         .await?;
-    resources::remove(
-        session,
-        engine,
-        &volumes.into_iter().map(|name| (ResourceKind::Volume, name)).collect(),
-    )
-    .await
+    let volumes = volumes.into_iter().map(|name| (ResourceKind::Volume, name)).collect();
+    resources::remove(session, engine, &volumes).await
 }

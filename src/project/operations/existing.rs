@@ -108,15 +108,9 @@ impl<'a> ExistingProject<'a> {
         self.members.iter().filter(|member| !member.is_one_off && services.contains(&member.service))
     }
 
-    /// Whether a cluster has this service or one-off task.
-    pub(super) fn is_in_cluster(&self, name: &str) -> bool {
-        self.status.as_ref().is_some_and(|status| status.services.contains_key(name))
-    }
-
     /// Whether the cluster decides what happens to a container.
     pub(super) fn is_owned(&self, container: &ServiceContainer) -> bool {
-        container.is_managed
-            && self.is_in_cluster(if container.is_one_off { &container.name } else { &container.service })
+        container.is_owned_by(self.status.as_ref())
     }
 
     /// Some of the containers, for changes through the engine.
@@ -131,13 +125,13 @@ impl<'a> ExistingProject<'a> {
     }
 
     /// Sends a change to the cluster. `None` if no cluster has the project.
-    pub(super) async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>, ClientError> {
+    async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>, ClientError> {
         let Some(found) = self.found.as_ref().filter(|_| self.status.is_some()) else { return Ok(None) };
         Follower::send(self.session, &found.client, &self.engine, &self.graph, change).await.map(Some)
     }
 
     /// Expects steps of the cluster's containers that the receipt concerns.
-    pub(super) fn expect(
+    fn expect(
         &self,
         follower: &mut Follower<'_>,
         steps: impl Fn(ServiceAction, &Member) -> Vec<&'static str>,
@@ -149,6 +143,18 @@ impl<'a> ExistingProject<'a> {
                 follower.steps.add(&member.name, &member.service, &steps(*action, member));
             }
         }
+    }
+
+    /// Sends a change, reports the `steps` of each container, and waits for the verdict. Does nothing if no cluster has the project.
+    pub(super) async fn carry_out(
+        &self,
+        change: &ProjectChange,
+        steps: impl Fn(&Member) -> Vec<&'static str>,
+    ) -> Result<(), ClientError> {
+        let Some(mut follower) = self.send(change).await? else { return Ok(()) };
+        self.expect(&mut follower, |_, member| steps(member));
+        let verdict = follower.verdict().await?;
+        follower.conclude(verdict, false).await
     }
 
     /// Why there is nothing to start, in Compose's words.
@@ -180,10 +186,7 @@ impl<'a> ExistingProject<'a> {
             stop_timeout_seconds: timeout,
             ..Selection::default()
         };
-        if let Some(mut follower) = self.send(&ProjectChange::Stop(selection)).await? {
-            self.expect(&mut follower, |_, _| STOP.to_vec());
-            follower.finish().await?;
-        }
+        self.carry_out(&ProjectChange::Stop(selection), |_| STOP.to_vec()).await?;
         self.unowned(services).end(&[ContainerChange::Stop(timeout)]).await
     }
 
@@ -218,16 +221,11 @@ impl<'a> ExistingProject<'a> {
             }
         });
         for (service, scale) in self.status.iter().flat_map(|status| &status.removed) {
+            let defined = self.files.as_ref().and_then(|files| files.services.get(service));
+            let given = defined.and_then(|defined| defined.container_name.as_deref());
             for number in (1..=*scale).filter(|_| follower.receipt.actions.contains_key(service)) {
-                let given = self
-                    .files
-                    .as_ref()
-                    .and_then(|files| files.services.get(service)?.container_name.as_deref());
-                follower.steps.add(
-                    &KeptContainer::default().name(&self.engine.project, service, given, number),
-                    service,
-                    &steps,
-                );
+                let name = KeptContainer::default().name(&self.engine.project, service, given, number);
+                follower.steps.add(&name, service, &steps);
             }
         }
         follower.steps.add_waits(&self.graph, awaits_all);

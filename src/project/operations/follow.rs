@@ -55,12 +55,6 @@ impl<'a> Follower<'a> {
         Ok(Self { session, client, engine, graph, since, receipt, steps: Steps::default() })
     }
 
-    /// Waits for the verdict, and reports the remaining lines.
-    pub(super) async fn finish(mut self) -> Result<(), ClientError> {
-        let verdict = self.verdict().await?;
-        self.conclude(verdict, false).await
-    }
-
     /// Reports lines until the cluster has reached a verdict.
     pub(super) async fn verdict(&mut self) -> Result<Verdict, ClientError> {
         if self.session.is_dry_run {

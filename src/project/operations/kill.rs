@@ -38,15 +38,10 @@ impl ExistingProject<'_> {
         // Without a stop, the cluster would follow the restart policy.
         let selection =
             Selection { services: Some(services), stop_timeout_seconds: Some(0), ..Selection::default() };
-        if is_fatal && let Some(mut follower) = self.send(&ProjectChange::Stop(selection)).await? {
-            self.expect(&mut follower, |_, member| {
-                if member.is_running && is_elsewhere(&&member.name.as_str()) {
-                    KILL.to_vec()
-                } else {
-                    Vec::new()
-                }
-            });
-            follower.finish().await?;
+        if is_fatal {
+            let is_left = |member: &Member| member.is_running && is_elsewhere(&&member.name.as_str());
+            let steps = |member: &Member| if is_left(member) { KILL.to_vec() } else { Vec::new() };
+            self.carry_out(&ProjectChange::Stop(selection), steps).await?;
         }
         Ok(())
     }
@@ -80,10 +75,7 @@ impl ExistingProject<'_> {
         services = &stopped.iter().map(|member| member.service.clone()).collect::<BTreeSet<_>>() - &in_use;
         let leftovers = Leftovers { unnamed_volumes: with_volumes, ..Leftovers::default() };
         let removal = Removal { services: Some(services), leftovers, ..Removal::default() };
-        if let Some(mut follower) = self.send(&ProjectChange::Remove(removal)).await? {
-            self.expect(&mut follower, |_, _| REMOVE.to_vec());
-            follower.finish().await?;
-        }
+        self.carry_out(&ProjectChange::Remove(removal), |_| REMOVE.to_vec()).await?;
         let rest = self.through_engine(|one| {
             names.contains(one.name.as_str()) && (!self.is_owned(one) || in_use.contains(&one.service))
         });

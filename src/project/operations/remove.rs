@@ -136,10 +136,7 @@ async fn remove_containers(
     let removal =
         Removal { services: Some(names), leftovers, stop_timeout_seconds: timeout, keeps_definitions: false };
     // The request goes first, so that the cluster has it even if this command is killed.
-    if let Some(mut follower) = existing.send(&ProjectChange::Delete(removal)).await? {
-        existing.expect(&mut follower, |_, _| [STOP, REMOVE].concat());
-        follower.finish().await?;
-    }
+    existing.carry_out(&ProjectChange::Delete(removal), |_| [STOP, REMOVE].concat()).await?;
     let changes =
         [ContainerChange::Stop(timeout), ContainerChange::Remove { with_volumes: options.removes_volumes }];
     existing.through_engine(|one| is_meant(one) && !existing.is_owned(one)).end(&changes).await

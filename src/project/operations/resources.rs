@@ -19,17 +19,13 @@ pub(super) async fn create_unused(
 ) -> Result<(), ClientError> {
     let (networks, volumes) = release::resources_of(files, files.services.values());
     let is_absent = |kind, name: &String| !present.contains_key(&(kind, name.clone()));
-    for (key, one) in
-        files.networks.iter().filter(|(_, one)| !one.is_external && !networks.contains_key(&one.name))
-    {
-        if is_absent(ResourceKind::Network, &one.name) {
+    for (key, one) in files.networks.iter().filter(|(_, one)| !one.is_external) {
+        if !networks.contains_key(&one.name) && is_absent(ResourceKind::Network, &one.name) {
             create(session, ResourceKind::Network, &one.name, engine.create_network(key, one)).await?;
         }
     }
-    for (key, one) in
-        files.volumes.iter().filter(|(_, one)| !one.is_external && !volumes.contains_key(&one.name))
-    {
-        if is_absent(ResourceKind::Volume, &one.name) {
+    for (key, one) in files.volumes.iter().filter(|(_, one)| !one.is_external) {
+        if !volumes.contains_key(&one.name) && is_absent(ResourceKind::Volume, &one.name) {
             create(session, ResourceKind::Volume, &one.name, engine.create_volume(key, one)).await?;
         }
     }

@@ -109,19 +109,7 @@ impl Rule {
 
 /// Reads patterns as people write paths: `./cache`, `a//b` and `a/../b` mean the same as without the detour.
 fn patterns_of(texts: &[String]) -> Result<Patterns, String> {
-    Patterns::new(texts.iter().map(|text| {
-        let text = text.trim();
-        let (mark, pattern) = text.strip_prefix('!').map_or(("", text), |rest| ("!", rest.trim()));
-        let mut parts: Vec<&str> = Vec::new();
-        for part in pattern.split('/') {
-            match part {
-                "" | "." => {}
-                ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
-                _ => parts.push(part),
-            }
-        }
-        format!("{mark}{}", parts.join("/"))
-    }))
+    Patterns::new(texts.iter().filter_map(|text| Patterns::clean(text)))
 }
 
 /// What happens to one service.

@@ -98,17 +98,8 @@ pub(super) async fn of_files(
     with_secrets: bool,
     printer: Printer,
 ) -> Result<Input, ClientError> {
-    let request = folder::request()?;
-    let sources = Sources {
-        names: names.iter().map(PathBuf::from).collect(),
-        files: request.files,
-        project_name: request.project_name,
-        project_directory: request.project_directory,
-        profiles: request.profiles,
-        env_files: request.env_files,
-        ..Sources::default()
-    };
-    let definitions = sources.read()?;
+    let names = names.iter().map(PathBuf::from).collect();
+    let definitions = Sources { names, project: folder::choice(), ..Sources::default() }.read()?;
     if definitions.is_empty() {
         return Err(no_definitions("export"));
     }

@@ -36,7 +36,7 @@ use crate::options::global::Global;
 use crate::options::sources::SourceArgs;
 use crate::preview::changes::{FieldChange, compare, refused_change, replacement};
 use crate::preview::report::{Action, DeploymentPlan, PlannedService};
-use crate::preview::summary::ServiceSummary;
+use crate::preview::summary::{ServiceSummary, backups};
 
 pub(crate) mod pods;
 
@@ -237,10 +237,8 @@ impl OtherMachines {
         definitions: &mut Definitions,
     ) -> Result<Self, ClientError> {
         let Some(cluster) = cluster else { return Ok(Self::default()) };
-        let (archives, read) = (
-            ClusterArchives::of(cluster.client.target()).await?,
-            definitions.compose.as_ref().map(|loaded| &loaded.project),
-        );
+        let archives = ClusterArchives::of(cluster.client.target()).await?;
+        let read = definitions.compose_project();
         let Some(archives) = archives.filter(|archives| needs_shipment(archives, read)) else {
             return Ok(Self::default());
         };
@@ -289,11 +287,8 @@ impl OtherMachines {
 }
 
 fn app_ids(definitions: &Definitions) -> BTreeSet<String> {
-    let marathon = definitions.marathon.iter().filter_map(|app| app["id"].as_str().map(str::to_owned));
-    let projects = definitions.compose.iter().map(|loaded| &loaded.project);
-    let services =
-        projects.flat_map(|project| project.services.keys().map(|name| app_id(&project.name, name)));
-    marathon.chain(services).collect()
+    let services = definitions.compose_services().into_iter().flat_map(|services| services.ids);
+    services.chain(app_files::ids(&definitions.marathon)).collect()
 }
 
 /// The services that a deployment starts, and the warnings for the user. `current` has the definitions that run.
@@ -313,11 +308,8 @@ async fn wanted(
         warnings.extend(reader::summaries(loaded.warnings.iter().chain(&mapped.warnings)));
         // The apps are in the order of the services.
         for ((name, service), app) in loaded.project.services.iter().zip(mapped.apps) {
-            let backups = crate::preview::summary::backups(&app);
-            services.push((
-                ServiceSummary { backups, ..ServiceSummary::of_service(name, &app.id, service) },
-                app,
-            ));
+            let summary = ServiceSummary::of_service(name, &app.id, service);
+            services.push((ServiceSummary { backups: backups(&app), ..summary }, app));
         }
     }
     Ok((services, warnings))

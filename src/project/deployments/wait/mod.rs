@@ -31,16 +31,11 @@ pub async fn settled(
     timeout: Duration,
     reporter: &dyn Reporter,
 ) -> Result<(), ClientError> {
-    match change.release.as_ref().filter(|release| release.monitor.is_some()) {
-        Some(release) => Box::pin(verdict::follow_monitored(services, change, release, reporter)).await,
-        None => {
-            until_error(
-                Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter),
-                timeout,
-            )
-            .await
-        }
+    if let Some(release) = change.release.as_ref().filter(|release| release.monitor.is_some()) {
+        return Box::pin(verdict::follow_monitored(services, change, release, reporter)).await;
     }
+    let style = ProgressStyle::Lines(reporter.progress());
+    until_error(Progress::new(services, change, style, reporter), timeout).await
 }
 
 /// Waits for the verdict on a rollback, and shows the progress of the services that it changes.
