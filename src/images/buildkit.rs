@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::body::{Bytes, Incoming};
+use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use hyper::{Request, Response, StatusCode, Uri};
+use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioExecutor;
 use mesita_base::future::BoxFuture;
 use mesita_compose::reader::model::{Build, NamedContext};
-use mesita_docker::engine::{PullError, RawConnection, RegistryLogins};
+use mesita_docker::engine::{PullError, RegistryLogins};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
@@ -25,7 +25,7 @@ use super::grants::Grants;
 use super::output::BuildOutput;
 use super::proto::control::control_client::ControlClient;
 use super::proto::control::{BuildRequest, Caches, Exporter, StatusRequest, WorkersRequest};
-use super::session::Session;
+use super::session::{Session, upgrade};
 
 /// Start of the name of the step that looks for a base image.
 const BASE_IMAGE_STEP: &str = "[internal] load metadata for ";
@@ -87,13 +87,7 @@ impl tower_service::Service<Request<Body>> for Channel {
 
 /// Connects to BuildKit. Dropping the set closes the connection, and the engine then stops its builds.
 async fn connect() -> Result<(ControlClient<Channel>, JoinSet<Result<(), hyper::Error>>), String> {
-    let mut connection = RawConnection::open().await?;
-    let response =
-        connection.post("/grpc", &[("connection", "Upgrade"), ("upgrade", "h2c")], Bytes::new()).await?;
-    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        return Err(format!("the engine does not offer BuildKit ({})", response.status()));
-    }
-    let stream = hyper::upgrade::on(response).await.map_err(|error| error.to_string())?;
+    let stream = upgrade("/grpc", &[]).await?;
     let (calls, connection) =
         http2::handshake(TokioExecutor::new(), stream).await.map_err(|error| error.to_string())?;
     let mut driver = JoinSet::new();

@@ -68,19 +68,10 @@ impl Session {
         grants: Grants,
     ) -> Result<Self, String> {
         let id = format!("{:032x}", rand::random::<u128>());
-        let mut headers = vec![
-            ("connection", "Upgrade"),
-            ("upgrade", "h2c"),
-            ("x-docker-expose-session-uuid", id.as_str()),
-            ("x-docker-expose-session-sharedkey", key),
-        ];
+        let mut headers =
+            vec![("x-docker-expose-session-uuid", id.as_str()), ("x-docker-expose-session-sharedkey", key)];
         headers.extend(METHODS.map(|method| ("x-docker-expose-session-grpc-method", method)));
-        let mut connection = RawConnection::open().await?;
-        let response = connection.post("/session", &headers, Bytes::new()).await?;
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Err(format!("the engine does not offer BuildKit ({})", response.status()));
-        }
-        let stream = hyper::upgrade::on(response).await.map_err(|error| error.to_string())?;
+        let stream = upgrade("/session", &headers).await?;
         let answers = Arc::new(Answers { folders, logins: logins.clone() });
         Ok(Self { id, stream, answers, grants: Arc::new(grants) })
     }
@@ -111,6 +102,17 @@ impl Session {
             tracing::debug!(%error, "the session of a build ended");
         }
     }
+}
+
+/// Opens a connection to the engine, and switches it to HTTP/2 for BuildKit.
+pub(super) async fn upgrade(path: &str, headers: &[(&str, &str)]) -> Result<Upgraded, String> {
+    let headers = [&[("connection", "Upgrade"), ("upgrade", "h2c")], headers].concat();
+    let mut connection = RawConnection::open().await?;
+    let response = connection.post(path, &headers, Bytes::new()).await?;
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return Err(format!("the engine does not offer BuildKit ({})", response.status()));
+    }
+    hyper::upgrade::on(response).await.map_err(|error| error.to_string())
 }
 
 #[tonic::async_trait]

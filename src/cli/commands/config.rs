@@ -69,10 +69,8 @@ fn show(arguments: &ConfigShow, layers: &Layers) -> Report {
     let (mut rows, mut ids) = (Vec::new(), Vec::new());
     for key in KEYS.iter().filter(|key| key.is_for(command)) {
         let (value, source) = (settings.value(key), settings.source(key));
-        let shown = match &value {
-            Some(value) => value.to_string(),
-            None => format!("({})", key.default_text(command)),
-        };
+        let shown =
+            value.as_ref().map_or_else(|| format!("({})", key.default_text(command)), ToString::to_string);
         let shown = if shown.is_empty() { "-".to_owned() } else { shown };
         table.row(vec![key.name.to_owned(), shown, source_text(source)]);
         let value = value.map_or(Value::Null, |value| value.json());
@@ -118,13 +116,7 @@ fn explain(typed: &str) -> Result<Report, ClientError> {
         return Err(ClientError::not_found(format!("no key is called {typed:?}; did you mean {nearest:?}?"))
             .hint("`mesita config default` lists every key"));
     }
-    let mut lines = Vec::new();
-    for key in &keys {
-        if !lines.is_empty() {
-            lines.push(String::new());
-        }
-        lines.extend(explained(key));
-    }
+    let lines = keys.iter().map(|key| explained(key)).collect::<Vec<_>>().join(&String::new());
     let rows: Vec<Value> = keys.iter().map(|key| as_json(key)).collect();
     let ids = keys.iter().map(|key| key.name.to_owned()).collect();
     Ok(Report { json: json!({ "schema": 1, "keys": rows }), items: Some("keys"), lines, ids })

@@ -53,16 +53,12 @@ pub(crate) async fn dev(arguments: Dev, settings: &Settings, global: &Global) ->
     if let Some(name) = arguments.background {
         return Box::pin(background::serve(name, arguments.end_if_unused, settings, printer)).await;
     }
-    let read = ReadFiles::default();
-    let mut definitions = arguments.sources.to_sources().read_and_note(&read)?;
+    let (sources, read) = (arguments.sources.to_sources(), ReadFiles::default());
+    let mut definitions = sources.read_and_note(&read)?;
     // Files may have changed since the image was built, while nothing followed them.
     definitions.rebuild |= arguments.watch;
     // Begin early: files can change while images are built.
-    let watch = if arguments.watch {
-        Some(Watch::start(arguments.sources.to_sources(), read, &definitions)?)
-    } else {
-        None
-    };
+    let watch = arguments.watch.then(|| Watch::start(sources, read, &definitions)).transpose()?;
     if let Some(address) = arguments.peer_addr {
         tracing::warn!(%address, "--peer-addr has no effect: the masters of `dev` share one process");
     }

@@ -179,8 +179,7 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
     if !arguments.names.is_empty() && !lists_all {
         let list = find_named(&services, &arguments.names).await?;
         if is_for_people {
-            let shown: Vec<&Service> = list.iter().map(|(service, _)| service).collect();
-            note_remedies(&services, &shown, global.printer()).await?;
+            note_remedies(&services, &list, global.printer()).await?;
         }
         return Ok(arguments.report(list, true, target, paint).await);
     }
@@ -202,17 +201,12 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
             global.printer().note(&text);
         }
         if others > 0 && is_for_people {
-            let run = if others == 1 {
-                "1 other service runs".to_owned()
-            } else {
-                format!("{others} other services run")
-            };
-            global.printer().note(&format!("{run}; `mesita ps /` lists all"));
+            let run = if others == 1 { "service runs" } else { "services run" };
+            global.printer().note(&format!("{others} other {run}; `mesita ps /` lists all"));
         }
     }
     if is_for_people {
-        let shown: Vec<&Service> = list.iter().map(|(service, _)| service).collect();
-        note_remedies(&services, &shown, global.printer()).await?;
+        note_remedies(&services, &list, global.printer()).await?;
     }
     Ok(arguments.report(list, false, target, paint).await)
 }
@@ -220,14 +214,14 @@ async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report
 /// Says what the user must do so that services can start.
 async fn note_remedies(
     services: &MarathonClient,
-    shown: &[&Service],
+    shown: &[(Service, Vec<Instance>)],
     printer: Printer,
 ) -> Result<(), ClientError> {
-    if shown.iter().all(|service| service.is_settled()) {
+    if shown.iter().all(|(service, _)| service.is_settled()) {
         return Ok(());
     }
     for (id, remedy) in services.remedies().await? {
-        if let Some(service) = shown.iter().find(|service| service.id == id) {
+        if let Some((service, _)) = shown.iter().find(|(service, _)| service.id == id) {
             let name = service.short_name(services.project());
             printer.note(&format!("{name} cannot start a new instance: {remedy}"));
         }

@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::signals::EndSignals;
+use super::signals::{EndSignals, handle};
 use super::terminal::{self, InputKind, RawTerminal};
 use crate::output::Printer;
 
@@ -119,8 +119,6 @@ async fn pass_signals(control: &dyn SessionControl, signals: &mut EndSignals, on
 
 /// Passes SIGUSR1 and SIGUSR2 on. Completes only if they cannot be handled.
 async fn pass_user_signals(control: &dyn SessionControl) -> Result<(), ClientError> {
-    let handle =
-        |kind| signal(kind).map_err(|error| ClientError::new(format!("signals cannot be handled: {error}")));
     let (mut first, mut second) =
         (handle(SignalKind::user_defined1())?, handle(SignalKind::user_defined2())?);
     loop {

@@ -70,10 +70,6 @@ impl EndSignals {
     /// # Errors
     /// The system refuses a handler.
     pub(crate) fn install() -> Result<Self, ClientError> {
-        let handle = |kind| {
-            unix::signal(kind)
-                .map_err(|error| ClientError::new(format!("signals cannot be handled: {error}")))
-        };
         Ok(Self {
             interrupt: handle(SignalKind::interrupt())?,
             terminate: handle(SignalKind::terminate())?,
@@ -92,6 +88,11 @@ impl EndSignals {
             else => std::future::pending().await,
         }
     }
+}
+
+/// Takes over a signal.
+pub(super) fn handle(kind: SignalKind) -> Result<unix::Signal, ClientError> {
+    unix::signal(kind).map_err(|error| ClientError::new(format!("signals cannot be handled: {error}")))
 }
 
 /// Waits for SIGUSR1.

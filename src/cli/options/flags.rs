@@ -11,7 +11,9 @@ use mesita_node::settings::{Commands, KEYS, Key, Kind, Layers, NodeCommand, Raw,
 /// The keys for which a command has flags.
 pub(crate) trait KeySet {
     /// Whether the command has a flag for this key.
-    fn has(key: &Key) -> bool;
+    fn has(key: &Key) -> bool {
+        key.commands != Commands::All && key.is_for(Self::COMMAND)
+    }
     /// The command whose default values `--help` shows.
     const COMMAND: NodeCommand;
     /// Whether the flags are available at every subcommand.
@@ -37,10 +39,6 @@ pub(crate) struct NodeKeys;
 
 impl KeySet for NodeKeys {
     const COMMAND: NodeCommand = NodeCommand::Node;
-
-    fn has(key: &Key) -> bool {
-        key.commands != Commands::All && key.is_for(NodeCommand::Node)
-    }
 }
 
 /// Keys with a flag at `mesita dev`.
@@ -49,10 +47,6 @@ pub(crate) struct DevKeys;
 
 impl KeySet for DevKeys {
     const COMMAND: NodeCommand = NodeCommand::Dev;
-
-    fn has(key: &Key) -> bool {
-        key.commands != Commands::All && key.is_for(NodeCommand::Dev)
-    }
 }
 
 /// Keys with a flag at `mesita config show`, which accepts the flags of all other commands.
@@ -72,13 +66,6 @@ impl KeySet for ConfigShowKeys {
 pub(crate) struct Flags<S> {
     given: Vec<(&'static Key, &'static str, Value)>,
     set: PhantomData<S>,
-}
-
-impl<S> Default for Flags<S> {
-    /// No flags.
-    fn default() -> Self {
-        Self { given: Vec::new(), set: PhantomData }
-    }
 }
 
 impl<S> Flags<S> {

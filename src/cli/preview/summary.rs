@@ -94,11 +94,8 @@ fn port(port: &Port) -> String {
         HostPort::Fixed(number) => number.to_string(),
         HostPort::OneOf(first, last) => format!("{first}-{last}"),
     };
-    let protocol = match port.protocol {
-        Protocol::Tcp => "",
-        Protocol::Udp => "/udp",
-        Protocol::Sctp => "/sctp",
-    };
+    let protocol =
+        if port.protocol == Protocol::Tcp { String::new() } else { format!("/{}", port.protocol.name()) };
     published(port.host_ip, &host, &format!("{}{protocol}", port.container_port))
 }
 

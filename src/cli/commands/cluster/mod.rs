@@ -209,12 +209,7 @@ async fn status(target: &Target) -> Result<Report, ClientError> {
 }
 
 fn yes_or_no(answer: Option<bool>) -> String {
-    let word = match answer {
-        Some(true) => "yes",
-        Some(false) => "no",
-        None => "?",
-    };
-    word.to_owned()
+    answer.map_or("?", |is_yes| if is_yes { "yes" } else { "no" }).to_owned()
 }
 
 async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report, ClientError> {
@@ -224,8 +219,7 @@ async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report,
         once: arguments.once,
         rotate: arguments.rotate,
     };
-    let body = serde_json::to_value(&request).map_err(ClientError::of)?;
-    let reply = checked(target.client()?.post(&format!("{PATH}/join-tokens"), &body).await?)?;
+    let reply = checked(target.client()?.post(&format!("{PATH}/join-tokens"), &json!(request)).await?)?;
     let created: CreatedToken = read(&reply)?;
     let json = json!({ "schema": 1, "token": created.token });
     Ok(Report::new(json, vec![created.token.clone()], vec![created.token]))

@@ -72,8 +72,7 @@ async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, C
         project: arguments.project,
         expires_in_seconds: arguments.expires.map(|expires| expires.as_secs()),
     };
-    let body = serde_json::to_value(&request).map_err(ClientError::of)?;
-    let reply = checked(target.client()?.post(&format!("{PATH}/api-tokens"), &body).await?)?;
+    let reply = checked(target.client()?.post(&format!("{PATH}/api-tokens"), &json!(request)).await?)?;
     let created: CreatedToken = read(&reply)?;
     let json = json!({ "schema": 1, "name": request.name, "token": created.token });
     Ok(Report::new(json, vec![created.token.clone()], vec![created.token]))

@@ -58,6 +58,7 @@ pub(super) async fn collect(
     let checking = move || firewall::check(&ingress, cluster_ports.as_ref(), has_hidden_peer_port);
     let firewall = tokio::task::spawn_blocking(checking).await.map_err(failed)?;
     let now = SystemClock::new().now().wall;
+    let cluster = cluster.unwrap_or_else(ClusterState::Unknown);
     Ok(Facts { now, engine, cgroups, ports, firewall, disk, certificate, cluster })
 }
 
@@ -164,33 +165,24 @@ fn sync_time(directory: &Path) -> std::io::Result<Duration> {
     Ok(times[MEASURED_WRITES / 2])
 }
 
-async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> ClusterState {
-    let unknown = |problem: String| ClusterState::Unknown(problem);
-    let target = match target {
-        Ok(target) => target,
-        Err(error) => return unknown(error.to_string()),
-    };
+async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> Result<ClusterState, String> {
+    let target = target.map_err(ToString::to_string)?;
     let address = target.address().to_owned();
-    let client = match target.client() {
-        Ok(client) => client,
-        Err(error) => return unknown(error.to_string()),
-    };
+    let client = target.client().map_err(|error| error.to_string())?;
     let clock = SystemClock::new();
     let before = clock.now().wall;
     let reply = match tokio::time::timeout(ANSWER_TIMEOUT, client.get(PATH)).await {
         Ok(Ok(reply)) => reply,
-        Ok(Err(mesita_api::ApiError::Unreachable(_))) => return ClusterState::NotRunning(address),
-        Ok(Err(error)) => return unknown(error.to_string()),
-        Err(_) => return unknown(format!("{address} did not answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        Ok(Err(mesita_api::ApiError::Unreachable(_))) => return Ok(ClusterState::NotRunning(address)),
+        Ok(Err(error)) => return Err(error.to_string()),
+        Err(_) => return Err(format!("{address} did not answer within {} s", ANSWER_TIMEOUT.as_secs())),
     };
     let after = clock.now().wall;
     if !reply.is_success() {
-        return unknown(reply.problem());
+        return Err(reply.problem());
     }
-    let status: ClusterStatus = match serde_json::from_value(reply.json()) {
-        Ok(status) => status,
-        Err(error) => return unknown(format!("{address} is no master of mesita: {error}")),
-    };
+    let status: ClusterStatus = serde_json::from_value(reply.json())
+        .map_err(|error| format!("{address} is no master of mesita: {error}"))?;
     let time = status.time.as_deref().and_then(|time| Timestamp::parse_rfc3339(time).ok());
     let names = names(&client, domain).await;
     // An earlier version, a cluster without a leader, and the token of a project get no list.
@@ -204,14 +196,14 @@ async fn cluster(target: Result<&Target, &ClientError>, domain: &str) -> Cluster
         is_leader: master.role == "leader",
         is_alive: master.is_alive,
     });
-    ClusterState::Running(ClusterFacts {
+    Ok(ClusterState::Running(ClusterFacts {
         masters: masters.collect(),
         warnings: status.warnings,
         unscheduled: unscheduled.unwrap_or_default(),
         // The leader read its clock at some time between the two readings of this one.
         clock_difference: time.map(|time| before.since(time).max(time.since(after))),
         names,
-    })
+    }))
 }
 
 async fn names(client: &mesita_client::http::HttpClient, domain: &str) -> NamesFacts {

@@ -226,16 +226,13 @@ fn engine(engine: &Result<EngineFacts, String>) -> Finding {
             }
             ok("engine", text)
         }
-        Err(problem) if problem.to_lowercase().contains("permission denied") => warning(
-            "engine",
-            format!("containers cannot run, only commands: {problem}"),
-            "sudo usermod -aG docker $USER, then log in again",
-        ),
-        Err(problem) => warning(
-            "engine",
-            format!("containers cannot run, only commands: {problem}"),
-            "sudo systemctl start docker",
-        ),
+        Err(problem) => {
+            let remedy = match problem.to_lowercase().contains("permission denied") {
+                true => "sudo usermod -aG docker $USER, then log in again",
+                false => "sudo systemctl start docker",
+            };
+            warning("engine", format!("containers cannot run, only commands: {problem}"), remedy)
+        }
     }
 }
 
@@ -254,30 +251,26 @@ fn cgroups(groups: &CgroupFacts) -> Finding {
 
 fn port(facts: &PortFacts, is_running: bool) -> Finding {
     let PortFacts { port, purpose, option, state } = facts;
-    match state {
-        PortState::Free => ok("ports", format!("{port} ({purpose}) is free")),
-        PortState::Mesita => ok("ports", format!("{port} ({purpose}) belongs to mesita")),
-        PortState::Hidden { owner, mesita: Some(pid) } => ok(
-            "ports",
-            format!(
-                "{port} ({purpose}) is in use, probably by mesita (process {pid}), which runs as {owner}"
-            ),
+    let (text, remedy) = match state {
+        PortState::Free => ("is free".to_owned(), None),
+        PortState::Mesita => ("belongs to mesita".to_owned(), None),
+        PortState::Hidden { owner, mesita: Some(pid) } => {
+            (format!("is in use, probably by mesita (process {pid}), which runs as {owner}"), None)
+        }
+        PortState::Hidden { owner, mesita: None } if is_running => {
+            (format!("is in use by a program of {owner}, probably by the running node"), None)
+        }
+        PortState::Hidden { owner, mesita: None } => (
+            format!("is in use by a program of {owner}, and this user may not see which"),
+            Some(format!("`sudo ss -ltunp sport = :{port}` names the program; --{option} sets another port")),
         ),
-        PortState::Hidden { owner, mesita: None } if is_running => ok(
-            "ports",
-            format!("{port} ({purpose}) is in use by a program of {owner}, probably by the running node"),
+        PortState::Program(name) => (
+            format!("belongs to {name}"),
+            Some(format!("stop that program, or set another port with --{option}")),
         ),
-        PortState::Hidden { owner, mesita: None } => warning(
-            "ports",
-            format!("{port} ({purpose}) is in use by a program of {owner}, and this user may not see which"),
-            format!("`sudo ss -ltunp sport = :{port}` names the program; --{option} sets another port"),
-        ),
-        PortState::Program(name) => warning(
-            "ports",
-            format!("{port} ({purpose}) belongs to {name}"),
-            format!("stop that program, or set another port with --{option}"),
-        ),
-    }
+    };
+    let level = if remedy.is_some() { Level::Warning } else { Level::Ok };
+    Finding { check: "ports", level, text: format!("{port} ({purpose}) {text}"), remedy }
 }
 
 fn firewall(facts: &FirewallFacts) -> Vec<Finding> {

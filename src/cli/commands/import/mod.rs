@@ -121,24 +121,18 @@ pub(crate) async fn import(
     plan.check(arguments.skip)?;
     let migration = Migration { marathon, cluster, timeout: arguments.timeout, printer };
     let mut interrupt = signals::Interrupt::install()?;
+    let moving = async {
+        migration.create(&plan).await?;
+        if arguments.stop_old { migration.stop_old(&plan).await } else { Ok(Vec::new()) }
+    };
     let stopped = tokio::select! {
-        stopped = Box::pin(move_services(&migration, &plan, arguments.stop_old)) => stopped?,
+        stopped = Box::pin(moving) => stopped?,
         () = interrupt.wait() => {
             printer.note("the last deployment goes on; the same command continues the import");
             return Ok(Exit::Command(130));
         }
     };
     printer.report(&result(&plan, &stopped)).map(|()| Exit::Ok)
-}
-
-/// Moves services, and returns the IDs of those that were stopped in Marathon.
-async fn move_services(
-    migration: &Migration,
-    plan: &MovePlan,
-    stops_old: bool,
-) -> Result<Vec<String>, ClientError> {
-    migration.create(plan).await?;
-    if stops_old { migration.stop_old(plan).await } else { Ok(Vec::new()) }
 }
 
 fn result(plan: &MovePlan, stopped: &[String]) -> Report {

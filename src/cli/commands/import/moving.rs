@@ -43,7 +43,9 @@ impl Migration {
 
     async fn create_batch(&self, batch: &[PlannedGroup]) -> Result<(), ClientError> {
         for group in batch {
-            self.create_group(group).await?;
+            let Some(settings) = &group.settings else { continue };
+            self.printer.note(&format!("setting up the group {}", group.path));
+            self.cluster.put_group(&group.path, settings).await?;
         }
         let services = movable(batch);
         if services.is_empty() {
@@ -60,14 +62,6 @@ impl Migration {
             if let Some(pod) = pod.definition() {
                 self.settled(&self.cluster.put_pod(&pod).await?).await?;
             }
-        }
-        Ok(())
-    }
-
-    async fn create_group(&self, group: &PlannedGroup) -> Result<(), ClientError> {
-        if let Some(settings) = &group.settings {
-            self.printer.note(&format!("setting up the group {}", group.path));
-            self.cluster.put_group(&group.path, settings).await?;
         }
         Ok(())
     }

@@ -263,8 +263,5 @@ fn kept_address(data_dir: &DataDir) -> Result<Option<SocketAddr>, ClientError> {
 }
 
 fn is_member(data_dir: &DataDir) -> bool {
-    match data_dir {
-        DataDir::Ephemeral => false,
-        DataDir::At(path) => mesita_node::membership::is_member(path),
-    }
+    matches!(data_dir, DataDir::At(path) if mesita_node::membership::is_member(path))
 }

@@ -49,17 +49,13 @@ async fn processes(names: &[String], target: &Target) -> Result<Report, ClientEr
     let (mut rows, mut ids, mut missing) = (Vec::new(), Vec::new(), Vec::new());
     let tasks = tasks(target).await?;
     for instance in &instances {
-        let processes = match enter(target, &tasks, &instance.task_id).await {
-            Ok(task) => task.processes().await.map_err(ClientError::new),
-            Err(error) => Err(error),
+        let asking = async {
+            enter(target, &tasks, &instance.task_id).await?.processes().await.map_err(ClientError::new)
         };
-        let processes = match processes {
-            Ok(processes) => processes,
-            Err(error) => {
-                missing.push(error);
-                continue;
-            }
-        };
+        let processes = asking.await.unwrap_or_else(|error| {
+            missing.push(error);
+            Vec::new()
+        });
         for process in processes {
             ids.push(process.pid.to_string());
             let mut cells = vec![

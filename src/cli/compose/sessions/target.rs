@@ -22,6 +22,12 @@ pub(super) struct Index {
     pub(super) index: Option<u32>,
 }
 
+/// A running container, on any node.
+pub(super) struct EnteredContainer {
+    pub(super) name: String,
+    pub(super) task: Box<dyn RunningTask>,
+}
+
 impl Index {
     /// Finds the running container of a service.
     pub(super) async fn running(
@@ -33,15 +39,7 @@ impl Index {
         let container = containers.running_one(service, self.index).await?;
         Ok((containers, container))
     }
-}
 
-/// A running container, on any node.
-pub(super) struct EnteredContainer {
-    pub(super) name: String,
-    pub(super) task: Box<dyn RunningTask>,
-}
-
-impl Index {
     /// Enters the containers of a service that `here` finds in the engine of this command. If it finds none, or if the user's
     /// cluster has other engines, enters the running ones through their nodes.
     pub(super) async fn enter(
