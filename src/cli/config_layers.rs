@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 use mesita_base::text;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_node::settings::{self, KEYS, Layer, Layers, Value};
 
 use crate::args::{Cli, Command};
@@ -45,7 +45,7 @@ pub(crate) fn add_flags(cli: &Cli, layers: &mut Layers) {
 ///
 /// # Errors
 /// A variable has a value that its key does not accept.
-pub(crate) fn add_environment(layers: &mut Layers) -> Result<(), ClientError> {
+pub(crate) fn add_environment(layers: &mut Layers) -> Result<()> {
     for key in KEYS.iter().copied() {
         if matches!(env::var(key.variable), Err(env::VarError::NotUnicode(_))) {
             return Err(ClientError::usage(format!("the variable {} is not valid UTF-8", key.variable)));
@@ -58,7 +58,7 @@ pub(crate) fn add_environment(layers: &mut Layers) -> Result<(), ClientError> {
 ///
 /// # Errors
 /// A file cannot be read or contains a mistake.
-pub(crate) fn add_files(cli: &Cli, layers: &mut Layers) -> Result<(), ClientError> {
+pub(crate) fn add_files(cli: &Cli, layers: &mut Layers) -> Result<()> {
     let named = match &cli.command {
         Command::Node(arguments) => arguments.config.as_ref(),
         Command::Config(ConfigCommand::Show(arguments)) => arguments.config.as_ref(),
@@ -83,12 +83,12 @@ pub(crate) fn add_files(cli: &Cli, layers: &mut Layers) -> Result<(), ClientErro
     Ok(())
 }
 
-fn add(layers: &mut Layers, layer: Layer, path: &Path, text: &str) -> Result<(), ClientError> {
+fn add(layers: &mut Layers, layer: Layer, path: &Path, text: &str) -> Result<()> {
     Ok(layers.add_file(layer, &path.display().to_string(), text)?)
 }
 
 /// The paths of possible configuration files, in the order of their priority. Later files override earlier ones.
-fn places(variable: impl Fn(&str) -> Option<OsString>) -> Result<Vec<(Layer, PathBuf)>, ClientError> {
+fn places(variable: impl Fn(&str) -> Option<OsString>) -> Result<Vec<(Layer, PathBuf)>> {
     let directory = |name: &str| variable(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let system = directory(SYSTEM_DIRECTORY_VARIABLE).unwrap_or_else(|| PathBuf::from(SYSTEM_DIRECTORY));
     let mut places = vec![(Layer::System, system.join("mesita.toml"))];
@@ -100,7 +100,7 @@ fn places(variable: impl Fn(&str) -> Option<OsString>) -> Result<Vec<(Layer, Pat
 }
 
 /// The `*.toml` files of a directory, sorted by name. Hidden files are skipped, because editors leave them behind.
-fn parts(directory: &Path) -> Result<Vec<PathBuf>, ClientError> {
+fn parts(directory: &Path) -> Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(directory) {
         Ok(entries) => entries,
         Err(error) if is_absent(&error) => return Ok(Vec::new()),
@@ -119,7 +119,7 @@ fn parts(directory: &Path) -> Result<Vec<PathBuf>, ClientError> {
 }
 
 /// The text of a file, or `None` if the file does not exist.
-fn text_of(path: &Path) -> Result<Option<String>, ClientError> {
+fn text_of(path: &Path) -> Result<Option<String>> {
     let size = match fs::metadata(path) {
         Ok(metadata) => metadata.len(),
         Err(error) if is_absent(&error) => return Ok(None),

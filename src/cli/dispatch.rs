@@ -7,7 +7,7 @@ use clap::error::ErrorKind;
 use mesita_base::text::without_passwords;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::settings::{Layers, NodeCommand};
 use mesita_project::{cluster_finder, cluster_search};
 
@@ -97,12 +97,12 @@ fn usage(error: &clap::Error) -> ExitCode {
     if !is_help { Exit::Usage.into() } else { Exit::Ok.into() }
 }
 
-fn start(command: Command, global: &Global, layers: &Layers) -> Result<Exit, ClientError> {
+fn start(command: Command, global: &Global, layers: &Layers) -> Result<Exit> {
     own_log::start(global)?;
     runtime::block_on(dispatch(command, global, layers))
 }
 
-async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<Exit, ClientError> {
+async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<Exit> {
     let printer = global.printer();
     let target = || Box::pin(cluster_finder::of_current_folder(&global.cluster, &printer));
     let show = |report: Report| printer.report(&report).map(|()| Exit::Ok);
@@ -173,7 +173,7 @@ async fn dispatch(command: Command, global: &Global, layers: &Layers) -> Result<
 }
 
 /// Runs `mesita ps`, whose own flags may choose the output format.
-async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> Result<Exit, ClientError> {
+async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> Result<Exit> {
     let global = arguments.options(global);
     match arguments.watch {
         true => ps::watch(arguments, &global, target).await,
@@ -181,7 +181,7 @@ async fn list_services(arguments: &ps::Ps, global: &Global, target: &Target) -> 
     }
 }
 
-async fn run_node(arguments: node::NodeArgs, global: &Global, layers: &Layers) -> Result<Exit, ClientError> {
+async fn run_node(arguments: node::NodeArgs, global: &Global, layers: &Layers) -> Result<Exit> {
     let printer = global.printer();
     let settings = layers.effective(NodeCommand::Node);
     if arguments.action.is_none() {

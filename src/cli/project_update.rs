@@ -5,7 +5,7 @@ use std::time::Duration;
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::apply::{self, DeploymentPlan};
 use mesita_project::cluster_search::ProjectCluster;
 use mesita_project::local::project_lock::ProjectLock;
@@ -40,7 +40,7 @@ pub(crate) async fn update(
     afterwards: AfterUpdate,
     timeout: Duration,
     global: &Global,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let printer = global.printer();
     let (project, target) = (definitions.project()?, &cluster.target);
     let services = MarathonClient::new(target)?;
@@ -100,7 +100,7 @@ fn ready_line(target: &Target) -> String {
 }
 
 /// What runs now, and where.
-pub(crate) async fn started(project: &Project, services: &MarathonClient) -> Result<Report, ClientError> {
+pub(crate) async fn started(project: &Project, services: &MarathonClient) -> Result<Report> {
     let target = services.target();
     let ids: Vec<String> = services.list().await?.into_iter().map(|service| service.id).collect();
     let mut lines = foreground::addresses(services).await?;

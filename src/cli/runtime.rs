@@ -1,11 +1,9 @@
 //! The runtime in which the commands of both command lines run.
 
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 /// Runs a command to its end.
-pub(crate) fn block_on(
-    command: impl Future<Output = Result<Exit, ClientError>>,
-) -> Result<Exit, ClientError> {
+pub(crate) fn block_on(command: impl Future<Output = Result<Exit>>) -> Result<Exit> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()

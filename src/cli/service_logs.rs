@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesita_api::tasks::instance_of;
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
 use mesita_client::logs::reader::{EndedTask, Line, LineTimes, LogReader, NewOutput, Source, Stream};
 use mesita_client::logs::stream_merger::StreamMerger;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::followed_cluster::FollowedCluster;
 use mesita_client::services::names::{display_name, shown_id};
 use mesita_client::services::state::{Instance, Service};
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use crate::options::global::Global;
@@ -77,7 +77,7 @@ pub(crate) async fn follow_all(
     services: &MarathonClient,
     unattached: BTreeSet<String>,
     global: &Global,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let framework_id = services.framework_id().await?;
     let reader = LogReader::new(services.target(), framework_id.unwrap_or_default());
     let selection = every_service(services).await?;
@@ -97,7 +97,7 @@ pub(crate) async fn follow(
     mut log_printer: LogPrinter,
     mut selection: Selection,
     new_services: NewServices,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     loop {
         match log_printer.next_round(cluster.services(), &mut selection, new_services).await {
             Ok(()) => cluster.on_answer().await,
@@ -113,7 +113,7 @@ pub(crate) async fn follow(
 }
 
 /// The services of the current folder's project, or all services without a project.
-pub(crate) async fn every_service(services: &MarathonClient) -> Result<Selection, ClientError> {
+pub(crate) async fn every_service(services: &MarathonClient) -> Result<Selection> {
     let project = services.project();
     let list = services.list().await?.into_iter();
     let wanted = list.filter(|service| project.is_none() || service.is_in(project));
@@ -126,7 +126,7 @@ pub(crate) async fn hidden_tasks(
     services: &MarathonClient,
     reader: &LogReader,
     ids: &BTreeSet<String>,
-) -> Result<BTreeSet<String>, ClientError> {
+) -> Result<BTreeSet<String>> {
     let ended = reader.ended().await?;
     let mut hidden = BTreeSet::new();
     for id in ids {
@@ -353,7 +353,7 @@ impl LogPrinter {
     }
 
     /// Prints lines of an instance.
-    async fn print(&mut self, source: &Source, lines: &[(Stream, Line)]) -> Result<(), ClientError> {
+    async fn print(&mut self, source: &Source, lines: &[(Stream, Line)]) -> Result<()> {
         let timestamps = self.timestamps;
         let time = |line: &Line| line.time.filter(|_| timestamps).map(Timestamp::rfc3339_millis);
         if self.printer.is_json() {

@@ -6,6 +6,9 @@ use mesita_node::settings::Problem;
 
 use crate::Exit;
 
+/// The result of a command, or of one of its steps.
+pub type Result<T, E = ClientError> = std::result::Result<T, E>;
+
 /// A failed command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

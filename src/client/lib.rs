@@ -33,7 +33,7 @@ pub use framework::{Framework, scalar_resource};
 pub use http_agent::HttpAgent;
 #[cfg(feature = "commands")]
 pub use {
-    error::ClientError,
+    error::{ClientError, Result},
     exit::{Exit, code_of},
     reporter::{ProgressDisplay, Reporter},
 };

@@ -14,7 +14,7 @@ use mesita_api::interfaces::archives::{
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_client::{ClientError, ProgressDisplay};
+use mesita_client::{ClientError, ProgressDisplay, Result};
 use mesita_docker::engine::{Engine, find_image, has_same_content, remove_older_pins, save_image, tag_image};
 use mesita_node::archive_store::identify;
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ impl ClusterArchives {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn of(target: &Target) -> Result<Option<Self>, ClientError> {
+    pub async fn of(target: &Target) -> Result<Option<Self>> {
         let client = target.client()?;
         let reply = client.get(PATH).await?;
         // Neither Marathon nor the cluster of `mesita dev` has this path.
@@ -55,10 +55,7 @@ impl ClusterArchives {
     ///
     /// # Errors
     /// [`mesita_client::Exit::NotFound`]: it cannot have the image, or runs an earlier version.
-    pub(crate) async fn describe(
-        &self,
-        request: &DescribeImageRequest,
-    ) -> Result<ImageDescription, ClientError> {
+    pub(crate) async fn describe(&self, request: &DescribeImageRequest) -> Result<ImageDescription> {
         let reply = self.client.post(IMAGES_PATH, &json!(request)).await?;
         if reply.status() == 405 {
             return Err(ClientError::not_found("it runs an earlier version of mesita; upgrade it"));
@@ -76,7 +73,7 @@ impl ClusterArchives {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn running_images(&self) -> Result<BTreeSet<String>, ClientError> {
+    pub async fn running_images(&self) -> Result<BTreeSet<String>> {
         let listed: Value = read(&checked(self.client.get("/v2/apps?embed=apps.counts").await?)?)?;
         let apps = listed["apps"].as_array().into_iter().flatten();
         let running = apps.filter(|app| app["tasksRunning"].as_u64() > Some(0));
@@ -95,7 +92,7 @@ impl ClusterArchives {
         image: &str,
         aliases: &[String],
         display: &mut dyn ProgressDisplay,
-    ) -> Result<String, ClientError> {
+    ) -> Result<String> {
         let client = engine.client().await.map_err(ClientError::new)?;
         let pinned = local_pin(engine, image).await?.ok_or_else(|| no_image(image))?;
         // The archive contains only this name, and tasks on this machine need it, too.
@@ -139,7 +136,7 @@ impl ClusterArchives {
     }
 
     /// Records an image. Returns false if the leading master does not have its archive.
-    async fn record_image(&self, name: &str, archive: &str, aliases: &[String]) -> Result<bool, ClientError> {
+    async fn record_image(&self, name: &str, archive: &str, aliases: &[String]) -> Result<bool> {
         let image = json!({ "name": name, "archive": archive, "aliases": aliases });
         let reply = self.client.put(IMAGES_PATH, &image).await?;
         if reply.status() == 409 {
@@ -152,7 +149,7 @@ impl ClusterArchives {
     ///
     /// # Errors
     /// The masters do not keep it.
-    pub async fn remove_image(&self, name: &str) -> Result<(), ClientError> {
+    pub async fn remove_image(&self, name: &str) -> Result<()> {
         let name: String = form_urlencoded::byte_serialize(name.as_bytes()).collect();
         checked(self.client.delete(&format!("{IMAGES_PATH}?name={name}")).await?).map(drop)
     }
@@ -166,7 +163,7 @@ impl ClusterArchives {
         archive: ArchiveId,
         file: &mut File,
         on_progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         let path = format!("{PATH}/{archive}");
         let (mut offset, mut failures) = (None, 0);
         loop {
@@ -207,7 +204,7 @@ fn archive_with(pinned: &str, kept: &[ImageStatus], sent: &[(String, String)]) -
 ///
 /// # Errors
 /// The engine does not answer.
-pub async fn local_pin(engine: &Engine, image: &str) -> Result<Option<String>, ClientError> {
+pub async fn local_pin(engine: &Engine, image: &str) -> Result<Option<String>> {
     let client = engine.client().await.map_err(ClientError::new)?;
     let found = find_image(client, image).await.map_err(ClientError::new)?;
     Ok(found.and_then(|found| pinned_image(image, &found.id?)))
@@ -223,7 +220,7 @@ pub fn no_image(image: &str) -> ClientError {
 ///
 /// # Errors
 /// The file cannot be read, or is empty.
-pub fn archive_of(file: &mut File) -> Result<ArchiveId, ClientError> {
+pub fn archive_of(file: &mut File) -> Result<ArchiveId> {
     let identified = file.rewind().and_then(|()| identify(file));
     let archive = identified.map_err(|error| no_copy(&error))?;
     archive.ok_or_else(|| ClientError::new("there is nothing to send: the archive is empty"))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use mesita_api::interfaces::archives::{DescribeImageRequest, ImageDescription, Pull};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::apps::{ImageFacts, image_name};
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{PullPolicy, Service};
@@ -23,7 +23,7 @@ pub async fn described_by_cluster(
     project: &Project,
     pulls: bool,
     events: Events<'_>,
-) -> Result<BTreeMap<String, ImageFacts>, ClientError> {
+) -> Result<BTreeMap<String, ImageFacts>> {
     let here = known(&project.name, &project.services).await;
     let image_of = |name: &str, service: &Service| image_name(&project.name, name, service.image.as_deref());
     let is_built = |image: &str| {
@@ -56,7 +56,7 @@ async fn describe(
     cluster: &ClusterArchives,
     request: &DescribeImageRequest,
     events: Events<'_>,
-) -> Result<ImageFacts, ClientError> {
+) -> Result<ImageFacts> {
     loop {
         // The master holds each answer for a while.
         let ImageDescription::Present { image } = cluster.describe(request).await? else {

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use mesita_base::text;
-use mesita_client::ClientError;
 use mesita_client::local::folder;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::read_document;
 use serde_json::Value;
 
@@ -18,7 +18,7 @@ const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// # Errors
 /// A file cannot be read, or an app in it is not valid. The message names the file, the place and the most similar
 /// valid key.
-pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>, ClientError> {
+pub fn read(paths: &[PathBuf]) -> Result<Vec<Value>> {
     let mut apps: Vec<Value> = Vec::new();
     for path in paths {
         let text = text_of(path)?;
@@ -53,7 +53,7 @@ pub fn warnings(apps: &[Value]) -> Vec<String> {
 }
 
 /// The directory at which relative paths in a file start.
-fn folder_of(path: &Path) -> Result<PathBuf, ClientError> {
+fn folder_of(path: &Path) -> Result<PathBuf> {
     let folder =
         path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     fs::canonicalize(folder).map_err(|error| ClientError::usage(format!("{}: {error}", folder.display())))
@@ -63,7 +63,7 @@ fn folder_of(path: &Path) -> Result<PathBuf, ClientError> {
 ///
 /// # Errors
 /// The file cannot be read, is too large, or has no text.
-pub fn text_of(path: &Path) -> Result<String, ClientError> {
+pub fn text_of(path: &Path) -> Result<String> {
     let failed = |what: String| ClientError::usage(format!("{}: {what}", path.display()));
     let size = fs::metadata(path).map_err(|error| failed(error.to_string()))?.len();
     if size > MAX_FILE_BYTES {

@@ -10,7 +10,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::RunningCluster;
 use mesita_client::local::project::Project;
 use mesita_client::services::client::{Change, MarathonClient};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{Reporter, Result};
 use mesita_node::settings::{self, Settings};
 use serde_json::Value;
 
@@ -56,7 +56,7 @@ impl DeploymentPlan {
         definitions: Definitions,
         target: Option<&Target>,
         reporter: &dyn Reporter,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let mut plan = Self { files: definitions.hold_files(), ..Self::of(&definitions) };
         plan.apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
         if let Some((files, target)) = plan.files.as_ref().zip(target) {
@@ -75,7 +75,7 @@ impl DeploymentPlan {
         force: bool,
         timeout: Duration,
         reporter: &'a dyn Reporter,
-    ) -> Result<SentPlan<'a>, ClientError> {
+    ) -> Result<SentPlan<'a>> {
         let refusals = RefusalWatch::begin(services, self.compose.clone()).await?;
         let change = Box::pin(self.rollout.send(services, &self.apps, force, timeout, reporter)).await?;
         Ok(SentPlan { change, services, refusals, reporter })
@@ -93,23 +93,17 @@ pub struct SentPlan<'a> {
 
 impl SentPlan<'_> {
     /// See [`wait::settled`].
-    pub async fn settled(&self, timeout: Duration) -> Result<Result<(), ClientError>, ClientError> {
+    pub async fn settled(&self, timeout: Duration) -> Result<Result<()>> {
         self.refusals.during(wait::settled(self.services, &self.change, timeout, self.reporter)).await
     }
 
     /// See [`wait::with_progress`].
-    pub async fn with_progress(
-        &self,
-        timeout: Duration,
-    ) -> Result<Result<(), DeploymentFailure>, ClientError> {
+    pub async fn with_progress(&self, timeout: Duration) -> Result<Result<(), DeploymentFailure>> {
         self.refusals.during(wait::with_progress(self.services, &self.change, timeout, self.reporter)).await
     }
 
     /// See [`wait::with_reasons`].
-    pub async fn with_reasons(
-        &self,
-        timeout: Duration,
-    ) -> Result<Result<(), DeploymentFailure>, ClientError> {
+    pub async fn with_reasons(&self, timeout: Duration) -> Result<Result<(), DeploymentFailure>> {
         self.refusals.during(wait::with_reasons(self.services, &self.change, timeout, self.reporter)).await
     }
 }
@@ -124,7 +118,7 @@ pub async fn up(
     lock: Option<ProjectLock>,
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<Result<(), ClientError>, ClientError> {
+) -> Result<Result<()>> {
     if plan.apps.is_empty() {
         return Ok(plan.rollout.orphans.apply(services, timeout, reporter).await);
     }
@@ -146,7 +140,7 @@ pub async fn running_cluster(
     timeout: Duration,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
-) -> Result<Target, ClientError> {
+) -> Result<Target> {
     if !definitions.are_compose() {
         return cluster_search::of_current_folder(options, reporter).await;
     }
@@ -183,7 +177,7 @@ impl BackgroundCluster {
         settings: &Settings,
         options: &ClusterOptions,
         reporter: &dyn Reporter,
-    ) -> Result<(Self, DeploymentPlan), ClientError> {
+    ) -> Result<(Self, DeploymentPlan)> {
         let project = definitions.project()?;
         let state = ProjectState::of(project.clone())?;
         if let Some(earlier) = state.started.as_ref().filter(|one| one.project.folder != project.folder) {
@@ -200,12 +194,7 @@ impl BackgroundCluster {
     ///
     /// # Errors
     /// Its process does not end, or its files cannot be removed.
-    pub async fn discard(
-        &self,
-        project: &Project,
-        timeout: Duration,
-        reporter: &dyn Reporter,
-    ) -> Result<(), ClientError> {
+    pub async fn discard(&self, project: &Project, timeout: Duration, reporter: &dyn Reporter) -> Result<()> {
         let _lock = ProjectLock::take(project, timeout, reporter).await?;
         stop::end_process(&self.process, true).await?;
         // The data directory of an earlier cluster may have services that the user still needs.

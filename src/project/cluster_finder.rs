@@ -13,7 +13,7 @@ use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_node::DirectoryUse;
 use mesita_node::settings::{self, Settings};
 use serde_json::Value;
@@ -51,13 +51,13 @@ pub(crate) struct FoundCluster {
 
 impl ClusterFinder<'_> {
     /// Waits until no other command starts or ends the cluster.
-    pub(crate) async fn lock(&self) -> Result<Option<ProjectLock>, ClientError> {
+    pub(crate) async fn lock(&self) -> Result<Option<ProjectLock>> {
         ProjectLock::take(self.project, WAIT_TIMEOUT, self.reporter).await
     }
 
     /// The cluster that the user names, else the one that runs the project now, else that of this machine's node. This
     /// changes nothing, and needs no lock.
-    pub(crate) async fn running(&self) -> Result<Option<FoundCluster>, ClientError> {
+    pub(crate) async fn running(&self) -> Result<Option<FoundCluster>> {
         let options = self.options;
         if let Some(address) = &options.addr {
             return self.connect(ProjectCluster::named(address, self.project, options)?).await.map(Some);
@@ -75,7 +75,7 @@ impl ClusterFinder<'_> {
     }
 
     /// The cluster of the project. If its process is gone but its data is there, as after a reboot, it is started again.
-    pub(crate) async fn find(&self) -> Result<Option<FoundCluster>, ClientError> {
+    pub(crate) async fn find(&self) -> Result<Option<FoundCluster>> {
         let running = self.running().await?;
         let Ok(state) = ProjectState::of(self.project.clone()) else { return Ok(running) };
         let data_dir = state.data_dir();
@@ -103,7 +103,7 @@ impl ClusterFinder<'_> {
 
     /// Does the same as `ClusterFinder::find`, and starts a cluster in the background if there is none. Its APIs leave the
     /// ports free that `apps` need. It ends by itself unless it has a release when the caller releases the lock.
-    pub(crate) async fn find_or_start(&self, apps: &[Value]) -> Result<FoundCluster, ClientError> {
+    pub(crate) async fn find_or_start(&self, apps: &[Value]) -> Result<FoundCluster> {
         if let Some(found) = self.find().await? {
             return Ok(found);
         }
@@ -121,12 +121,12 @@ impl ClusterFinder<'_> {
         }
     }
 
-    async fn connect_own(&self, own: RunningCluster) -> Result<FoundCluster, ClientError> {
+    async fn connect_own(&self, own: RunningCluster) -> Result<FoundCluster> {
         let target = own.target().with_token(self.options.token()?).with_project(self.project);
         self.connect(ProjectCluster { target, own: Some(own) }).await
     }
 
-    async fn connect(&self, cluster: ProjectCluster) -> Result<FoundCluster, ClientError> {
+    async fn connect(&self, cluster: ProjectCluster) -> Result<FoundCluster> {
         let (name, address) = (self.project.title(), cluster.target.address());
         let client = ProjectClient::new(&cluster.target, &name)?;
         if client.is_supported().await? {
@@ -150,10 +150,7 @@ impl ClusterFinder<'_> {
 ///
 /// # Errors
 /// No cluster is found, or it does not start.
-pub async fn of_current_folder(
-    options: &ClusterOptions,
-    reporter: &dyn Reporter,
-) -> Result<Target, ClientError> {
+pub async fn of_current_folder(options: &ClusterOptions, reporter: &dyn Reporter) -> Result<Target> {
     let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
     let lost = project.filter(|project| clusters::of_project(project).is_none());
     if let Some(record) = lost.and_then(|project| ProjectState::of(project).ok()?.started) {
@@ -173,7 +170,7 @@ pub async fn of_current_folder(
 }
 
 /// Waits until the process that uses a data directory has announced its cluster. `None` if no process uses it.
-async fn announced(data_dir: &Path) -> Result<Option<RunningCluster>, ClientError> {
+async fn announced(data_dir: &Path) -> Result<Option<RunningCluster>> {
     let waiting = async {
         while data_dir.exists()
             && matches!(leftovers::check_use(data_dir.to_owned()).await?, DirectoryUse::Running)

@@ -17,7 +17,7 @@ use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::EngineChoice;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
 use mesita_os::host;
 use serde_json::Value;
@@ -64,10 +64,7 @@ struct Candidate {
 ///
 /// # Errors
 /// The address is malformed, the choice is ambiguous, or the project only runs on another engine.
-pub async fn of_current_folder(
-    options: &ClusterOptions,
-    reporter: &dyn Reporter,
-) -> Result<Target, ClientError> {
+pub async fn of_current_folder(options: &ClusterOptions, reporter: &dyn Reporter) -> Result<Target> {
     let project = folder::meant().ok().filter(|project| project.name.is_some() && options.addr.is_none());
     let Some(project) = project else { return any_cluster(options) };
     let Search::Found(cluster) = search(&project, options).await? else { return fallback(&project, options) };
@@ -81,7 +78,7 @@ pub async fn of_current_folder(
 ///
 /// # Errors
 /// The address or the token is wrong, or several clusters may be meant.
-pub fn any_cluster(options: &ClusterOptions) -> Result<Target, ClientError> {
+pub fn any_cluster(options: &ClusterOptions) -> Result<Target> {
     Ok(Target::find(options.addr.as_deref())?.with_token(options.token()?).with_current_project())
 }
 
@@ -89,7 +86,7 @@ pub fn any_cluster(options: &ClusterOptions) -> Result<Target, ClientError> {
 ///
 /// # Errors
 /// The choice is ambiguous, or it is the cluster of a project with the same name on another engine.
-pub fn fallback(project: &Project, options: &ClusterOptions) -> Result<Target, ClientError> {
+pub fn fallback(project: &Project, options: &ClusterOptions) -> Result<Target> {
     let target = Target::find(options.addr.as_deref())?;
     let engine = EngineChoice::current();
     let namesake = target::running_at(&target).filter(|cluster| {
@@ -115,7 +112,7 @@ pub fn on_other_engine(project: &Project, other: &Target) -> ClientError {
 ///
 /// # Errors
 /// The token cannot be read.
-pub async fn search(project: &Project, options: &ClusterOptions) -> Result<Search, ClientError> {
+pub async fn search(project: &Project, options: &ClusterOptions) -> Result<Search> {
     let token = options.token()?;
     if let Some(own) = clusters::of_project(project) {
         let target = own.target().with_token(token).with_project(project);
@@ -200,12 +197,12 @@ impl Candidate {
         }
     }
 
-    async fn status(&self) -> Result<ClusterStatus, ClientError> {
+    async fn status(&self) -> Result<ClusterStatus> {
         self.target.get(PATH).await
     }
 
     /// Whether the cluster runs the project with the engine of this command. `None` if it does not have the project.
-    async fn runs_here(&self, project: &Project, has_token: bool) -> Result<Option<bool>, ClientError> {
+    async fn runs_here(&self, project: &Project, has_token: bool) -> Result<Option<bool>> {
         let name = project.name.as_deref().unwrap_or_default();
         let apps = apps_of(&MarathonClient::new(&self.target)?, name).await?;
         if apps.is_empty() {
@@ -238,7 +235,7 @@ impl Candidate {
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn apps_of(services: &MarathonClient, project: &str) -> Result<Vec<Value>, ClientError> {
+pub async fn apps_of(services: &MarathonClient, project: &str) -> Result<Vec<Value>> {
     let path = format!("/v2/apps?id={}&embed=apps.counts&embed=apps.lastTaskFailure", app_id(project, ""));
     let mut body = services.get(&path).await?;
     let mut apps = body.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default();
@@ -251,7 +248,7 @@ impl ProjectCluster {
     ///
     /// # Errors
     /// The address is malformed, or the token cannot be read.
-    pub fn named(address: &str, project: &Project, options: &ClusterOptions) -> Result<Self, ClientError> {
+    pub fn named(address: &str, project: &Project, options: &ClusterOptions) -> Result<Self> {
         let target = Target::find(Some(address))?.with_token(options.token()?).with_project(project);
         // The address overrides the choice of the engine.
         let own = target::running_at(&target).filter(|cluster| {

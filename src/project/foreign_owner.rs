@@ -10,7 +10,7 @@ use std::time::Duration;
 use mesita_api::docker::has_other_owner;
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use serde_json::Value;
 
 use super::cluster_search::apps_of;
@@ -35,10 +35,7 @@ pub enum Starter<'a> {
 ///
 /// # Errors
 /// The engine does not list its containers.
-pub(crate) async fn announce_replacements(
-    definitions: &Definitions,
-    reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+pub(crate) async fn announce_replacements(definitions: &Definitions, reporter: &dyn Reporter) -> Result<()> {
     let Some(ComposeServices { project, ids }) = definitions.compose_services() else { return Ok(()) };
     let found = mesita_docker::containerizer::Reaper::default().replaceable_containers(&project).await;
     for container in found.map_err(ClientError::new)? {
@@ -56,7 +53,7 @@ pub(crate) async fn announce_replacements(
 ///
 /// # Errors
 /// Another owner does, or the engine does not list its containers.
-pub async fn check(definitions: &Definitions, starter: Starter<'_>) -> Result<(), ClientError> {
+pub async fn check(definitions: &Definitions, starter: Starter<'_>) -> Result<()> {
     let Some(services) = definitions.compose_services() else { return Ok(()) };
     let mut found = containers(&services.project).await?;
     found.retain(|container| services.ids.contains(&container.app));
@@ -107,10 +104,7 @@ impl<'a> RefusalWatch<'a> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn begin(
-        client: &'a MarathonClient,
-        services: Option<ComposeServices>,
-    ) -> Result<Self, ClientError> {
+    pub async fn begin(client: &'a MarathonClient, services: Option<ComposeServices>) -> Result<Self> {
         let mut watch = Self { client, services, before: BTreeMap::new() };
         let last_failure =
             |app: &Value| (text(&app["id"]).to_owned(), app["lastTaskFailure"]["taskId"].clone());
@@ -123,7 +117,7 @@ impl<'a> RefusalWatch<'a> {
     ///
     /// # Errors
     /// The refusal of the agent.
-    pub async fn during<T>(&self, work: impl Future<Output = T>) -> Result<T, ClientError> {
+    pub async fn during<T>(&self, work: impl Future<Output = T>) -> Result<T> {
         let refusal = tokio::select! {
             done = work => match self.refusal().await {
                 Some(refusal) => refusal,
@@ -137,7 +131,7 @@ impl<'a> RefusalWatch<'a> {
         Err(ClientError::with(Exit::DeploymentFailed, refusal))
     }
 
-    async fn apps(&self) -> Result<Vec<Value>, ClientError> {
+    async fn apps(&self) -> Result<Vec<Value>> {
         let Some(services) = &self.services else { return Ok(Vec::new()) };
         let mut apps = apps_of(self.client, &services.project).await?;
         apps.retain(|app| services.ids.contains(text(&app["id"])));
@@ -158,7 +152,7 @@ impl<'a> RefusalWatch<'a> {
         new_refusal(&self.apps().await.ok()?, &self.before).map(str::to_owned)
     }
 
-    async fn withdraw(&self) -> Result<(), ClientError> {
+    async fn withdraw(&self) -> Result<()> {
         let apps = self.apps().await?;
         let mut new = self.client.list().await?;
         new.retain(|service| {

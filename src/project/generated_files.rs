@@ -15,10 +15,10 @@ use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters;
 use mesita_client::local::project::Project;
+use mesita_client::{ClientError, Result};
 use mesita_os::files::{create_private, passable_directory, private_directory, private_options};
 
 use crate::local::project_state::{ProjectState, is_at};
@@ -64,7 +64,7 @@ impl GeneratedFiles {
     ///
     /// # Errors
     /// The directory cannot be written.
-    pub fn keep(&self) -> Result<(), ClientError> {
+    pub fn keep(&self) -> Result<()> {
         let path = self.directory.join(KEEP_FILE);
         create_private(&path)
             .map_err(|error| ClientError::new(format!("{} cannot be written: {error}", path.display())))?;
@@ -76,7 +76,7 @@ impl GeneratedFiles {
     ///
     /// # Errors
     /// The same as those of [`GeneratedFiles::keep`].
-    pub fn keep_for(&self, target: &Target) -> Result<(), ClientError> {
+    pub fn keep_for(&self, target: &Target) -> Result<()> {
         let is_own = clusters::list()
             .iter()
             .any(|cluster| cluster.project == self.project && cluster.target().address() == target.address());

@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use mesita_agent::containerizer::Leftovers;
 use mesita_client::local::project::Project;
 use mesita_client::services::names::{display_name, service_of};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_docker::containerizer::Reaper;
 use mesita_node::DirectoryUse;
 use serde_json::{Value, json};
@@ -16,11 +16,7 @@ use serde_json::{Value, json};
 ///
 /// # Errors
 /// The node still runs, or something of it cannot be removed.
-pub async fn end_leftovers(
-    reaper: &Reaper,
-    project: &Project,
-    data_dir: &Path,
-) -> Result<BTreeSet<String>, ClientError> {
+pub async fn end_leftovers(reaper: &Reaper, project: &Project, data_dir: &Path) -> Result<BTreeSet<String>> {
     // Without a directory, no node can have started.
     let Ok(data_dir) = data_dir.canonicalize() else { return Ok(BTreeSet::new()) };
     // Keep this value until the end, as in `reap`.
@@ -46,7 +42,7 @@ pub struct KilledClusters {
 ///
 /// # Errors
 /// Something cannot be removed.
-pub async fn end_killed_clusters(reaper: &Reaper, project: &Project) -> Result<KilledClusters, ClientError> {
+pub async fn end_killed_clusters(reaper: &Reaper, project: &Project) -> Result<KilledClusters> {
     use mesita_definitions::ids;
 
     let mut killed = KilledClusters::default();
@@ -70,7 +66,7 @@ pub async fn end_killed_clusters(reaper: &Reaper, project: &Project) -> Result<K
 ///
 /// # Errors
 /// The same as those of [`end_killed_clusters`].
-pub async fn clean_up_before_start(project: &Project, reporter: &dyn Reporter) -> Result<(), ClientError> {
+pub async fn clean_up_before_start(project: &Project, reporter: &dyn Reporter) -> Result<()> {
     let ended = end_killed_clusters(&Reaper::default(), project).await?.ended;
     if !ended.is_empty() {
         let names = ended.into_iter().collect::<Vec<_>>().join(", ");
@@ -83,7 +79,7 @@ pub async fn clean_up_before_start(project: &Project, reporter: &dyn Reporter) -
 ///
 /// # Errors
 /// This user may not look into the directory.
-pub async fn check_use(data_dir: PathBuf) -> Result<DirectoryUse, ClientError> {
+pub async fn check_use(data_dir: PathBuf) -> Result<DirectoryUse> {
     let checked = tokio::task::spawn_blocking(move || DirectoryUse::check(&data_dir)).await;
     checked
         .map_err(|error| error.to_string())
@@ -119,7 +115,7 @@ impl Findings {
     }
 
     /// The names of the services to which the tasks belong, or an error if something is still there.
-    fn services(self, project: &Project) -> Result<BTreeSet<String>, ClientError> {
+    fn services(self, project: &Project) -> Result<BTreeSet<String>> {
         if !self.problems.is_empty() {
             return Err(ClientError::new(self.problems.join("; ")));
         }

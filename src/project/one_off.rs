@@ -14,9 +14,9 @@ use bollard::query_parameters::WaitContainerOptionsBuilder;
 use futures_util::StreamExt as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, LEASE_SECONDS, OneOff, ProjectChange, Removal, Selection, Verdict};
-use mesita_client::ClientError;
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
 use mesita_compose::reader::{self, Loaded, OneOffChanges, Project, Request};
 use mesita_docker::engine::is_absent;
@@ -78,7 +78,7 @@ impl OneOffTask {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn container_id(&self, engine: &ProjectContainers) -> Result<Option<String>, ClientError> {
+    pub async fn container_id(&self, engine: &ProjectContainers) -> Result<Option<String>> {
         match engine.client.inspect_container(self.name(), None).await {
             // The engine also takes the name for the beginning of an id.
             Ok(found) => Ok(found.id.filter(|_| found.name == Some(format!("/{}", self.name())))),
@@ -96,7 +96,7 @@ impl OneOffTask {
     ///
     /// # Errors
     /// The cluster does not answer, or no longer has the task.
-    pub async fn start(&self, client: &ProjectClient) -> Result<Verdict, ClientError> {
+    pub async fn start(&self, client: &ProjectClient) -> Result<Verdict> {
         let selection = Selection { services: Some([self.name().to_owned()].into()), ..Selection::default() };
         let receipt = client.change(&ProjectChange::Start(selection)).await?;
         if !receipt.actions.contains_key(self.name()) {
@@ -112,11 +112,7 @@ impl OneOffTask {
     ///
     /// # Errors
     /// The cluster or the engine refuses.
-    pub async fn discard(
-        &self,
-        client: &ProjectClient,
-        engine: &ProjectContainers,
-    ) -> Result<(), ClientError> {
+    pub async fn discard(&self, client: &ProjectClient, engine: &ProjectContainers) -> Result<()> {
         let services = Some([self.name().to_owned()].into());
         let removal = Removal { services, stop_timeout_seconds: Some(0), ..Removal::default() };
         client.verdict(client.change(&ProjectChange::Remove(removal)).await?.release).await?;
@@ -134,7 +130,7 @@ pub fn change_service(
     name: &str,
     changes: &OneOffChanges,
     request: &Request,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let service = loaded.project.services.get_mut(name);
     let service = service.ok_or_else(|| ClientError::new(format!("no such service: {name}")))?;
     let warnings = reader::make_one_off(service, changes, request, &DiskFiles);

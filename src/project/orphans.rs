@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{Reporter, Result};
 use mesita_compose::reader;
 
 use crate::deployments::stop;
@@ -66,7 +66,7 @@ impl OrphanPolicy {
         services: &MarathonClient,
         timeout: Duration,
         reporter: &dyn Reporter,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         if self.project.is_none() {
             return Ok(());
         }

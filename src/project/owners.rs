@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Result};
 
 /// A container of a project that runs on the engine of this command.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl RunningContainer {
 ///
 /// # Errors
 /// The engine does not list its containers.
-pub async fn containers(project: &str) -> Result<Vec<RunningContainer>, ClientError> {
+pub async fn containers(project: &str) -> Result<Vec<RunningContainer>> {
     use mesita_docker::containerizer::{ContainerOwner, Reaper};
 
     let found = Reaper::default().project_containers(project).await.map_err(ClientError::new)?;
@@ -54,7 +54,7 @@ pub async fn containers(project: &str) -> Result<Vec<RunningContainer>, ClientEr
 ///
 /// # Errors
 /// The cluster or the engine does not answer.
-pub(crate) async fn has_container_here(project: &str, target: &Target) -> Result<bool, ClientError> {
+pub(crate) async fn has_container_here(project: &str, target: &Target) -> Result<bool> {
     let own = MarathonClient::new(target)?.framework_id().await?;
     Ok(containers(project).await?.iter().any(|container| container.is_of(own.as_deref())))
 }

@@ -15,7 +15,7 @@ use mesita_api::task_labels::SERVICE;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::{self, ImageFacts};
 use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
 use mesita_compose::reader::{Loaded, Project, needed_services};
@@ -124,7 +124,7 @@ pub async fn prepare(
     target: Option<&Target>,
     options: &ReleaseOptions,
     reporter: &dyn Reporter,
-) -> Result<Apply, ClientError> {
+) -> Result<Apply> {
     check_container_names(&loaded.project)?;
     let definitions = Definitions::of_compose(loaded.clone(), options.rebuilds);
     let apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
@@ -135,7 +135,7 @@ pub async fn prepare(
 ///
 /// # Errors
 /// A service cannot run as an app, or the engine does not answer.
-pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply, ClientError> {
+pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply> {
     let project = &loaded.project;
     check_container_names(project)?;
     let mut images = mesita_images::known(&project.name, &project.services).await;
@@ -150,11 +150,7 @@ pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply,
 ///
 /// # Errors
 /// The engine does not describe an image.
-pub async fn assemble(
-    loaded: &Loaded,
-    mut apps: Vec<Value>,
-    options: &ReleaseOptions,
-) -> Result<Apply, ClientError> {
+pub async fn assemble(loaded: &Loaded, mut apps: Vec<Value>, options: &ReleaseOptions) -> Result<Apply> {
     if options.fits_machine {
         let machine = host::detect(&loaded.project.folder);
         fit(&mut apps, f64::from(machine.cpus), machine.mem_mib as f64);
@@ -195,7 +191,7 @@ async fn definition(
     graph: &ServiceGraph,
     mut app: Value,
     options: &ReleaseOptions,
-) -> Result<ServiceDefinition, ClientError> {
+) -> Result<ServiceDefinition> {
     let name = app["labels"][SERVICE].as_str().unwrap_or_default().to_owned();
     let project = &loaded.project;
     let service = project.services.get(&name);
@@ -240,7 +236,7 @@ async fn definition(
 }
 
 /// The id of an image on this machine. `None` if it is not there, or if its name stands for its content already.
-async fn image_id(engine: &Engine, image: &str) -> Result<Option<String>, ClientError> {
+async fn image_id(engine: &Engine, image: &str) -> Result<Option<String>> {
     if image.is_empty() || pin_of(image).is_some() {
         return Ok(None);
     }
@@ -282,7 +278,7 @@ fn fit(apps: &mut [Value], cpus: f64, memory_mib: f64) {
 }
 
 /// Refuses a `container_name` that several containers would get.
-fn check_container_names(project: &Project) -> Result<(), ClientError> {
+fn check_container_names(project: &Project) -> Result<()> {
     let mut owners = BTreeMap::new();
     for (name, service) in project.services.iter().filter(|(_, service)| service.replicas > 0) {
         let Some(container) = &service.container_name else { continue };

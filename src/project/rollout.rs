@@ -11,7 +11,7 @@ use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
 use mesita_api::task_labels::PROJECT;
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::Loaded;
 use serde_json::Value;
 
@@ -57,7 +57,7 @@ impl Rollout {
         force: bool,
         timeout: Duration,
         reporter: &dyn Reporter,
-    ) -> Result<Change, ClientError> {
+    ) -> Result<Change> {
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
             let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
             let mut apply = Apply {
@@ -103,7 +103,7 @@ impl Rollout {
         &self,
         services: &MarathonClient,
         apps: &[Value],
-    ) -> Result<Option<BTreeMap<String, ServiceAction>>, ClientError> {
+    ) -> Result<Option<BTreeMap<String, ServiceAction>>> {
         let Some((loaded, client)) = self.project_for(services, apps).await? else { return Ok(None) };
         let change = ProjectChange::Apply(self.request(loaded, &client, apps).await?);
         Ok(if_allowed(client.dry_run(&change).await)?.map(|receipt| receipt.actions))
@@ -113,19 +113,14 @@ impl Rollout {
         &self,
         services: &MarathonClient,
         apps: &[Value],
-    ) -> Result<Option<(&Loaded, ProjectClient)>, ClientError> {
+    ) -> Result<Option<(&Loaded, ProjectClient)>> {
         let has_all = |loaded: &&Loaded| apps.iter().all(|app| app["labels"][PROJECT] == loaded.project.name);
         let Some(loaded) = self.compose.as_ref().filter(has_all) else { return Ok(None) };
         let client = ProjectClient::new(services.target(), &loaded.project.name)?;
         Ok(client.is_supported().await?.then_some((loaded, client)))
     }
 
-    async fn request(
-        &self,
-        loaded: &Loaded,
-        client: &ProjectClient,
-        apps: &[Value],
-    ) -> Result<Apply, ClientError> {
+    async fn request(&self, loaded: &Loaded, client: &ProjectClient, apps: &[Value]) -> Result<Apply> {
         let labels = BTreeMap::from([(compose_labels::CONFIG_FILES.to_owned(), config_files(loaded))]);
         let remote = Some(client.services().target().clone()).filter(super::cluster_search::is_remote);
         let options = ReleaseOptions { goal: Goal::Settled, labels, remote, ..ReleaseOptions::default() };
@@ -146,7 +141,7 @@ pub fn config_files(loaded: &Loaded) -> String {
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Result<(), ClientError> {
+pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Result<()> {
     let known = client.status().await?.unwrap_or_default().services;
     let of_v2 = known.values().filter(|service| service.tasks.iter().any(|task| task.container.is_none()));
     let apps = || apply.services.iter().map(|service| &service.app);

@@ -22,7 +22,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::secret_value::value_of;
 use mesita_client::services::secrets::store;
-use mesita_client::{ClientError, ProgressDisplay, Reporter};
+use mesita_client::{ClientError, ProgressDisplay, Reporter, Result};
 use mesita_compose::apps::{
     HostPathKind, SharedMount, shared_mount, take_secrets_from_store, unpublished_images,
 };
@@ -54,7 +54,7 @@ fn returns_from_bucket(project: &Project) -> bool {
 ///
 /// # Errors
 /// A secret cannot be read, or the store refuses it.
-pub(crate) async fn prepare_secrets(project: &mut Project, target: &Target) -> Result<(), ClientError> {
+pub(crate) async fn prepare_secrets(project: &mut Project, target: &Target) -> Result<()> {
     for (name, content) in take_secrets_from_store(project) {
         let Some(value) = value_of(content)? else { continue };
         store(&MarathonClient::new(target)?, &name, &value).await?;
@@ -91,7 +91,7 @@ impl<'a> Shipment<'a> {
         archives: &'a ClusterArchives,
         project: Option<&'a Project>,
         reporter: &dyn Reporter,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let display = Some(reporter.progress());
         Ok(Self { display, ..Self::preview(archives, project)? })
     }
@@ -100,7 +100,7 @@ impl<'a> Shipment<'a> {
     ///
     /// # Errors
     /// There is no state directory.
-    pub fn preview(archives: &'a ClusterArchives, project: Option<&'a Project>) -> Result<Self, ClientError> {
+    pub fn preview(archives: &'a ClusterArchives, project: Option<&'a Project>) -> Result<Self> {
         let (mut folders, mut pins) = (Vec::new(), BTreeMap::new());
         if let Some(project) = project {
             // Configs that are no files of the user are in the state directory.
@@ -133,7 +133,7 @@ impl<'a> Shipment<'a> {
     ///
     /// # Errors
     /// An image or a file is missing or too large, or the masters do not take it.
-    pub async fn adapt(&mut self, app: &mut Value, running_image: Option<&str>) -> Result<(), ClientError> {
+    pub async fn adapt(&mut self, app: &mut Value, running_image: Option<&str>) -> Result<()> {
         let image = app.pointer("/container/docker/image").and_then(Value::as_str).map(str::to_owned);
         if let Some(image) = image
             && let Some(pinned) = self.pin(&image, running_image).await?
@@ -172,7 +172,7 @@ impl<'a> Shipment<'a> {
     }
 
     /// The name under which every machine has an image. `None` if the image comes from a registry.
-    async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>, ClientError> {
+    async fn pin(&mut self, image: &str, running_image: Option<&str>) -> Result<Option<String>> {
         if !self.archives.status.has_several_machines && !self.project.is_some_and(returns_from_bucket) {
             return Ok(None);
         }
@@ -207,7 +207,7 @@ impl<'a> Shipment<'a> {
     ///
     /// Another name for the same image would restart its services. So an image that runs keeps its name when its registry
     /// goes away or comes back.
-    async fn is_only_here(&mut self, image: &str) -> Result<bool, ClientError> {
+    async fn is_only_here(&mut self, image: &str) -> Result<bool> {
         let running = match &self.running_images {
             Some(known) => known,
             None => self.running_images.insert(self.archives.running_images().await?),
@@ -237,7 +237,7 @@ impl<'a> Shipment<'a> {
         Ok(!runs)
     }
 
-    async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<(), ClientError> {
+    async fn adapt_volume(&mut self, service: &str, volume: &mut Value) -> Result<()> {
         let Some(path) = volume["hostPath"].as_str().map(PathBuf::from) else { return Ok(()) };
         let is_read_only = volume["mode"] == "RO";
         let folders: Vec<&Path> = self.folders.iter().map(PathBuf::as_path).collect();
@@ -279,7 +279,7 @@ impl<'a> Shipment<'a> {
     }
 
     /// Turns a file or folder into an archive, and gives it to the masters.
-    async fn ship(&mut self, path: &Path) -> Result<SnapshotPath, ClientError> {
+    async fn ship(&mut self, path: &Path) -> Result<SnapshotPath> {
         let (mut file, name) = pack(path).map_err(|error| match error.kind() {
             io::ErrorKind::FileTooLarge => {
                 let problem = format!(

@@ -10,7 +10,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder::{self, ProjectChoice, ReadFiles};
 use mesita_client::local::project::Project;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::app_id;
 use mesita_compose::reader::model::{PullPolicy, Service};
 use mesita_compose::reader::{Loaded, Request, needed_services, read_document};
@@ -66,7 +66,7 @@ impl Sources {
     ///
     /// # Errors
     /// A file cannot be read or has mistakes. The message names them all.
-    pub fn read(&self) -> Result<Definitions, ClientError> {
+    pub fn read(&self) -> Result<Definitions> {
         self.read_and_note(&ReadFiles::default())
     }
 
@@ -75,7 +75,7 @@ impl Sources {
     ///
     /// # Errors
     /// The same as those of [`Sources::read`].
-    pub fn read_and_note(&self, read: &ReadFiles) -> Result<Definitions, ClientError> {
+    pub fn read_and_note(&self, read: &ReadFiles) -> Result<Definitions> {
         let (words, paths): (Vec<&PathBuf>, Vec<&PathBuf>) =
             self.names.iter().partition(|name| name.to_str().is_some_and(is_service_name));
         let other_files = self.project.files.iter().chain(paths).filter(|path| !is_marathon(path));
@@ -109,7 +109,7 @@ impl Sources {
     }
 
     /// The request for the compose project.
-    fn request(&self, files: Vec<PathBuf>, services: Vec<String>) -> Result<Request, ClientError> {
+    fn request(&self, files: Vec<PathBuf>, services: Vec<String>) -> Result<Request> {
         Ok(Request { files, services, ..folder::request_for(self.project.clone())? })
     }
 }
@@ -120,7 +120,7 @@ impl Definitions {
     ///
     /// # Errors
     /// The compose file has mistakes.
-    pub fn of_service(name: &str, has_dependencies: bool) -> Result<Option<Self>, ClientError> {
+    pub fn of_service(name: &str, has_dependencies: bool) -> Result<Option<Self>> {
         let mut request = folder::request()?;
         if !folder::has_compose_file(&request) {
             return Ok(None);
@@ -161,7 +161,7 @@ impl Definitions {
     ///
     /// # Errors
     /// The current directory does not exist any more.
-    pub fn project(&self) -> Result<Project, ClientError> {
+    pub fn project(&self) -> Result<Project> {
         let Some(loaded) = &self.compose else {
             let in_background = ProjectState::list().into_iter().filter_map(|state| state.started);
             return folder::as_started(
@@ -263,7 +263,7 @@ impl Definitions {
         mut self,
         target: Option<&Target>,
         reporter: &dyn Reporter,
-    ) -> Result<Vec<Value>, ClientError> {
+    ) -> Result<Vec<Value>> {
         let archives = match target {
             Some(target) => ClusterArchives::of(target).await?,
             None => None,
@@ -295,15 +295,11 @@ impl Definitions {
     ///
     /// # Errors
     /// An image cannot be had, or a service cannot run as an app.
-    pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Value>, ClientError> {
+    pub async fn into_apps(self, reporter: &dyn Reporter) -> Result<Vec<Value>> {
         self.apps(None, reporter).await
     }
 
-    async fn apps(
-        self,
-        remote: Option<&ClusterArchives>,
-        reporter: &dyn Reporter,
-    ) -> Result<Vec<Value>, ClientError> {
+    async fn apps(self, remote: Option<&ClusterArchives>, reporter: &dyn Reporter) -> Result<Vec<Value>> {
         let mut apps = self.marathon;
         app_files::warnings(&apps).iter().for_each(|warning| reporter.warning(warning));
         if let Some(loaded) = self.compose {

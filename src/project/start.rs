@@ -15,7 +15,7 @@ use mesita_client::cluster::target;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::EngineChoice;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 
 use super::cluster_search::{ProjectCluster, Search};
 use super::foreign_owner::Starter;
@@ -60,11 +60,7 @@ impl Start<'_> {
     ///
     /// # Errors
     /// Another owner runs a service of the project, or it is unknown whether a node runs the project.
-    pub async fn prepare(
-        &self,
-        options: &ClusterOptions,
-        reporter: &dyn Reporter,
-    ) -> Result<Destination, ClientError> {
+    pub async fn prepare(&self, options: &ClusterOptions, reporter: &dyn Reporter) -> Result<Destination> {
         let project = self.definitions.project()?;
         if let Some(address) = self.named {
             let cluster = ProjectCluster::named(address, &project, options)?;
@@ -102,7 +98,7 @@ pub async fn find_cluster(
     uses_node: bool,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
-) -> Result<Option<(Box<ProjectCluster>, Option<File>)>, ClientError> {
+) -> Result<Option<(Box<ProjectCluster>, Option<File>)>> {
     let on_node = || {
         let node = uses_node.then(LocalNode::find).flatten();
         node.map(|node| Ok((Box::new(cluster_of(node, project, options)?), None))).transpose()
@@ -145,11 +141,7 @@ pub async fn find_cluster(
 }
 
 /// The cluster of this machine's node, for a project that it does not run yet.
-fn cluster_of(
-    node: LocalNode,
-    project: &Project,
-    options: &ClusterOptions,
-) -> Result<ProjectCluster, ClientError> {
+fn cluster_of(node: LocalNode, project: &Project, options: &ClusterOptions) -> Result<ProjectCluster> {
     let master = node.master()?;
     let Some(name) = &project.name else {
         return Err(ClientError::usage(
@@ -180,7 +172,7 @@ pub async fn take_over(
     definitions: &Definitions,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let project = &definitions.project()?;
     let Some(name) = &project.name else { return Ok(()) };
     let (origin, address) = (cluster.origin(project), cluster.target.address());

@@ -9,7 +9,7 @@ use std::{fs, io};
 use mesita_api::task_labels::PROJECT;
 use mesita_client::local::clusters;
 use mesita_client::local::project::Project;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{Reporter, Result};
 use mesita_os::files::write_private;
 
 use super::sources::Definitions;
@@ -21,7 +21,7 @@ use crate::local::project_state;
 ///
 /// # Errors
 /// The engine does not list its volumes.
-pub async fn in_other_folder(project: &Project) -> Result<Option<Project>, ClientError> {
+pub async fn in_other_folder(project: &Project) -> Result<Option<Project>> {
     let recorded = place(project).and_then(|(directory, name)| fs::read(directory.join(name)).ok());
     let origin = recorded.and_then(|text| serde_json::from_slice::<Project>(&text).ok());
     let Some(origin) = origin.filter(|origin| project.is_copy_of(origin)) else { return Ok(None) };
@@ -33,7 +33,7 @@ pub async fn in_other_folder(project: &Project) -> Result<Option<Project>, Clien
 ///
 /// # Errors
 /// The engine does not list its volumes.
-pub async fn take_over(definitions: &Definitions, reporter: &dyn Reporter) -> Result<(), ClientError> {
+pub async fn take_over(definitions: &Definitions, reporter: &dyn Reporter) -> Result<()> {
     if !definitions.has_named_volumes() {
         return Ok(());
     }

@@ -17,7 +17,7 @@ use mesita_client::services::instances::active_agents;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::services::state::Service;
 use mesita_client::services::volumes::{self, UnusedVolume, VOLUMES_PATH};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_definitions::AppSpec;
 use serde_json::Value;
 
@@ -44,7 +44,7 @@ impl ProjectVolumes {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn of(services: MarathonClient, list: &[Service]) -> Result<Self, ClientError> {
+    pub async fn of(services: MarathonClient, list: &[Service]) -> Result<Self> {
         let (mut unnamed, mut named) = (BTreeSet::new(), BTreeSet::new());
         for service in list {
             // The service may have been removed meanwhile.
@@ -60,7 +60,7 @@ impl ProjectVolumes {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn contested(&self) -> Result<BTreeSet<String>, ClientError> {
+    pub async fn contested(&self) -> Result<BTreeSet<String>> {
         let is_rival = |copy: &KnownCopy| !copy.is_set_aside && copy.state.is_undecided();
         let all = OperationClient::new(self.services.target())?.copies().await?.into_iter();
         Ok(all.filter(|volume| volume.copies.iter().any(is_rival)).map(|volume| volume.name).collect())
@@ -71,11 +71,7 @@ impl ProjectVolumes {
     ///
     /// # Errors
     /// The cluster does not answer, or a service uses such a volume again.
-    pub async fn remove(
-        &self,
-        named: &[String],
-        reporter: &dyn Reporter,
-    ) -> Result<Vec<String>, ClientError> {
+    pub async fn remove(&self, named: &[String], reporter: &dyn Reporter) -> Result<Vec<String>> {
         let unwanted: BTreeSet<&str> = self.unnamed.iter().chain(named).map(String::as_str).collect();
         if unwanted.is_empty() {
             return Ok(Vec::new());
@@ -107,7 +103,7 @@ impl ProjectVolumes {
 
     /// Removes volumes without a name that the cluster does not list any more: their machine was lost for a while, and
     /// meanwhile their services started elsewhere with new ones.
-    async fn remove_forgotten(&self, listed: &Value) -> Result<(), ClientError> {
+    async fn remove_forgotten(&self, listed: &Value) -> Result<()> {
         if self.unnamed.is_empty() {
             return Ok(());
         }
@@ -175,7 +171,7 @@ impl TemporaryVolumes {
     ///
     /// # Errors
     /// The engine cannot remove one.
-    pub async fn remove(self) -> Result<(), ClientError> {
+    pub async fn remove(self) -> Result<()> {
         remove_from_engine(&unused_with_label(&self.label()).await?).await.map(drop)
     }
 
@@ -188,7 +184,7 @@ impl TemporaryVolumes {
 ///
 /// # Errors
 /// The engine does not list its volumes.
-pub async fn unused_with_label(label: &str) -> Result<Vec<String>, ClientError> {
+pub async fn unused_with_label(label: &str) -> Result<Vec<String>> {
     let engine = mesita_docker::engine::Engine::default();
     let Ok(client) = engine.client().await else { return Ok(Vec::new()) };
     // Podman lists the volumes that match any one of several filters, so the label is compared here.
@@ -206,7 +202,7 @@ pub async fn unused_with_label(label: &str) -> Result<Vec<String>, ClientError> 
 ///
 /// # Errors
 /// A container uses one of them. The others are removed nevertheless.
-pub async fn remove_from_engine(names: &[String]) -> Result<Vec<String>, ClientError> {
+pub async fn remove_from_engine(names: &[String]) -> Result<Vec<String>> {
     mesita_docker::containerizer::Reaper::default().remove_volumes(names).await.map_err(ClientError::new)
 }
 

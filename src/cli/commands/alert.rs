@@ -8,7 +8,7 @@ use mesita_alerts::{Format, MAX_RECEIVERS, RECEIVERS, Receiver, Record, parse_ur
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::{MarathonClient, if_found, typed};
 use mesita_client::services::secrets::{path, store};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_definitions::ids::is_label;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -52,7 +52,7 @@ pub(crate) enum AlertCommand {
 }
 
 /// Runs a subcommand of `mesita alert`.
-pub(crate) async fn alert(command: AlertCommand, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn alert(command: AlertCommand, target: &Target) -> Result<Report> {
     let cluster = MarathonClient::new(target)?;
     let folder = path(RECEIVERS.trim_end_matches('/'))?;
     let mut names: Vec<String> = typed(cluster.get(&format!("{folder}?list=true")).await?["array"].take())?;
@@ -96,7 +96,7 @@ async fn add(
     name: &str,
     url: Option<String>,
     format: Format,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let usage = |problem: &str| ClientError::usage(problem);
     if !is_label(name) {
         return Err(usage("the name of a receiver may have lower-case letters, digits and inner dashes"));
@@ -114,17 +114,17 @@ async fn add(
     Ok(done("added", vec![name.to_owned()]))
 }
 
-async fn read<T: DeserializeOwned>(cluster: &MarathonClient, secret: &str) -> Result<T, ClientError> {
+async fn read<T: DeserializeOwned>(cluster: &MarathonClient, secret: &str) -> Result<T> {
     // The error of the parser could quote the URL.
     serde_json::from_slice(&decoded(&cluster.get(&path(secret)?).await?)?)
         .map_err(|_| ClientError::new(format!("this version cannot read the secret {secret}; remove it")))
 }
 
-async fn record_of(cluster: &MarathonClient, receiver: &Receiver) -> Result<Record, ClientError> {
+async fn record_of(cluster: &MarathonClient, receiver: &Receiver) -> Result<Record> {
     Ok(if_found(read(cluster, &receiver.record_secret()).await)?.unwrap_or_default())
 }
 
-async fn list(cluster: &MarathonClient, names: Vec<String>) -> Result<Report, ClientError> {
+async fn list(cluster: &MarathonClient, names: Vec<String>) -> Result<Report> {
     let (mut table, mut rows) = (Table::new(&["NAME", "FORMAT", "WAITING", "FAILURE"]), Vec::new());
     for name in &names {
         let receiver: Receiver = read(cluster, &format!("{RECEIVERS}{name}")).await?;
@@ -137,7 +137,7 @@ async fn list(cluster: &MarathonClient, names: Vec<String>) -> Result<Report, Cl
 }
 
 /// Returns why the test has failed, if it has. The leader sends it, because its network may differ from that of this machine.
-async fn test(cluster: &MarathonClient, name: &str) -> Result<Option<String>, ClientError> {
+async fn test(cluster: &MarathonClient, name: &str) -> Result<Option<String>> {
     let (secret, deadline) = (format!("{RECEIVERS}{name}"), tokio::time::Instant::now() + TEST_TIMEOUT);
     let mut receiver: Receiver = read(cluster, &secret).await?;
     receiver.tests += 1;

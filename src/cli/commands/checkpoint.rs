@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Result};
 use mesita_testkit::checkpoint;
 use serde_json::json;
 
@@ -41,11 +41,7 @@ pub(crate) struct Operation {
 }
 
 /// Runs a subcommand of `mesita checkpoint`.
-pub(crate) async fn run(
-    command: CheckpointCommand,
-    global: &Global,
-    target: &Target,
-) -> Result<Report, ClientError> {
+pub(crate) async fn run(command: CheckpointCommand, global: &Global, target: &Target) -> Result<Report> {
     let deployed = MarathonClient::new(target)?.with_live_instances().await?;
     let project = meant_project(target, global, &deployed)?.ok_or_else(|| {
         ClientError::usage("a checkpoint belongs to a compose project, and the cluster has none or several")

@@ -1,7 +1,7 @@
 //! `mesita completion`: prints a script with which a shell completes commands and flags.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use crate::output::Report;
@@ -14,7 +14,7 @@ pub(crate) struct Completion {
 }
 
 /// Generates the completion script.
-pub(crate) fn completion(arguments: &Completion, mut program: clap::Command) -> Result<Report, ClientError> {
+pub(crate) fn completion(arguments: &Completion, mut program: clap::Command) -> Result<Report> {
     let mut script = Vec::new();
     clap_complete::generate(arguments.shell, &mut program, "mesita", &mut script);
     let script = String::from_utf8(script)

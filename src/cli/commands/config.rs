@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_node::settings::{self, Commands, KEYS, Key, Layers, NodeCommand, Source};
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ pub(crate) struct ConfigExplain {
 }
 
 /// Runs a subcommand of `mesita config`.
-pub(crate) fn config(command: &ConfigCommand, layers: &Layers) -> Result<Report, ClientError> {
+pub(crate) fn config(command: &ConfigCommand, layers: &Layers) -> Result<Report> {
     match command {
         ConfigCommand::Show(arguments) => Ok(show(arguments, layers)),
         ConfigCommand::Default => Ok(default()),
@@ -108,7 +108,7 @@ fn default() -> Report {
 }
 
 /// Explains one key, or every key of a table.
-fn explain(typed: &str) -> Result<Report, ClientError> {
+fn explain(typed: &str) -> Result<Report> {
     let in_table = |key: &Key| key.split().0 == Some(typed);
     let keys: Vec<&Key> = KEYS.iter().copied().filter(|key| key.name == typed || in_table(key)).collect();
     if keys.is_empty() {

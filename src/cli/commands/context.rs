@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use mesita_api::http_names::AUTHORITY_PATH;
-use mesita_client::ClientError;
 use mesita_client::cluster::contexts::{ClusterContext, Contexts, DEFAULT_CONTEXT};
 use mesita_client::cluster::replies::checked;
 use mesita_client::cluster::target::{Target, own_token};
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use crate::output::{Report, Table};
@@ -55,8 +55,8 @@ pub(crate) struct AddArgs {
 /// Runs a subcommand of `mesita context`. `target` finds the cluster that other commands would use.
 pub(crate) async fn context(
     command: ContextCommand,
-    target: impl FnOnce() -> Result<Target, ClientError>,
-) -> Result<Report, ClientError> {
+    target: impl FnOnce() -> Result<Target>,
+) -> Result<Report> {
     match command {
         ContextCommand::Add(arguments) => add(arguments).await,
         ContextCommand::Use { name } => {
@@ -80,7 +80,7 @@ pub(crate) async fn context(
     }
 }
 
-async fn add(arguments: AddArgs) -> Result<Report, ClientError> {
+async fn add(arguments: AddArgs) -> Result<Report> {
     let AddArgs { name, mut address, authority, token_stdin } = arguments;
     address.extend(authority.map(|digest| format!("#{digest}")));
     let target = Target::find(Some(&address))?;
@@ -93,7 +93,7 @@ async fn add(arguments: AddArgs) -> Result<Report, ClientError> {
     Ok(said(&name, format!("added the context {name}; `mesita context use {name}` sends commands there")))
 }
 
-fn read_token() -> Result<String, ClientError> {
+fn read_token() -> Result<String> {
     let wrong = |problem: &str| {
         ClientError::usage(format!("--token-stdin: {problem}"))
             .hint("`mesita cluster token create NAME --admin` on a master prints a token; pipe it into this command")
@@ -110,7 +110,7 @@ fn read_token() -> Result<String, ClientError> {
     Ok(token.to_owned())
 }
 
-fn change(edit: impl FnOnce(&mut Contexts) -> Result<(), ClientError>) -> Result<(), ClientError> {
+fn change(edit: impl FnOnce(&mut Contexts) -> Result<()>) -> Result<()> {
     let mut contexts = Contexts::read()?;
     edit(&mut contexts)?;
     contexts.write()

@@ -7,7 +7,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::instances::{choose, enter, running, tasks};
 use mesita_client::services::lookup::Purpose;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_project::containers::copy::{copy_in, copy_out, parent};
 
 use crate::output::Printer;
@@ -40,7 +40,7 @@ enum Place<'a> {
 }
 
 /// Copies the files.
-pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn cp(arguments: Cp, target: &Target, printer: Printer) -> Result<Exit> {
     let Cp { source, destination, follow_link, index } = &arguments;
     let has_parent = |path: &str| Path::new(parent(path)).is_dir();
     let services = MarathonClient::new(target)?;

@@ -11,7 +11,7 @@ use axum::routing::get;
 use clap::Args;
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 use crate::output::say;
 
@@ -43,7 +43,7 @@ struct Site {
 }
 
 /// Serves the page until the process is killed.
-pub(crate) async fn serve(arguments: DemoWeb, cluster: Target) -> Result<Exit, ClientError> {
+pub(crate) async fn serve(arguments: DemoWeb, cluster: Target) -> Result<Exit> {
     let wanted = (arguments.host.as_str(), arguments.port);
     let failed = |error: std::io::Error| {
         ClientError::new(format!("cannot serve on {}:{}: {error}", wanted.0, wanted.1))

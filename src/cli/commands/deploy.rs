@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::app_files;
 use mesita_project::apply::{self, DeploymentPlan};
 use mesita_project::sources::no_definitions;
@@ -42,7 +42,7 @@ pub(crate) struct Deploy {
 ///
 /// # Errors
 /// The definitions have mistakes, another owner runs one of the services, or the deployment fails.
-pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit, ClientError> {
+pub(crate) async fn deploy(arguments: Deploy, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     let definitions = arguments.sources.to_sources().read()?;
     if definitions.is_empty() {

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 use clap::Args;
 use mesita_client::cluster::local_node::LocalNode;
 use mesita_client::local::folder::ReadFiles;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::settings::Settings;
 use mesita_project::deployments::wait::DEPLOY_TIMEOUT;
 use mesita_project::leftovers;
@@ -48,7 +48,7 @@ pub(crate) struct Dev {
 }
 
 /// Runs the cluster until it is interrupted or fails.
-pub(crate) async fn dev(arguments: Dev, settings: &Settings, global: &Global) -> Result<Exit, ClientError> {
+pub(crate) async fn dev(arguments: Dev, settings: &Settings, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     if let Some(name) = arguments.background {
         return Box::pin(background::serve(name, arguments.end_if_unused, settings, printer)).await;

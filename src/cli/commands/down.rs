@@ -8,7 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_project::down::{self, DataLossConsent, DownOptions, DownOutcome};
 use serde_json::json;
 
@@ -48,7 +48,7 @@ struct TerminalConsent {
 }
 
 impl DataLossConsent for TerminalConsent {
-    fn for_other_folder(&self, project: &Project) -> Result<(), ClientError> {
+    fn for_other_folder(&self, project: &Project) -> Result<()> {
         if self.yes {
             Ok(())
         } else {
@@ -60,14 +60,14 @@ impl DataLossConsent for TerminalConsent {
         &'a self,
         services: &'a MarathonClient,
         list: &'a [Service],
-    ) -> LocalBoxFuture<'a, Result<(), ClientError>> {
+    ) -> LocalBoxFuture<'a, Result<()>> {
         let is_confirmed = self.yes || self.volumes || !data_loss::can_ask();
         Box::pin(data_loss::confirm(services, list, is_confirmed, self.printer))
     }
 }
 
 /// Stops the project.
-pub(crate) async fn down(arguments: Down, global: &Global) -> Result<Exit, ClientError> {
+pub(crate) async fn down(arguments: Down, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     let Down { project_name, files, volumes, timeout, remove_orphans, yes } = arguments;
     let options = DownOptions { project_name, files, volumes, timeout, remove_orphans };

@@ -18,7 +18,7 @@ use mesita_client::services::followed_cluster::FollowedCluster;
 use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::services::names::short_id;
 use mesita_client::services::state::Health;
-use mesita_client::{ClientError, Exit, code_of};
+use mesita_client::{Exit, Result, code_of};
 use serde_json::{Value, json};
 
 use super::outages::Outages;
@@ -33,11 +33,7 @@ pub(crate) struct Events {
 }
 
 /// Prints events until an interrupt.
-pub(crate) async fn events(
-    arguments: Events,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn events(arguments: Events, target: &Target, printer: Printer) -> Result<Exit> {
     let services = MarathonClient::new(target)?;
     let only: Option<BTreeSet<String>> = if arguments.services.is_empty() {
         None
@@ -53,11 +49,7 @@ pub(crate) async fn events(
 }
 
 /// Prints events until stdout cannot be written, or the cluster has not answered for a long time.
-async fn watch(
-    services: MarathonClient,
-    only: Option<&BTreeSet<String>>,
-    printer: Printer,
-) -> Result<(), ClientError> {
+async fn watch(services: MarathonClient, only: Option<&BTreeSet<String>>, printer: Printer) -> Result<()> {
     let mut cluster = FollowedCluster::connect(services).await;
     let mut before: Option<Snapshot> = None;
     let mut changes = ChangeSignal::default();
@@ -156,7 +148,7 @@ enum Kind {
 }
 
 impl Snapshot {
-    async fn take(services: &MarathonClient, only: Option<&BTreeSet<String>>) -> Result<Self, ClientError> {
+    async fn take(services: &MarathonClient, only: Option<&BTreeSet<String>>) -> Result<Self> {
         let project = services.project();
         let mut snapshot = Self::default();
         for (service, instances) in services.with_live_instances().await? {

@@ -6,7 +6,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::instances::{self, choose, enter, running, tasks};
 use mesita_client::services::lookup::Purpose;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 use crate::interaction::attach::{OnSignal, attach};
 use crate::interaction::terminal::{self, InputKind};
@@ -51,14 +51,14 @@ pub(crate) struct Exec {
 }
 
 /// Runs the command and returns its exit code. If mesita itself fails, the code is 125, as with `docker run`.
-pub(crate) async fn exec(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn exec(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit> {
     let exit = run(arguments, target, printer).await;
     exit.map_err(|error| ClientError { exit: error.exit.beside_command(), ..error })
 }
 
-async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit> {
     let environment = arguments.env.iter().filter_map(|text| variable(text, |name| std::env::var(name).ok()));
-    let environment = environment.collect::<Result<_, ClientError>>()?;
+    let environment = environment.collect::<Result<_>>()?;
     let services = MarathonClient::new(target)?;
     // The command may change something, so the name must be complete.
     let instance = choose(running(&services, &arguments.service, Purpose::Change).await?, arguments.index)?;
@@ -80,10 +80,7 @@ async fn run(arguments: Exec, target: &Target, printer: Printer) -> Result<Exit,
 }
 
 /// Reads the value of `--env`. `None` for a variable that this shell does not have.
-fn variable(
-    text: &str,
-    own: impl Fn(&str) -> Option<String>,
-) -> Option<Result<(String, String), ClientError>> {
+fn variable(text: &str, own: impl Fn(&str) -> Option<String>) -> Option<Result<(String, String)>> {
     if text.contains('=') {
         return Some(one_off::variable(text));
     }

@@ -3,7 +3,7 @@
 use clap::Args;
 use mesita_api::interfaces::cluster::BrokenLink;
 use mesita_api::replicas::Role;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
@@ -21,7 +21,7 @@ pub(crate) struct Explain {
 }
 
 /// Reports what a service is waiting for.
-pub(crate) async fn explain(arguments: &Explain, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn explain(arguments: &Explain, target: &Target) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     let service = lookup::find(&services, &arguments.service, Purpose::Show).await?.service;
     let (mut json, mut lines) = explanation(&services, &service).await?;

@@ -6,7 +6,7 @@ use mesita_api::docker::check_image;
 use mesita_api::interfaces::archives::ImageStatus;
 use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Reporter as _};
+use mesita_client::{ClientError, Reporter as _, Result};
 use mesita_docker::engine::Engine;
 use mesita_images::archives::{ClusterArchives, local_pin, no_image};
 use serde_json::json;
@@ -36,11 +36,7 @@ pub(crate) enum ImageCommand {
 }
 
 /// Runs a subcommand of `mesita image`.
-pub(crate) async fn image(
-    command: ImageCommand,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(crate) async fn image(command: ImageCommand, target: &Target, printer: Printer) -> Result<Report> {
     let archives = ClusterArchives::of(target).await?;
     match command {
         ImageCommand::Load { images } => load(archives.as_ref(), images, printer).await,
@@ -67,11 +63,7 @@ fn keeps_none() -> ClientError {
 }
 
 /// Gives the cluster images. Otherwise, checks only that the engine of the only machine has them.
-async fn load(
-    archives: Option<&ClusterArchives>,
-    images: Vec<String>,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+async fn load(archives: Option<&ClusterArchives>, images: Vec<String>, printer: Printer) -> Result<Report> {
     let engine = Engine::default();
     let mut display = printer.progress();
     let (mut lines, mut loaded) = (Vec::new(), Vec::new());

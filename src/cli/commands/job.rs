@@ -10,7 +10,7 @@ use mesita_base::time::Timestamp;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::{LogReader, Stream};
 use mesita_client::services::jobs::JobClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use serde_json::json;
 
 use crate::interaction::signals::Interrupt;
@@ -55,7 +55,7 @@ pub(crate) enum JobCommand {
 }
 
 /// Runs a subcommand of `mesita job`.
-pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn job(command: JobCommand, target: &Target, printer: Printer) -> Result<Exit> {
     let (client, now) = (JobClient::new(target)?, now());
     let report = match command {
         JobCommand::Ls => list(&client, &client.list().await?, now),
@@ -164,7 +164,7 @@ fn exit_code(run: &Run) -> Option<i32> {
 }
 
 /// The run with this number, or else the last one that has a task.
-fn find_run(job: &JobStatus, number: Option<u64>) -> Result<&Run, ClientError> {
+fn find_run(job: &JobStatus, number: Option<u64>) -> Result<&Run> {
     let has_task = |run: &Run| run.attempts.iter().any(|attempt| attempt.task.is_some());
     let found =
         job.runs.iter().rfind(|run| number.map_or_else(|| has_task(run), |number| run.number == number));
@@ -184,7 +184,7 @@ async fn follow(
     number: u64,
     target: &Target,
     printer: Printer,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let mut output = RunOutput::new(target, job, printer);
     loop {
         let status = client.status(&job.id).await?;
@@ -220,7 +220,7 @@ impl RunOutput {
     }
 
     /// Prints what the run has written since the last call. Returns why output of a task that has started is missing.
-    async fn print_new(&mut self, run: &Run) -> Result<Option<ClientError>, ClientError> {
+    async fn print_new(&mut self, run: &Run) -> Result<Option<ClientError>> {
         let mut unread = None;
         for (index, attempt) in run.attempts.iter().enumerate().skip(self.printed) {
             if let Some(task) = attempt.task.as_ref().filter(|task| task.started.is_some()) {
@@ -236,7 +236,7 @@ impl RunOutput {
         Ok(unread)
     }
 
-    async fn print_task(&mut self, task: &AttemptTask) -> Result<Option<ClientError>, ClientError> {
+    async fn print_task(&mut self, task: &AttemptTask) -> Result<Option<ClientError>> {
         let mut unread = None;
         for stream in [Stream::Stdout, Stream::Stderr] {
             loop {

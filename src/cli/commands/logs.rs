@@ -11,7 +11,7 @@ use mesita_client::services::followed_cluster::FollowedCluster;
 use mesita_client::services::lookup::{self, Purpose, names_task};
 use mesita_client::services::names::service_of;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 use crate::interaction::signals;
 use crate::options::global::Global;
@@ -67,7 +67,7 @@ fn parse_tail(text: &str) -> Result<usize, String> {
 }
 
 /// Prints the logs of services or of single instances.
-pub(crate) async fn logs(mut arguments: Logs, global: &Global, target: &Target) -> Result<Exit, ClientError> {
+pub(crate) async fn logs(mut arguments: Logs, global: &Global, target: &Target) -> Result<Exit> {
     let now = now();
     let time = |text: &Option<String>| text.as_deref().map(|text| since::parse(text, now)).transpose();
     let (since, until) = (time(&arguments.since)?, time(&arguments.until)?);
@@ -119,11 +119,7 @@ pub(crate) async fn logs(mut arguments: Logs, global: &Global, target: &Target) 
 }
 
 /// The ID of the task that runs the container with this number.
-async fn task_with_number(
-    services: &MarathonClient,
-    names: &[String],
-    number: u32,
-) -> Result<String, ClientError> {
+async fn task_with_number(services: &MarathonClient, names: &[String], number: u32) -> Result<String> {
     let [name] = names else {
         return Err(ClientError::usage("--index requires one service to be selected"));
     };
@@ -144,11 +140,7 @@ async fn task_with_number(
 }
 
 /// Finds the services and instances that the user named, or all if there are no names.
-async fn select(
-    services: &MarathonClient,
-    reader: &mut LogReader,
-    arguments: &Logs,
-) -> Result<Selection, ClientError> {
+async fn select(services: &MarathonClient, reader: &mut LogReader, arguments: &Logs) -> Result<Selection> {
     if arguments.services.is_empty() {
         if services.project().is_some() {
             // This reports an error if none of the project's services is deployed.
@@ -176,7 +168,7 @@ async fn find_stored(
     reader: &mut LogReader,
     selection: &Selection,
     all: bool,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let mut wanted = selection.services.clone();
     if !all {
         let list = services.list().await?;
@@ -197,7 +189,7 @@ async fn resolve(
     reader: &mut LogReader,
     name: &str,
     all: bool,
-) -> Result<Vec<(String, Option<String>)>, ClientError> {
+) -> Result<Vec<(String, Option<String>)>> {
     let not_found = match lookup::find_all(services, &[name.to_owned()], Purpose::Show).await {
         Ok(all) => {
             return Ok(all
@@ -220,7 +212,7 @@ async fn resolve(
 }
 
 /// The only task whose ID begins with this name, and its service.
-fn only_one(tasks: Vec<EndedTask>, name: &str) -> Result<Option<(String, Option<String>)>, ClientError> {
+fn only_one(tasks: Vec<EndedTask>, name: &str) -> Result<Option<(String, Option<String>)>> {
     let tasks = tasks.into_iter().map(|task| task.source);
     let mut found: Vec<Source> =
         tasks.filter(|task| names_task(&task.task_id, name, Purpose::Show)).collect();

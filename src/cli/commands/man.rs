@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 /// Arguments of `man`.
 #[derive(Debug, Args)]
@@ -13,7 +13,7 @@ pub(crate) struct Man {
 }
 
 /// Writes `mesita.1`, and a page such as `mesita-cluster-status.1` for each command that is not hidden.
-pub(crate) fn man(arguments: &Man, program: clap::Command) -> Result<Exit, ClientError> {
+pub(crate) fn man(arguments: &Man, program: clap::Command) -> Result<Exit> {
     let directory = &arguments.directory;
     std::fs::create_dir_all(directory)
         .and_then(|()| clap_mangen::generate_to(program, directory))

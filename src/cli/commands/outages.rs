@@ -2,7 +2,7 @@
 
 use mesita_api::interfaces::cluster::{BrokenLink, LostMachine, PATH};
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use serde::Deserialize;
@@ -20,7 +20,7 @@ pub(super) struct Outages {
 
 impl Outages {
     /// Asks a cluster. Marathon itself tells none.
-    pub(super) async fn read(target: &Target) -> Result<Self, ClientError> {
+    pub(super) async fn read(target: &Target) -> Result<Self> {
         let reply = target.client()?.get(&format!("{PATH}?limit=0")).await?;
         if reply.status() == 404 {
             return Ok(Self::default());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
@@ -26,7 +26,7 @@ struct Entry {
 }
 
 /// Lists the running clusters, and those in the background that were killed.
-pub(crate) async fn projects(global: &Global) -> Result<Report, ClientError> {
+pub(crate) async fn projects(global: &Global) -> Result<Report> {
     let clusters = clusters::list();
     let is_lost = |state: &ProjectState| !clusters.iter().any(|cluster| cluster.uses(&state.data_dir()));
     let lost: Vec<Project> =

@@ -13,7 +13,7 @@ use mesita_client::services::faults;
 use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::services::names::{short_id, shown_id};
 use mesita_client::services::state::{EndedInstance, Health, Instance, Service};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use serde_json::{Value, json};
 
 use crate::interaction::live_view;
@@ -140,10 +140,7 @@ impl Ps {
 }
 
 /// The named services with their instances, or with only the named instance.
-async fn find_named(
-    services: &MarathonClient,
-    names: &[String],
-) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+async fn find_named(services: &MarathonClient, names: &[String]) -> Result<Vec<(Service, Vec<Instance>)>> {
     let mut list = Vec::new();
     for named in lookup::find_all(services, names, Purpose::Show).await? {
         let mut service = named.service;
@@ -160,7 +157,7 @@ async fn find_named(
 }
 
 /// Lists services, the instances of some, or all instances.
-pub(crate) async fn ps(arguments: &Ps, global: &Global, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn ps(arguments: &Ps, global: &Global, target: &Target) -> Result<Report> {
     let report = Box::pin(list(arguments, global, target)).await?;
     if arguments.is_for_people(global) {
         for fault in faults::affecting(target, target.project()).await {
@@ -170,7 +167,7 @@ pub(crate) async fn ps(arguments: &Ps, global: &Global, target: &Target) -> Resu
     Ok(report)
 }
 
-async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report, ClientError> {
+async fn list(arguments: &Ps, global: &Global, target: &Target) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     let project = services.project();
     let paint = Paint::stdout(global.color);
@@ -216,7 +213,7 @@ async fn note_remedies(
     services: &MarathonClient,
     shown: &[(Service, Vec<Instance>)],
     printer: Printer,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     if shown.iter().all(|(service, _)| service.is_settled()) {
         return Ok(());
     }
@@ -230,7 +227,7 @@ async fn note_remedies(
 }
 
 /// Repeats the list until an interrupt.
-pub(crate) async fn watch(arguments: &Ps, global: &Global, target: &Target) -> Result<Exit, ClientError> {
+pub(crate) async fn watch(arguments: &Ps, global: &Global, target: &Target) -> Result<Exit> {
     let printer = global.printer();
     let mut interrupt = Interrupt::install()?;
     let paint = Paint::stdout(global.color);

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::{Args, Subcommand};
 use mesita_api::resources::Scalar;
-use mesita_client::ClientError;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
+use mesita_client::{ClientError, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -94,7 +94,7 @@ fn mebibytes(text: &str) -> Result<f64, &'static str> {
 }
 
 /// Runs a subcommand of `mesita quota`.
-pub(crate) async fn quota(command: QuotaCommand, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn quota(command: QuotaCommand, target: &Target) -> Result<Report> {
     let client = target.client()?;
     let (role, kind, member) = match command {
         QuotaCommand::Ls => return Ok(list(&roles(&client).await?)),
@@ -118,13 +118,13 @@ pub(crate) async fn quota(command: QuotaCommand, target: &Target) -> Result<Repo
     Ok(report)
 }
 
-async fn roles(client: &HttpClient) -> Result<Vec<Role>, ClientError> {
+async fn roles(client: &HttpClient) -> Result<Vec<Role>> {
     let mut document: BTreeMap<String, Vec<Role>> = read(&checked(client.get("/roles").await?)?)?;
     Ok(document.remove("roles").unwrap_or_default())
 }
 
 /// The member of UPDATE_QUOTA, which replaces the whole quota of the role.
-fn update(set: &Set, mut quota: RoleQuota) -> Result<Value, ClientError> {
+fn update(set: &Set, mut quota: RoleQuota) -> Result<Value> {
     let named = [("cpus", set.cpus), ("mem", set.mem), ("disk", set.disk), ("gpus", set.gpus)];
     let named: Amounts =
         named.into_iter().filter_map(|(name, amount)| Some((name.to_owned(), amount?))).collect();

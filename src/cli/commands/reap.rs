@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use mesita_agent::containerizer::Leftovers;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_docker::containerizer::Reaper;
 use mesita_node::DirectoryUse;
 use mesita_os::cgroup;
@@ -26,7 +26,7 @@ pub(crate) struct Reap {
 }
 
 /// Removes the processes, containers, networks and temporary directories of nodes that do not run any more.
-pub(crate) async fn reap(arguments: &Reap, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn reap(arguments: &Reap, printer: Printer) -> Result<Exit> {
     let (dry_run, reaper) = (arguments.dry_run, Reaper::default());
     let data_dir = match &arguments.data_dir {
         // A deleted directory cannot be resolved, but its nodes still carry its path.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::Args;
 use mesita_api::migration::{InstanceMove, RebalanceRequest, RebalancingStatus};
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table};
@@ -32,11 +32,7 @@ pub(crate) struct Rebalance {
     no_auto: bool,
 }
 
-pub(crate) async fn run(
-    arguments: &Rebalance,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(crate) async fn run(arguments: &Rebalance, target: &Target, printer: Printer) -> Result<Report> {
     let operations = OperationClient::new(target)?;
     let request = match *arguments {
         Rebalance { dry_run: true, .. } => return Ok(plan(&operations.rebalancing().await?)),

@@ -2,9 +2,9 @@
 
 use clap::Args;
 use mesita_api::projects::{Release, ServiceAction, ServiceChange, Verdict};
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use crate::output::{Report, Table, ago, now, plain};
@@ -24,7 +24,7 @@ pub(crate) struct Releases {
 }
 
 /// Runs `mesita releases`.
-pub(crate) async fn releases(arguments: &Releases, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn releases(arguments: &Releases, target: &Target) -> Result<Report> {
     let (project, client) = ProjectClient::of_target(target).await?;
     let absent = |what: String| ClientError::not_found(format!("the cluster has no {what}"));
     let status = client.status().await?.ok_or_else(|| absent(format!("project {project}")))?;

@@ -1,10 +1,10 @@
 //! `mesita restart`: replaces all instances of services.
 
 use clap::Args;
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::{ClientError, Result};
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -27,11 +27,7 @@ pub(crate) struct Restart {
 }
 
 /// Replaces the instances, and waits until the new ones run.
-pub(crate) async fn restart(
-    arguments: Restart,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(crate) async fn restart(arguments: Restart, target: &Target, printer: Printer) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     let found = lookup::find_all(&services, &arguments.services, Purpose::Change).await?;
     for resolved in &found {

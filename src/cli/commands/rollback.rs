@@ -4,7 +4,7 @@ use clap::Args;
 use mesita_api::projects::{self, ProjectChange};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -27,11 +27,7 @@ pub(crate) struct Rollback {
 }
 
 /// Runs `mesita rollback`.
-pub(crate) async fn rollback(
-    arguments: Rollback,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn rollback(arguments: Rollback, target: &Target, printer: Printer) -> Result<Exit> {
     let (project, client) = ProjectClient::of_target(target).await?;
     let request = ProjectChange::Rollback(projects::Rollback { release: arguments.number });
     let receipt = match arguments.dry_run {

@@ -1,10 +1,10 @@
 //! `mesita scale`: changes the number of instances of a service.
 
 use clap::Args;
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
+use mesita_client::{ClientError, Result};
 use mesita_project::deployments::wait;
 use serde_json::json;
 
@@ -29,11 +29,7 @@ pub(crate) struct Scale {
 }
 
 /// Sets the number of instances, and waits until they run.
-pub(crate) async fn scale(
-    arguments: Scale,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(crate) async fn scale(arguments: Scale, target: &Target, printer: Printer) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     let (name, instances) = wanted(&arguments.service, arguments.instances)?;
     let service = lookup::find(&services, name, Purpose::Change).await?.service;
@@ -65,7 +61,7 @@ pub(crate) async fn scale(
 }
 
 /// The name of the service and the number of its instances, from `web 3` or from `web=3`, as docker compose has it.
-fn wanted(service: &str, instances: Option<u32>) -> Result<(&str, u32), ClientError> {
+fn wanted(service: &str, instances: Option<u32>) -> Result<(&str, u32)> {
     let in_one_word = || {
         let (name, instances) = service.split_once('=')?;
         Some((name, instances.parse().ok()?))

@@ -13,7 +13,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::secret_value::read_value;
 use mesita_client::services::secrets::{path, store};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use serde_json::{Value, json};
 
 use crate::interaction::data_loss;
@@ -70,11 +70,7 @@ struct Secrets {
 }
 
 /// Runs a subcommand of `mesita secret`.
-pub(crate) async fn secret(
-    command: SecretCommand,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn secret(command: SecretCommand, target: &Target, printer: Printer) -> Result<Exit> {
     let secrets = Secrets { client: target.client()?, services: MarathonClient::new(target)? };
     let report = match command {
         SecretCommand::Set { name, file } => {
@@ -125,7 +121,7 @@ fn has_stray_line_break(value: &[u8]) -> bool {
 }
 
 /// The opposite of `encoded`.
-pub(super) fn decoded(body: &Value) -> Result<Vec<u8>, ClientError> {
+pub(super) fn decoded(body: &Value) -> Result<Vec<u8>> {
     if let Some(text) = body["value"].as_str() {
         return Ok(text.as_bytes().to_vec());
     }
@@ -151,7 +147,7 @@ fn users_of<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, 
 
 impl Secrets {
     /// The definitions of all apps, and what pods have in common with them.
-    async fn apps(&self) -> Result<Vec<Value>, ClientError> {
+    async fn apps(&self) -> Result<Vec<Value>> {
         let mut list = self.services.get("/v2/apps?embed=podsAsApps").await?;
         Ok(list.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
     }
@@ -162,7 +158,7 @@ impl Secrets {
         users.into_iter().flatten().map(short).collect::<Vec<_>>().join(" ")
     }
 
-    async fn set(&self, name: &str, value: &[u8]) -> Result<Report, ClientError> {
+    async fn set(&self, name: &str, value: &[u8]) -> Result<Report> {
         let is_new = store(&self.services, name, value).await?;
         let mut lines = vec![format!("{} the secret {name}", if is_new { "created" } else { "changed" })];
         if !is_new {
@@ -181,7 +177,7 @@ impl Secrets {
         Ok(Report::new(json, lines, vec![name.to_owned()]))
     }
 
-    async fn list(&self) -> Result<Report, ClientError> {
+    async fn list(&self) -> Result<Report> {
         let names = self.services.secret_names().await?;
         let apps = self.apps().await?;
         let users = users_of(&apps);
@@ -195,7 +191,7 @@ impl Secrets {
         Ok(Report::table("secrets", rows, &table, names))
     }
 
-    async fn remove(&self, names: Vec<String>, force: bool) -> Result<Report, ClientError> {
+    async fn remove(&self, names: Vec<String>, force: bool) -> Result<Report> {
         for name in &names {
             let reply = self.client.delete(&format!("{}?force={force}", path(name)?)).await?;
             let is_used = reply.status() == 409;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose, ResolvedName};
@@ -31,7 +31,7 @@ pub(crate) struct Stop {
 }
 
 /// Stops the named services and instances, and waits until the tasks have ended.
-pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> Result<Report, ClientError> {
+pub(crate) async fn stop(arguments: Stop, target: &Target, printer: Printer) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     // This resolves every name first, so that a wrong one stops nothing.
     let found = lookup::find_all(&services, &arguments.services, Purpose::Change).await?;

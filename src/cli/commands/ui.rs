@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use clap::Args;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use serde_json::json;
 
 use crate::output::{Printer, Report};
@@ -21,7 +21,7 @@ pub(crate) struct Ui {
 }
 
 /// Prints the address of the page, and opens it in the browser if the user has one here.
-pub(crate) async fn ui(arguments: &Ui, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn ui(arguments: &Ui, target: &Target, printer: Printer) -> Result<Exit> {
     let page = format!("{}/", target.url().ok_or_else(|| no_way_for_browsers(target))?);
     let code = login_code(target).await?;
     let address = match &code {
@@ -50,7 +50,7 @@ fn no_way_for_browsers(target: &Target) -> ClientError {
 }
 
 /// A one-time code with which the page logs in. None if the cluster requires no token.
-async fn login_code(target: &Target) -> Result<Option<String>, ClientError> {
+async fn login_code(target: &Target) -> Result<Option<String>> {
     let reply = target.client()?.post("/ui/codes", &json!({})).await?;
     match reply.status() {
         200 => Ok(reply.json()["code"].as_str().map(str::to_owned)),

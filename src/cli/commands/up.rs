@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_node::settings::Settings;
 use mesita_project::apply::{self, BackgroundCluster};
 use mesita_project::local::project_lock::ProjectLock;
@@ -36,7 +36,7 @@ pub(crate) struct Up {
 }
 
 /// Starts or updates the project.
-pub(crate) async fn up(arguments: Up, settings: &Settings, global: &Global) -> Result<Exit, ClientError> {
+pub(crate) async fn up(arguments: Up, settings: &Settings, global: &Global) -> Result<Exit> {
     // Report mistakes in the files before anything starts.
     let definitions = arguments.sources.to_sources().read()?;
     let (project, timeout) = (definitions.project()?, arguments.timeout);
@@ -71,7 +71,7 @@ async fn start_in_background(
     timeout: Duration,
     settings: &Settings,
     global: &Global,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let printer = global.printer();
     let project = definitions.project()?;
     let mut interrupt = Interrupt::install()?;

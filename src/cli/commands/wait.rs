@@ -9,7 +9,7 @@ use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::LogReader;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose, ResolvedName};
-use mesita_client::{ClientError, Exit, code_of};
+use mesita_client::{ClientError, Exit, Result, code_of};
 use serde_json::json;
 
 use crate::output::{Printer, Report};
@@ -39,7 +39,7 @@ struct Awaited {
 }
 
 /// Waits until all named services have ended.
-pub(crate) async fn wait(arguments: Wait, target: &Target, printer: Printer) -> Result<Exit, ClientError> {
+pub(crate) async fn wait(arguments: Wait, target: &Target, printer: Printer) -> Result<Exit> {
     let services = MarathonClient::new(target)?;
     let found = lookup::find_all(&services, &arguments.services, Purpose::Show).await?;
     // Note the tasks of all services first: while the command waits for one, those of another may be replaced.
@@ -79,7 +79,7 @@ pub(crate) async fn wait(arguments: Wait, target: &Target, printer: Printer) -> 
 }
 
 /// The tasks of a service: those that run, or else those that ended and are not started again.
-async fn tasks_of(services: &MarathonClient, id: &str) -> Result<BTreeSet<String>, ClientError> {
+async fn tasks_of(services: &MarathonClient, id: &str) -> Result<BTreeSet<String>> {
     let running: BTreeSet<String> =
         services.instances(id).await?.into_iter().map(|instance| instance.task_id).collect();
     if !running.is_empty() {
@@ -91,7 +91,7 @@ async fn tasks_of(services: &MarathonClient, id: &str) -> Result<BTreeSet<String
 
 impl Awaited {
     /// Waits for the end of all tasks. Returns the first exit code that is not 0, or else 0.
-    async fn exit_code(&mut self, services: &MarathonClient) -> Result<u8, ClientError> {
+    async fn exit_code(&mut self, services: &MarathonClient) -> Result<u8> {
         while self.tasks.is_empty() {
             let service = services.find(&self.id).await?;
             if service.is_none_or(|service| service.instances == 0) {
@@ -117,7 +117,7 @@ impl Awaited {
     }
 
     /// The exit codes of the tasks that are known to have ended.
-    async fn known_codes(&self, services: &MarathonClient) -> Result<Vec<u8>, ClientError> {
+    async fn known_codes(&self, services: &MarathonClient) -> Result<Vec<u8>> {
         let service = services.find(&self.id).await?;
         let mut ends: Vec<(String, Option<TaskExit>)> = Vec::new();
         for task in service.into_iter().flat_map(|service| service.ended) {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_compose::reader::{self, Loaded, Request, Warning};
 use mesita_node::settings::Settings;
@@ -38,7 +38,7 @@ pub(super) struct NamedProject {
 
 impl Context {
     /// The request for the project's files. The profiles of `services` are enabled.
-    pub(super) fn request(&self, services: &[String]) -> Result<Request, ClientError> {
+    pub(super) fn request(&self, services: &[String]) -> Result<Request> {
         Ok(Request {
             services: services.to_vec(),
             creates_no_containers: !self.creates_containers,
@@ -49,7 +49,7 @@ impl Context {
 
     /// Reads the project with all its enabled services. The warnings that are left in the result matter only to commands
     /// that create containers.
-    pub(super) fn load(&self, services: &[String]) -> Result<Loaded, ClientError> {
+    pub(super) fn load(&self, services: &[String]) -> Result<Loaded> {
         let request = self.request(services)?;
         let mut loaded =
             reader::load(&request, &DiskFiles).map_err(|problems| phrases::error(&problems, &request))?;
@@ -81,7 +81,7 @@ impl Context {
 
     /// Reads the project, unless the user gives a name and no file. A name in the environment is enough if the files cannot
     /// be read.
-    pub(super) fn project_or_name(&self, services: &[String]) -> Result<NamedProject, ClientError> {
+    pub(super) fn project_or_name(&self, services: &[String]) -> Result<NamedProject> {
         if let Some(name) = self.flags.project_name.clone().filter(|_| self.flags.files.is_empty()) {
             return Ok(NamedProject { name, loaded: None });
         }
@@ -96,7 +96,7 @@ impl Context {
 
 impl NamedProject {
     /// The way to its containers on this engine.
-    pub(super) async fn containers(&self) -> Result<ProjectContainers, ClientError> {
+    pub(super) async fn containers(&self) -> Result<ProjectContainers> {
         ProjectContainers::connect(&self.name).await
     }
 }

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 
 /// A variable of the environment, and its new value. `None` removes it.
 pub(super) type Change = (String, Option<OsString>);
@@ -88,7 +88,7 @@ impl DockerFlags {
     ///
     /// # Errors
     /// No variable can name the files for TLS.
-    pub(super) fn as_variables(&self) -> Result<Vec<Change>, ClientError> {
+    pub(super) fn as_variables(&self) -> Result<Vec<Change>> {
         let absolute =
             |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()).into_os_string();
         let values = [
@@ -108,7 +108,7 @@ impl DockerFlags {
         Ok(changes)
     }
 
-    fn tls_folder(&self) -> Result<Option<&Path>, ClientError> {
+    fn tls_folder(&self) -> Result<Option<&Path>> {
         let files = [(&self.tlscacert, "ca.pem"), (&self.tlscert, "cert.pem"), (&self.tlskey, "key.pem")];
         let mut given = files.into_iter().filter_map(|(path, name)| Some((path.as_deref()?, name)));
         let folder = given.clone().next().and_then(|(path, _)| path.parent());

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser as _};
 use mesita_client::local::folder::DiskFiles;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader;
 use mesita_node::settings::{self, Layers, NodeCommand, Settings};
 use mesita_project::local::spawn::own_program;
@@ -118,7 +118,7 @@ fn is_completion(word: &OsString) -> bool {
     word == "__complete" || word == "__completeNoDesc"
 }
 
-fn finish(outcome: Result<Exit, ClientError>, is_json: bool) -> ExitCode {
+fn finish(outcome: Result<Exit>, is_json: bool) -> ExitCode {
     let error = match outcome {
         Ok(exit) => return exit.into(),
         Err(error) if error.is_quiet() => return ExitCode::SUCCESS,
@@ -133,12 +133,7 @@ fn finish(outcome: Result<Exit, ClientError>, is_json: bool) -> ExitCode {
     if let Exit::Command(code) = error.exit { code.into() } else { ExitCode::FAILURE }
 }
 
-fn start(
-    command: Command,
-    mut flags: ComposeFlags,
-    own: &Cli,
-    creates_containers: bool,
-) -> Result<Exit, ClientError> {
+fn start(command: Command, mut flags: ComposeFlags, own: &Cli, creates_containers: bool) -> Result<Exit> {
     complete_environment(&flags)?;
     flags.add_variables(|name| std::env::var(name).ok().filter(|value| !value.is_empty()))?;
     let (global, settings) = own_options(own, &flags)?;
@@ -154,7 +149,7 @@ fn start(
 
 /// Gives this process the variables that Docker's flags stand for, and the `COMPOSE_*` variables of `.env`. A process cannot
 /// change its environment safely, so if one of them is missing, the program replaces itself and does not return.
-fn complete_environment(flags: &ComposeFlags) -> Result<(), ClientError> {
+fn complete_environment(flags: &ComposeFlags) -> Result<()> {
     let mut changes = flags.docker.as_variables()?;
     let variables = reader::first_variables(&flags.request()?, &DiskFiles).into_iter();
     let of_compose = variables
@@ -179,7 +174,7 @@ fn complete_environment(flags: &ComposeFlags) -> Result<(), ClientError> {
 }
 
 /// mesita's flags, variables and configuration files apply as they do for `mesita up`.
-fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings), ClientError> {
+fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings)> {
     if own.global.json || own.global.quiet || own.global.flags.has(&settings::OUTPUT) {
         return Err(ClientError::new(
             "--json, --output and --quiet of mesita do not apply to this command of Compose",
@@ -203,7 +198,7 @@ fn own_options(own: &Cli, flags: &ComposeFlags) -> Result<(Global, Settings), Cl
     Ok((global, layers.effective(NodeCommand::Dev)))
 }
 
-async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+async fn run(command: Command, context: &Context) -> Result<Exit> {
     match command {
         Command::Lifecycle(command) => Box::pin(lifecycle::run(command, context)).await,
         Command::Inspect(command) => Box::pin(inspect::run(command, context)).await,

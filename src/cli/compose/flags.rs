@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use mesita_client::ClientError;
 use mesita_client::local::folder;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Request;
 
 use super::docker_flags::DockerFlags;
@@ -59,7 +59,7 @@ pub(super) struct ComposeFlags {
 
 impl ComposeFlags {
     /// The request for the project's files.
-    pub(super) fn request(&self) -> Result<Request, ClientError> {
+    pub(super) fn request(&self) -> Result<Request> {
         let is_remote = |file: &&PathBuf| {
             file.to_str().is_some_and(|text| text.contains("://") || text.starts_with("git@"))
         };
@@ -83,10 +83,7 @@ impl ComposeFlags {
     }
 
     /// Takes the values of missing flags from their variables, and checks them.
-    pub(super) fn add_variables(
-        &mut self,
-        variable: impl Fn(&str) -> Option<String>,
-    ) -> Result<(), ClientError> {
+    pub(super) fn add_variables(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<()> {
         // Scripts pass `-p "$NAME"` with a variable that may be empty.
         self.project_name.take_if(|name| name.is_empty());
         if self.no_ansi {

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 
 use jiff::tz::TimeZone;
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_project::containers::{LogLine, ServiceContainer};
 
 use super::context::Context;
@@ -44,11 +44,7 @@ impl LinePrinter {
     }
 
     /// Prints lines of a container.
-    pub(super) async fn lines(
-        &mut self,
-        container: &ServiceContainer,
-        lines: &[LogLine],
-    ) -> Result<(), ClientError> {
+    pub(super) async fn lines(&mut self, container: &ServiceContainer, lines: &[LogLine]) -> Result<()> {
         if lines.is_empty() {
             return Ok(());
         }
@@ -84,7 +80,7 @@ impl LinePrinter {
         container: &ServiceContainer,
         code: u8,
         restarts: bool,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         let name = short_name(container);
         let (tint, suffix) = (self.tint(&name), if restarts { " (restarting)" } else { "" });
         let text = shown(&self.paint.text(tint, &format!("{name} exited with code {code}{suffix}")));

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use futures_util::StreamExt as _;
 use mesita_agent::containerizer::{InputWriter, Output, OutputStream, Session, SessionControl};
 use mesita_client::services::instances::start_error;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_os::terminal::WindowSize;
 use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
@@ -36,7 +36,7 @@ pub(crate) async fn attach(
     kind: InputKind,
     on_signal: OnSignal,
     printer: Printer,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let Session { input, output, control } = session;
     let has_terminal = kind == InputKind::Terminal;
     let mut signals = EndSignals::install()?;
@@ -78,7 +78,7 @@ pub(crate) async fn pass_input(mut input: InputWriter, kind: InputKind) {
 }
 
 /// Prints the output of a command until its end.
-pub(crate) async fn print(mut output: OutputStream, printer: Printer) -> Result<(), ClientError> {
+pub(crate) async fn print(mut output: OutputStream, printer: Printer) -> Result<()> {
     while let Some(part) = output.next().await {
         match part.map_err(start_error)? {
             Output::Stdout(bytes) => printer.write(bytes.into()).await?,
@@ -118,7 +118,7 @@ async fn pass_signals(control: &dyn SessionControl, signals: &mut EndSignals, on
 }
 
 /// Passes SIGUSR1 and SIGUSR2 on. Completes only if they cannot be handled.
-async fn pass_user_signals(control: &dyn SessionControl) -> Result<(), ClientError> {
+async fn pass_user_signals(control: &dyn SessionControl) -> Result<()> {
     let (mut first, mut second) =
         (handle(SignalKind::user_defined1())?, handle(SignalKind::user_defined2())?);
     loop {

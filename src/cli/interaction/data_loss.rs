@@ -8,10 +8,10 @@
 
 use std::io::{BufRead as _, IsTerminal as _};
 
-use mesita_client::ClientError;
 use mesita_client::services::client::{MarathonClient, if_found};
 use mesita_client::services::state::Service;
 use mesita_client::services::volumes::VOLUMES_PATH;
+use mesita_client::{ClientError, Result};
 use mesita_definitions::ids;
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ pub(crate) async fn confirm(
     services: &[Service],
     is_confirmed: bool,
     printer: Printer,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     if is_confirmed || !services.iter().any(|service| service.has_persistent_volumes) {
         return Ok(());
     }
@@ -62,7 +62,7 @@ pub(crate) fn can_ask() -> bool {
 ///
 /// # Errors
 /// The user types something else.
-pub(crate) fn ask(loss: &str, name: &str, printer: Printer) -> Result<(), ClientError> {
+pub(crate) fn ask(loss: &str, name: &str, printer: Printer) -> Result<()> {
     if !can_ask() || answer_to(loss, name, printer).trim() == name {
         return Ok(());
     }
@@ -105,7 +105,7 @@ fn losses<'a>(services: &'a [Service], volumes: Option<&Value>) -> Vec<DataLoss<
 }
 
 /// Refuses to destroy data without a confirmation.
-fn refuse(losses: &[DataLoss<'_>], project: Option<&str>) -> Result<(), ClientError> {
+fn refuse(losses: &[DataLoss<'_>], project: Option<&str>) -> Result<()> {
     let Some(first) = losses.first() else { return Ok(()) };
     let described: Vec<String> = losses.iter().map(|loss| loss.described(project)).collect();
     let name = first.service.short_name(project);

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::followed_cluster::FollowedCluster;
 
@@ -23,9 +23,9 @@ const SLOW_ANSWER: Duration = Duration::from_secs(5);
 pub(crate) async fn refresh<T>(
     services: MarathonClient,
     interval: Duration,
-    mut read: impl AsyncFnMut(&MarathonClient) -> Result<Report, ClientError>,
-    mut show: impl FnMut(&Report, Option<&str>) -> Result<(), ClientError>,
-) -> Result<T, ClientError> {
+    mut read: impl AsyncFnMut(&MarathonClient) -> Result<Report>,
+    mut show: impl FnMut(&Report, Option<&str>) -> Result<()>,
+) -> Result<T> {
     let (mut last, mut read_at) = (read(&services).await?, now());
     show(&last, None)?;
     let mut cluster = FollowedCluster::connect_until_interrupt(services).await;
@@ -68,12 +68,7 @@ fn outdated(read_at: Timestamp, now: Timestamp, problem: &str) -> String {
 ///
 /// # Errors
 /// Stdout cannot be written.
-pub(crate) fn draw(
-    printer: Printer,
-    paint: Paint,
-    report: &Report,
-    problem: Option<&str>,
-) -> Result<(), ClientError> {
+pub(crate) fn draw(printer: Printer, paint: Paint, report: &Report, problem: Option<&str>) -> Result<()> {
     match problem {
         None => printer.again(report),
         Some(_) if !printer.has_terminal() => Ok(()),
@@ -87,6 +82,7 @@ pub(crate) fn draw(
 
 #[cfg(test)]
 mod tests {
+    use mesita_client::ClientError;
     use mesita_client::Exit;
     use mesita_client::cluster::target::Target;
 

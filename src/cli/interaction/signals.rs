@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use nix::sys::signal::Signal;
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
@@ -21,7 +21,7 @@ impl Interrupt {
     ///
     /// # Errors
     /// The handler is already installed, or the system refuses it.
-    pub(crate) fn install() -> Result<Self, ClientError> {
+    pub(crate) fn install() -> Result<Self> {
         let (sender, receiver) = watch::channel(0);
         let seen = AtomicU8::new(0);
         ctrlc::set_handler(move || {
@@ -69,7 +69,7 @@ impl EndSignals {
     ///
     /// # Errors
     /// The system refuses a handler.
-    pub(crate) fn install() -> Result<Self, ClientError> {
+    pub(crate) fn install() -> Result<Self> {
         Ok(Self {
             interrupt: handle(SignalKind::interrupt())?,
             terminate: handle(SignalKind::terminate())?,
@@ -91,7 +91,7 @@ impl EndSignals {
 }
 
 /// Takes over a signal.
-pub(super) fn handle(kind: SignalKind) -> Result<unix::Signal, ClientError> {
+pub(super) fn handle(kind: SignalKind) -> Result<unix::Signal> {
     unix::signal(kind).map_err(|error| ClientError::new(format!("signals cannot be handled: {error}")))
 }
 
@@ -106,7 +106,7 @@ impl DrainSignal {
     ///
     /// # Errors
     /// The system refuses the handler.
-    pub(crate) fn install() -> Result<Self, ClientError> {
+    pub(crate) fn install() -> Result<Self> {
         let signal = unix::signal(SignalKind::user_defined1());
         let problem = |error| ClientError::new(format!("SIGUSR1 cannot be handled: {error}"));
         Ok(Self { signal: signal.map_err(problem)? })

@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Mutex, PoisonError};
 
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_os::terminal::{Settings, WindowSize};
 use nix::unistd::{getpgrp, tcgetpgrp};
 
@@ -66,7 +66,7 @@ impl RawTerminal {
     ///
     /// # Errors
     /// Standard input is no terminal.
-    pub(crate) fn start() -> Result<Self, ClientError> {
+    pub(crate) fn start() -> Result<Self> {
         let settings = Settings::make_raw(&std::io::stdin());
         let settings = settings.map_err(|error| {
             ClientError::new(format!("the terminal cannot be used: {error}")).hint("-T does without one")
@@ -78,7 +78,7 @@ impl RawTerminal {
     ///
     /// # Errors
     /// Standard input is no terminal.
-    pub(crate) fn start_with_single_keys() -> Result<Self, ClientError> {
+    pub(crate) fn start_with_single_keys() -> Result<Self> {
         let settings = Settings::read_single_keys(&std::io::stdin());
         settings
             .map(Self::keep)

@@ -3,9 +3,9 @@
 use std::env;
 
 use clap::Args;
-use mesita_client::ClientError;
 use mesita_client::cluster::contexts::{Contexts, DEFAULT_CONTEXT};
 use mesita_client::cluster::options::ClusterOptions;
+use mesita_client::{ClientError, Result};
 use mesita_node::settings::{self, Settings};
 
 use super::flags::{Flags, GlobalKeys};
@@ -76,7 +76,7 @@ impl Global {
     ///
     /// # Errors
     /// The context does not exist, or the command line names both a context and an address.
-    pub(crate) fn use_context(&mut self, arguments: &GlobalArgs) -> Result<(), ClientError> {
+    pub(crate) fn use_context(&mut self, arguments: &GlobalArgs) -> Result<()> {
         if arguments.context.is_some() && arguments.flags.has(&settings::ADDR) {
             return Err(
                 ClientError::usage("--context and --addr both name a cluster").hint("give one of them")

@@ -1,7 +1,7 @@
 //! The flags with which `mesita run` and `mesita compose run` change a service for one task.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::OneOffChanges;
 
 /// How the task differs from its service.
@@ -48,7 +48,7 @@ impl ServiceChanges {
     }
 
     /// Refuses the flags, for a task that does not come from a compose file.
-    pub(crate) fn refuse(&self) -> Result<(), ClientError> {
+    pub(crate) fn refuse(&self) -> Result<()> {
         if self.are_empty() {
             return Ok(());
         }
@@ -61,7 +61,7 @@ impl ServiceChanges {
     ///
     /// # Errors
     /// The flags contradict each other, or a label has no value.
-    pub(crate) fn read(&self) -> Result<OneOffChanges, ClientError> {
+    pub(crate) fn read(&self) -> Result<OneOffChanges> {
         let usage = |message: &str| ClientError::usage(message);
         if self.service_ports && !self.publish.is_empty() {
             return Err(usage("--service-ports and --publish are incompatible"));
@@ -84,7 +84,7 @@ impl ServiceChanges {
 }
 
 /// Reads a value of `--env`.
-pub(crate) fn variable(text: &str) -> Result<(String, String), ClientError> {
+pub(crate) fn variable(text: &str) -> Result<(String, String)> {
     match text.split_once('=') {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err(ClientError::usage(format!("--env {text:?} is not NAME=VALUE"))),

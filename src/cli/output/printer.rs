@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 
 use mesita_base::text::without_passwords;
 use mesita_client::logs::reader::Stream;
-use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter};
+use mesita_client::{ClientError, Exit, ProgressDisplay, Reporter, Result};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ impl Report {
 }
 
 /// Formats a document as YAML, without the final newline.
-fn yaml(json: &Value) -> Result<String, ClientError> {
+fn yaml(json: &Value) -> Result<String> {
     let text = serde_yaml_ng::to_string(json)
         .map_err(|error| ClientError::new(format!("the result cannot be written as YAML: {error}")))?;
     // JSON is valid YAML, and can escape every character.
@@ -108,7 +108,7 @@ impl Printer {
     ///
     /// # Errors
     /// Stdout cannot be written.
-    pub(crate) fn report(self, report: &Report) -> Result<(), ClientError> {
+    pub(crate) fn report(self, report: &Report) -> Result<()> {
         let lines = match self.format {
             Format::Table => report.lines.clone(),
             Format::Name => report.ids.clone(),
@@ -126,7 +126,7 @@ impl Printer {
     ///
     /// # Errors
     /// Stdout cannot be written. If its pipe was closed, the error ends the program without a message.
-    pub(crate) fn data(self, lines: &[String]) -> Result<(), ClientError> {
+    pub(crate) fn data(self, lines: &[String]) -> Result<()> {
         self.bytes(self.text(lines).as_bytes())
     }
 
@@ -134,7 +134,7 @@ impl Printer {
     ///
     /// # Errors
     /// The same as those of [`Printer::data`].
-    pub(crate) fn document(self, json: &Value) -> Result<(), ClientError> {
+    pub(crate) fn document(self, json: &Value) -> Result<()> {
         self.bytes((escape::json(&json.to_string()) + "\n").as_bytes())
     }
 
@@ -143,7 +143,7 @@ impl Printer {
     ///
     /// # Errors
     /// The same as those of [`Printer::data`].
-    pub(crate) fn file(self, document: &Value, ids: Vec<String>) -> Result<(), ClientError> {
+    pub(crate) fn file(self, document: &Value, ids: Vec<String>) -> Result<()> {
         if self.format == Format::Table {
             return self.bytes((escape::json(&format!("{document:#}")) + "\n").as_bytes());
         }
@@ -161,7 +161,7 @@ impl Printer {
     ///
     /// # Errors
     /// The same as those of [`Printer::data`].
-    pub(crate) async fn write_lines(self, lines: &[String]) -> Result<(), ClientError> {
+    pub(crate) async fn write_lines(self, lines: &[String]) -> Result<()> {
         self.write_log(self.text(lines).into_bytes()).await
     }
 
@@ -169,7 +169,7 @@ impl Printer {
     ///
     /// # Errors
     /// The same as those of [`Printer::data`].
-    pub(crate) async fn write_log(self, bytes: Vec<u8>) -> Result<(), ClientError> {
+    pub(crate) async fn write_log(self, bytes: Vec<u8>) -> Result<()> {
         let written = on_thread(bytes, |bytes| write_all(io::stdout().lock(), bytes)).await;
         written.map_err(|error| ClientError::unwritable("stdout", &error))
     }
@@ -178,7 +178,7 @@ impl Printer {
     ///
     /// # Errors
     /// Stdout cannot be written. If its pipe was closed, the error ends the program without a message.
-    fn bytes(self, bytes: &[u8]) -> Result<(), ClientError> {
+    fn bytes(self, bytes: &[u8]) -> Result<()> {
         write_all(io::stdout().lock(), bytes).map_err(|error| ClientError::unwritable("stdout", &error))
     }
 
@@ -187,7 +187,7 @@ impl Printer {
     ///
     /// # Errors
     /// Stdout cannot be written, or its pipe was closed.
-    pub(crate) async fn write(self, bytes: Vec<u8>) -> Result<(), ClientError> {
+    pub(crate) async fn write(self, bytes: Vec<u8>) -> Result<()> {
         let written = on_thread(bytes, |bytes| write_all(io::stdout().lock(), bytes)).await;
         written.map_err(|error| undelivered("stdout", &error))
     }
@@ -196,7 +196,7 @@ impl Printer {
     ///
     /// # Errors
     /// Stderr cannot be written, or its pipe was closed.
-    pub(crate) async fn write_error(self, bytes: Vec<u8>) -> Result<(), ClientError> {
+    pub(crate) async fn write_error(self, bytes: Vec<u8>) -> Result<()> {
         let written = on_thread(bytes, |bytes| write_all(io::stderr().lock(), bytes)).await;
         written.map_err(|error| undelivered("stderr", &error))
     }
@@ -205,7 +205,7 @@ impl Printer {
     ///
     /// # Errors
     /// The stream cannot be written, or its pipe was closed.
-    pub(crate) async fn write_to(self, stream: Stream, bytes: Vec<u8>) -> Result<(), ClientError> {
+    pub(crate) async fn write_to(self, stream: Stream, bytes: Vec<u8>) -> Result<()> {
         match stream {
             Stream::Stdout => self.write(bytes).await,
             Stream::Stderr => self.write_error(bytes).await,
@@ -231,7 +231,7 @@ impl Printer {
     ///
     /// # Errors
     /// Stdout cannot be written.
-    pub(crate) fn again(self, report: &Report) -> Result<(), ClientError> {
+    pub(crate) fn again(self, report: &Report) -> Result<()> {
         if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
             // Move the cursor to the top left, and clear the screen.
             self.bytes(b"\x1b[H\x1b[J")?;

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_os::files;
 
 /// Writes a file that only its owner can read, or replaces an existing one.
 ///
 /// # Errors
 /// The path names no file, or the file cannot be written.
-pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), ClientError> {
+pub(crate) fn write(path: &Path, content: &[u8]) -> Result<()> {
     let unwritable = |error: &dyn std::fmt::Display| {
         ClientError::new(format!("{} cannot be written: {error}", path.display()))
     };

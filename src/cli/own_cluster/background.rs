@@ -15,7 +15,7 @@ use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::Node;
 use mesita_node::settings::Settings;
 use mesita_project::containers::{ProjectContainers, adoption};
@@ -41,7 +41,7 @@ pub(crate) async fn serve(
     ends_if_unused: bool,
     settings: &Settings,
     printer: Printer,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     // Leave the terminal's session, so that neither Ctrl-C nor the end of the terminal reaches this process. This fails
     // only if the process already leads a session or group, as it does when a user starts it by hand.
     let _ = nix::unistd::setsid();
@@ -98,7 +98,7 @@ async fn serve_until_interrupt(
     project: &Project,
     ends_if_unused: bool,
     interrupt: &mut Interrupt,
-) -> Result<Option<ProjectLock>, ClientError> {
+) -> Result<Option<ProjectLock>> {
     if !setup::wait_for_agents(node, interrupt).await {
         return Ok(None);
     }

@@ -12,7 +12,7 @@ use mesita_client::logs::reader::LogReader;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::followed_cluster::FollowedCluster;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::Node;
 use mesita_node::settings::Settings;
 use mesita_project::apply::DeploymentPlan;
@@ -55,7 +55,7 @@ pub(crate) async fn in_new_cluster(
     lock: Option<ProjectLock>,
     settings: &Settings,
     global: &Global,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let printer = global.printer();
     let project = definitions.project()?;
     let mut config = resolve(settings)?;
@@ -102,7 +102,7 @@ async fn serve_until_interrupt(
     content: Content,
     global: &Global,
     interrupt: &mut Interrupt,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let printer = global.printer();
     if !wait_for_agents(node, interrupt).await {
         return Ok(());
@@ -135,12 +135,7 @@ async fn serve_until_interrupt(
 }
 
 /// Deploys the apps, then streams logs without end, and deploys changes if there is a `watch`.
-async fn serve(
-    target: &Target,
-    content: Content,
-    ready_info: Value,
-    global: &Global,
-) -> Result<(), ClientError> {
+async fn serve(target: &Target, content: Content, ready_info: Value, global: &Global) -> Result<()> {
     let printer = global.printer();
     let services = MarathonClient::new(target)?;
     let before = ended_before(&services).await?;
@@ -209,7 +204,7 @@ async fn stream(
     before: BTreeSet<String>,
     unattached: BTreeSet<String>,
     global: &Global,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     // `follow` asks for the ID of the framework as soon as it has registered.
     let reader = LogReader::new(services.target(), "");
     let mut log_printer =
@@ -222,7 +217,7 @@ async fn stream(
 }
 
 /// Tasks that ended before this run of `dev` deployed anything. Their output is old.
-async fn ended_before(services: &MarathonClient) -> Result<BTreeSet<String>, ClientError> {
+async fn ended_before(services: &MarathonClient) -> Result<BTreeSet<String>> {
     let Some(framework_id) = services.framework_id().await? else { return Ok(BTreeSet::new()) };
     let ended = LogReader::new(services.target(), framework_id).ended().await?;
     Ok(ended.into_iter().map(|task| task.source.task_id).collect())
@@ -274,7 +269,7 @@ fn address_hint(target: &Target, global: &Global) -> Option<String> {
 }
 
 /// One line for each address of each instance.
-pub(crate) async fn addresses(services: &MarathonClient) -> Result<Vec<String>, ClientError> {
+pub(crate) async fn addresses(services: &MarathonClient) -> Result<Vec<String>> {
     let mut lines = Vec::new();
     for service in services.list().await? {
         for instance in services.instances(&service.id).await? {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesita_api::config::{DataDir, NodeConfig};
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::local::folder;
 use mesita_node::settings::Settings;
 use mesita_node::{Node, settings};
@@ -39,7 +39,7 @@ pub(crate) async fn wait_for_agents(node: &Node, interrupt: &mut Interrupt) -> b
 }
 
 /// Turns settings into a node configuration, and adds the path of this program and its run ID.
-pub(crate) fn resolve(settings: &Settings) -> Result<NodeConfig, ClientError> {
+pub(crate) fn resolve(settings: &Settings) -> Result<NodeConfig> {
     let mut config = settings::node_config(settings)?;
     if let Some(source) =
         settings.source(&settings::INSECURE).filter(|_| settings.switch(&settings::INSECURE))
@@ -55,7 +55,7 @@ pub(crate) fn resolve(settings: &Settings) -> Result<NodeConfig, ClientError> {
 }
 
 /// Allows containers to mount directories of the project: the current directory and the directories of the app files.
-pub(crate) fn allow_project(config: &mut NodeConfig, files: &[PathBuf]) -> Result<(), ClientError> {
+pub(crate) fn allow_project(config: &mut NodeConfig, files: &[PathBuf]) -> Result<()> {
     let folder = folder::current_directory()?;
     let of_files = files.iter().filter_map(|file| Some(folder.join(file).parent()?.to_owned()));
     for path in of_files.chain([folder.clone()]) {

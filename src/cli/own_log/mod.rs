@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use mesita_api::config::{KeptLog, LogHandle, ProgramLog};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 use tracing_subscriber::filter::LevelFilter;
@@ -28,7 +28,7 @@ static LOG: OnceLock<LogHandle> = OnceLock::new();
 ///
 /// # Errors
 /// The filter of the log level is malformed.
-pub(crate) fn start(global: &Global) -> Result<(), ClientError> {
+pub(crate) fn start(global: &Global) -> Result<()> {
     let (level, source) = &global.log_level;
     let filter = filter::parse(level).map_err(|error| {
         ClientError::usage(format!("{source}: log.level cannot be {level:?}: {error}"))

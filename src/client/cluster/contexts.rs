@@ -8,7 +8,7 @@ use mesita_base::nearest::similar;
 use mesita_os::files::{private_directory, write_private};
 use serde::{Deserialize, Serialize};
 
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// The name for having no context: commands then look for a cluster on this machine.
 pub const DEFAULT_CONTEXT: &str = "default";
@@ -40,7 +40,7 @@ impl Contexts {
     ///
     /// # Errors
     /// The file cannot be read, or is damaged.
-    pub fn read() -> Result<Self, ClientError> {
+    pub fn read() -> Result<Self> {
         let Some(path) = directory().map(|directory| directory.join(FILE)) else {
             return Ok(Self::default());
         };
@@ -60,7 +60,7 @@ impl Contexts {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn write(&self) -> Result<(), ClientError> {
+    pub fn write(&self) -> Result<()> {
         let directory =
             directory().ok_or_else(|| ClientError::new("contexts need HOME or XDG_CONFIG_HOME"))?;
         let write = || -> io::Result<()> {
@@ -89,7 +89,7 @@ impl Contexts {
     ///
     /// # Errors
     /// No context has this name.
-    pub fn find(&self, name: &str) -> Result<Option<&ClusterContext>, ClientError> {
+    pub fn find(&self, name: &str) -> Result<Option<&ClusterContext>> {
         if name == DEFAULT_CONTEXT || self.contexts.contains_key(name) {
             return Ok(self.contexts.get(name));
         }
@@ -104,7 +104,7 @@ impl Contexts {
     ///
     /// # Errors
     /// The name is not valid.
-    pub fn add(&mut self, name: &str, context: ClusterContext) -> Result<(), ClientError> {
+    pub fn add(&mut self, name: &str, context: ClusterContext) -> Result<()> {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte));
         if !is_plain || !(1..=MAX_NAME_BYTES).contains(&name.len()) || name == DEFAULT_CONTEXT {
             let rule = format!(
@@ -120,7 +120,7 @@ impl Contexts {
     ///
     /// # Errors
     /// No context has this name.
-    pub fn choose(&mut self, name: &str) -> Result<(), ClientError> {
+    pub fn choose(&mut self, name: &str) -> Result<()> {
         self.current = self.find(name)?.map(|_| name.to_owned());
         Ok(())
     }
@@ -129,7 +129,7 @@ impl Contexts {
     ///
     /// # Errors
     /// No context has this name, or it is the default one.
-    pub fn remove(&mut self, name: &str) -> Result<(), ClientError> {
+    pub fn remove(&mut self, name: &str) -> Result<()> {
         self.find(name)?.ok_or_else(|| ClientError::usage("the default context cannot be removed"))?;
         self.contexts.remove(name);
         self.current.take_if(|current| current == name);

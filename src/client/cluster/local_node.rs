@@ -8,9 +8,9 @@ use std::time::Duration;
 use mesita_api::config::{AGENT_PORT, MASTER_PORT};
 use mesita_api::http_names::TOKEN_FILE;
 
-use crate::ClientError;
 use crate::local::clusters;
 use crate::local::record::EngineChoice;
+use crate::{ClientError, Result};
 
 /// Time that a program of this machine gets to answer. A silent one counts as no node.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ impl LocalNode {
     ///
     /// # Errors
     /// It has none.
-    pub fn master(self) -> Result<String, ClientError> {
+    pub fn master(self) -> Result<String> {
         match self {
             Self::Master(base) => Ok(base),
             Self::AgentOnly => Err(ClientError::usage("the node of this machine has no master").hint(

@@ -2,7 +2,7 @@
 
 use std::{env, fmt, fs};
 
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// The address and the token that the user has configured.
 #[derive(Clone, Default)]
@@ -26,7 +26,7 @@ impl ClusterOptions {
     ///
     /// # Errors
     /// The file cannot be read.
-    pub fn token(&self) -> Result<Option<String>, ClientError> {
+    pub fn token(&self) -> Result<Option<String>> {
         if let Some(token) = env::var("MESITA_TOKEN").ok().filter(|token| !token.trim().is_empty()) {
             return Ok(Some(token.trim().to_owned()));
         }

@@ -2,11 +2,11 @@
 
 use serde_json::Value;
 
-use crate::ClientError;
 use crate::http::Reply;
+use crate::{ClientError, Result};
 
 /// Returns a successful reply. Turns any other reply into an error.
-pub fn checked(reply: Reply) -> Result<Reply, ClientError> {
+pub fn checked(reply: Reply) -> Result<Reply> {
     if reply.is_success() {
         return Ok(reply);
     }
@@ -21,7 +21,7 @@ pub fn checked(reply: Reply) -> Result<Reply, ClientError> {
 ///
 /// # Errors
 /// It does not have the expected form.
-pub fn read<T: serde::de::DeserializeOwned>(reply: &Reply) -> Result<T, ClientError> {
+pub fn read<T: serde::de::DeserializeOwned>(reply: &Reply) -> Result<T> {
     let value: Value = reply.json();
     serde_json::from_value(value)
         .map_err(|error| ClientError::new(format!("the answer cannot be read: {error}")))

@@ -21,7 +21,7 @@ use crate::http::{AGENTS_PATH, HttpClient, HttpOperator, HttpScheduler, OWN_TOKE
 use crate::local::clusters::{self, RunningCluster, list, nodes};
 use crate::local::folder;
 use crate::local::project::Project;
-use crate::{ClientError, HttpAgent};
+use crate::{ClientError, HttpAgent, Result};
 
 /// Timeout of an API call. The cluster answers reads and writes at once, unless something is wrong.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +52,7 @@ impl Target {
     ///
     /// # Errors
     /// The address is malformed, or several clusters run and none belongs to the current folder.
-    pub fn find(named: Option<&str>) -> Result<Self, ClientError> {
+    pub fn find(named: Option<&str>) -> Result<Self> {
         if let Some(text) = named {
             return Self::parse(text);
         }
@@ -123,7 +123,7 @@ impl Target {
     ///
     /// # Errors
     /// The URL is malformed. The message does not repeat it, because it can contain a password.
-    pub fn of_marathon(url: &str) -> Result<Self, ClientError> {
+    pub fn of_marathon(url: &str) -> Result<Self> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (login, address) = match authority.rsplit_once('@') {
@@ -177,7 +177,7 @@ impl Target {
         address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']'])
     }
 
-    fn parse(text: &str) -> Result<Self, ClientError> {
+    fn parse(text: &str) -> Result<Self> {
         Self::read(text).map_err(|problem| {
             ClientError::usage(format!("the address {:?} {problem}", url_without_password(text)))
                 .hint("write it as HOST:PORT, for example 127.0.0.1:5050, as https://HOST:PORT, or as ssh://USER@HOST")
@@ -210,11 +210,11 @@ impl Target {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn client(&self) -> Result<HttpClient, ClientError> {
+    pub fn client(&self) -> Result<HttpClient> {
         self.client_below("")
     }
 
-    fn client_below(&self, path: &str) -> Result<HttpClient, ClientError> {
+    fn client_below(&self, path: &str) -> Result<HttpClient> {
         let client = match self.route.dialer() {
             Some(dialer) => HttpClient::through(dialer, &self.base, path, CALL_TIMEOUT),
             None => HttpClient::new(&format!("{}{path}", self.base), CALL_TIMEOUT),
@@ -226,7 +226,7 @@ impl Target {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn scheduler(&self) -> Result<HttpScheduler, ClientError> {
+    pub fn scheduler(&self) -> Result<HttpScheduler> {
         Ok(HttpScheduler::new(self.client()?))
     }
 
@@ -234,7 +234,7 @@ impl Target {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn operator(&self) -> Result<HttpOperator, ClientError> {
+    pub fn operator(&self) -> Result<HttpOperator> {
         Ok(HttpOperator::new(self.client()?))
     }
 
@@ -242,7 +242,7 @@ impl Target {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn agent(&self, id: &str) -> Result<HttpAgent, ClientError> {
+    pub fn agent(&self, id: &str) -> Result<HttpAgent> {
         Ok(HttpAgent::new(self.client_below(&format!("{AGENTS_PATH}/{id}"))?))
     }
 
@@ -250,7 +250,7 @@ impl Target {
     ///
     /// # Errors
     /// The master does not answer, refuses, or sends another document.
-    pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
+    pub async fn get<T: serde::de::DeserializeOwned>(&self, path: &str) -> Result<T> {
         replies::read(&replies::checked(self.client()?.get(path).await?)?)
     }
 
@@ -258,7 +258,7 @@ impl Target {
     ///
     /// # Errors
     /// The master does not answer, or refuses.
-    pub async fn ask(&self, kind: master::call::Type) -> Result<master::Response, ClientError> {
+    pub async fn ask(&self, kind: master::call::Type) -> Result<master::Response> {
         let call = master::Call { r#type: Some(kind.into()), ..Default::default() };
         Ok(self.operator()?.call(call, None).await?.unwrap_or_default())
     }

@@ -21,7 +21,7 @@ use serde_json::{Map, Value};
 
 use super::project::Project;
 use super::record::{EngineChoice, ProjectRecord};
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// Interval between checks whether a process has ended, or has released a lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -86,7 +86,7 @@ impl RunningCluster {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn announce_for(&self, project: &Project) -> Result<(), ClientError> {
+    pub fn announce_for(&self, project: &Project) -> Result<()> {
         Self { project: project.clone(), ..self.clone() }.write(&self.directory()?).map(drop)
     }
 
@@ -107,7 +107,7 @@ impl RunningCluster {
         tokio::time::timeout(timeout, waiting).await.is_ok()
     }
 
-    fn directory(&self) -> Result<PathBuf, ClientError> {
+    fn directory(&self) -> Result<PathBuf> {
         Ok(state_directory()?.join(if self.is_node { NODES } else { CLUSTERS }))
     }
 
@@ -115,7 +115,7 @@ impl RunningCluster {
         directory.join(format!("{}.json", self.process.name()))
     }
 
-    fn write(&self, directory: &Path) -> Result<File, ClientError> {
+    fn write(&self, directory: &Path) -> Result<File> {
         let path = self.path(directory);
         let written = serde_json::to_vec(self).map_err(std::io::Error::other).and_then(|text| {
             private_directory(directory)?;
@@ -146,7 +146,7 @@ impl RunningCluster {
 ///
 /// # Errors
 /// The file cannot be written. Other commands then find the cluster only by its address.
-pub fn announce(cluster: &RunningCluster) -> Result<Announcement, ClientError> {
+pub fn announce(cluster: &RunningCluster) -> Result<Announcement> {
     Announcement::write(&cluster.directory()?, cluster)
 }
 
@@ -159,7 +159,7 @@ pub struct Announcement {
 }
 
 impl Announcement {
-    fn write(directory: &Path, cluster: &RunningCluster) -> Result<Self, ClientError> {
+    fn write(directory: &Path, cluster: &RunningCluster) -> Result<Self> {
         Ok(Self { file: cluster.write(directory)?, path: cluster.path(directory) })
     }
 
@@ -188,7 +188,7 @@ impl Drop for Announcement {
 ///
 /// # Errors
 /// Neither of the two variables is set.
-pub fn state_directory() -> Result<PathBuf, ClientError> {
+pub fn state_directory() -> Result<PathBuf> {
     let directory = |name: &str| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let state = directory("XDG_STATE_HOME").or_else(|| Some(directory("HOME")?.join(".local/state")));
     state.map(|state| state.join("mesita")).ok_or_else(|| {
@@ -261,10 +261,7 @@ pub fn nearest<'a>(clusters: &'a [RunningCluster], folder: &Path) -> Option<&'a 
 ///
 /// # Errors
 /// Several clusters run, and none belongs to this folder.
-pub fn choose(
-    mut clusters: Vec<RunningCluster>,
-    folder: &Path,
-) -> Result<Option<RunningCluster>, ClientError> {
+pub fn choose(mut clusters: Vec<RunningCluster>, folder: &Path) -> Result<Option<RunningCluster>> {
     if let Some(cluster) = nearest(&clusters, folder) {
         return Ok(Some(cluster.clone()));
     }

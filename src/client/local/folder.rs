@@ -13,7 +13,7 @@ use mesita_compose::reader::{self, FileError, Files, Loaded, Problem, Request};
 use super::clusters::{self, RunningCluster};
 use super::project::Project;
 use super::record::{EngineChoice, ProjectRecord, started_in_folder};
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// Maximum size of a compose file, in bytes. A long one has a few thousand lines.
 const MAX_FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -43,7 +43,7 @@ pub struct ProjectChoice {
 ///
 /// # Errors
 /// A file or the folder does not exist. A command must not fall back to another project then.
-pub fn choose(choice: ProjectChoice) -> Result<(), ClientError> {
+pub fn choose(choice: ProjectChoice) -> Result<()> {
     let mut paths = choice
         .files
         .iter()
@@ -60,7 +60,7 @@ pub fn choose(choice: ProjectChoice) -> Result<(), ClientError> {
 ///
 /// # Errors
 /// The current directory does not exist any more.
-pub fn current() -> Result<Project, ClientError> {
+pub fn current() -> Result<Project> {
     let request = request()?;
     Ok(locate(&request).unwrap_or_else(|| Project {
         name: None,
@@ -72,7 +72,7 @@ pub fn current() -> Result<Project, ClientError> {
 ///
 /// # Errors
 /// The current directory does not exist any more.
-pub fn without_compose_file() -> Result<Project, ClientError> {
+pub fn without_compose_file() -> Result<Project> {
     Ok(Project { name: None, folder: current_directory()? })
 }
 
@@ -81,7 +81,7 @@ pub fn without_compose_file() -> Result<Project, ClientError> {
 ///
 /// # Errors
 /// The current directory does not exist any more.
-pub fn as_started(started: impl Iterator<Item = ProjectRecord>) -> Result<Project, ClientError> {
+pub fn as_started(started: impl Iterator<Item = ProjectRecord>) -> Result<Project> {
     let here = current()?;
     if let Some(name) = chosen_name() {
         return Ok(Project { name: Some(name), ..here });
@@ -103,7 +103,7 @@ pub fn chosen_name() -> Option<String> {
 ///
 /// # Errors
 /// The current directory does not exist any more.
-pub fn meant() -> Result<Project, ClientError> {
+pub fn meant() -> Result<Project> {
     let clusters = clusters::list();
     let here = as_started(clusters.iter().map(RunningCluster::record))?;
     let above = clusters::nearest(&clusters, &here.folder).filter(|_| here.name.is_none());
@@ -114,7 +114,7 @@ pub fn meant() -> Result<Project, ClientError> {
 ///
 /// # Errors
 /// There is no compose file, or it has mistakes. The message lists all of them.
-pub fn load(request: &Request) -> Result<Loaded, ClientError> {
+pub fn load(request: &Request) -> Result<Loaded> {
     load_from(request, &DiskFiles)
 }
 
@@ -122,7 +122,7 @@ pub fn load(request: &Request) -> Result<Loaded, ClientError> {
 ///
 /// # Errors
 /// The same as those of [`load`].
-pub fn load_from(request: &Request, files: &dyn Files) -> Result<Loaded, ClientError> {
+pub fn load_from(request: &Request, files: &dyn Files) -> Result<Loaded> {
     reader::load(request, files).map_err(|found| problems(&found))
 }
 
@@ -130,7 +130,7 @@ pub fn load_from(request: &Request, files: &dyn Files) -> Result<Loaded, ClientE
 ///
 /// # Errors
 /// The name stands for all replicas of a service.
-pub fn refuse_replica_set(project: &reader::Project, name: &str) -> Result<(), ClientError> {
+pub fn refuse_replica_set(project: &reader::Project, name: &str) -> Result<()> {
     let replicas = project.services.iter().filter(|(_, one)| one.is_replica_of(name));
     refuse_replicas(name, replicas.map(|(own, _)| own.as_str()).collect())
 }
@@ -139,7 +139,7 @@ pub fn refuse_replica_set(project: &reader::Project, name: &str) -> Result<(), C
 ///
 /// # Errors
 /// There are such replicas. The message lists them.
-pub fn refuse_replicas(name: &str, replicas: Vec<&str>) -> Result<(), ClientError> {
+pub fn refuse_replicas(name: &str, replicas: Vec<&str>) -> Result<()> {
     if replicas.is_empty() {
         return Ok(());
     }
@@ -174,7 +174,7 @@ pub fn has_compose_file(request: &Request) -> bool {
 ///
 /// # Errors
 /// The current directory does not exist any more.
-pub fn request() -> Result<Request, ClientError> {
+pub fn request() -> Result<Request> {
     request_for(choice())
 }
 
@@ -187,7 +187,7 @@ pub fn choice() -> ProjectChoice {
 ///
 /// # Errors
 /// The current directory does not exist.
-pub fn request_for(choice: ProjectChoice) -> Result<Request, ClientError> {
+pub fn request_for(choice: ProjectChoice) -> Result<Request> {
     let variables = env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let ProjectChoice { files, name, folder, profiles, env_files } = choice;
@@ -207,7 +207,7 @@ pub fn request_for(choice: ProjectChoice) -> Result<Request, ClientError> {
 ///
 /// # Errors
 /// It does not exist any more.
-pub fn current_directory() -> Result<PathBuf, ClientError> {
+pub fn current_directory() -> Result<PathBuf> {
     env::current_dir()
         .map_err(|error| ClientError::new(format!("the current directory does not exist any more: {error}")))
 }

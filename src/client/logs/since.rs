@@ -5,13 +5,13 @@ use jiff::tz::TimeZone;
 use mesita_api::config::duration;
 use mesita_base::time::Timestamp;
 
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// Reads a point in time.
 ///
 /// # Errors
 /// The text has none of the accepted forms.
-pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp, ClientError> {
+pub fn parse(text: &str, now: Timestamp) -> Result<Timestamp> {
     read(text, now).ok_or_else(|| {
         ClientError::usage(format!("{text:?} is not a time")).hint(
             "write a duration before now such as 10m, or a time such as 2026-01-31T09:00:00 or 2026-01-31T09:00:00Z",

@@ -7,7 +7,7 @@ use mesita_api::agent_names::{AgentNames, node_name};
 use mesita_api::v1::master;
 
 use super::state::Instance;
-use crate::ClientError;
+use crate::Result;
 use crate::cluster::target::Target;
 
 /// The names of agents for people, by agent ID.
@@ -42,7 +42,7 @@ impl NamesOfAgents {
         })
     }
 
-    async fn ask(target: &Target) -> Result<Self, ClientError> {
+    async fn ask(target: &Target) -> Result<Self> {
         let agents = target.ask(master::call::Type::GetAgents).await?.get_agents.unwrap_or_default().agents;
         let names = AgentNames::of(agents.iter().map(|agent| &agent.agent_info));
         let by_id = agents.iter().filter_map(|agent| {

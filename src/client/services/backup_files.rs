@@ -12,8 +12,8 @@ use mesita_volumes::{ProgressMeter, archive, blocking, encryption, files, link};
 use super::client::MarathonClient;
 use super::operations::OperationClient;
 use super::secrets;
-use crate::ClientError;
 use crate::cluster::target::Target;
+use crate::{ClientError, Result};
 
 fn failed(error: TransferError) -> ClientError {
     ClientError::new(error.reason)
@@ -31,7 +31,7 @@ pub fn upload_place(node: &Machine) -> BackupFile {
 ///
 /// # Errors
 /// It cannot be read.
-pub fn is_encrypted(path: &Path) -> Result<bool, ClientError> {
+pub fn is_encrypted(path: &Path) -> Result<bool> {
     let mut start = Vec::new();
     let read = std::fs::File::open(path)
         .and_then(|file| file.take(encryption::MAGIC.len() as u64).read_to_end(&mut start));
@@ -44,7 +44,7 @@ pub fn is_encrypted(path: &Path) -> Result<bool, ClientError> {
 ///
 /// # Errors
 /// The cluster has a key already or an earlier version, or the file exists or cannot be written.
-pub async fn create_key(target: &Target, path: &Path) -> Result<String, ClientError> {
+pub async fn create_key(target: &Target, path: &Path) -> Result<String> {
     OperationClient::new(target)?.check_has_copies().await?;
     let services = MarathonClient::new(target)?;
     let names = services.secret_names().await?;
@@ -81,7 +81,7 @@ pub async fn create_key(target: &Target, path: &Path) -> Result<String, ClientEr
 ///
 /// # Errors
 /// It cannot be read, or is damaged.
-pub async fn check(path: &Path) -> Result<Vec<String>, ClientError> {
+pub async fn check(path: &Path) -> Result<Vec<String>> {
     let own = path.to_owned();
     let checked =
         blocking(move || archive::read(&mut files::open(&own)?, &[], &ProgressMeter::default())).await;
@@ -94,7 +94,7 @@ pub async fn check(path: &Path) -> Result<Vec<String>, ClientError> {
 ///
 /// # Errors
 /// The file cannot be read, the node cannot write it, or the connection breaks.
-pub async fn upload(target: &Target, path: PathBuf, node: &Machine, name: &str) -> Result<(), ClientError> {
+pub async fn upload(target: &Target, path: PathBuf, node: &Machine, name: &str) -> Result<()> {
     let connection = connect(target, node, name, true).await?;
     let sent = link::run(connection, move |link| {
         files::send(link, |to| files::copy(&mut files::open(&path)?, to, &path))
@@ -106,7 +106,7 @@ pub async fn upload(target: &Target, path: PathBuf, node: &Machine, name: &str) 
 ///
 /// # Errors
 /// As for [`upload`].
-pub async fn download(target: &Target, path: PathBuf, node: &Machine, name: &str) -> Result<(), ClientError> {
+pub async fn download(target: &Target, path: PathBuf, node: &Machine, name: &str) -> Result<()> {
     let connection = connect(target, node, name, false).await?;
     let received = link::run(connection, move |link| {
         files::receive(link, |from| {
@@ -118,12 +118,7 @@ pub async fn download(target: &Target, path: PathBuf, node: &Machine, name: &str
     received.await.map(drop).map_err(failed)
 }
 
-async fn connect(
-    target: &Target,
-    node: &Machine,
-    name: &str,
-    is_upload: bool,
-) -> Result<Connection, ClientError> {
+async fn connect(target: &Target, node: &Machine, name: &str, is_upload: bool) -> Result<Connection> {
     let pairs = [
         ("agent", node.agent_id.as_str()),
         ("name", name),

@@ -15,7 +15,7 @@ use mesita_os::host;
 use super::client::MarathonClient;
 use crate::cluster::target::Target;
 use crate::local::clusters;
-use crate::{ClientError, Exit};
+use crate::{ClientError, Exit, Result};
 
 /// Time without a successful request after which a command gives up. An election takes a few seconds, and a machine
 /// restarts in one or two minutes.
@@ -90,14 +90,14 @@ impl FollowedCluster {
     /// # Errors
     /// The cluster refused the request for a reason that does not pass, it has ended, or it has not answered for
     /// `MAX_OUTAGE`.
-    pub fn on_error(&mut self, error: ClientError) -> Result<(), ClientError> {
+    pub fn on_error(&mut self, error: ClientError) -> Result<()> {
         if self.was_announced && !is_announced(&self.masters[0]) {
             return Err(ClientError::new("the cluster has ended"));
         }
         self.on_error_at(error, self.clock.now().mono)
     }
 
-    fn on_error_at(&mut self, error: ClientError, now: Mono) -> Result<(), ClientError> {
+    fn on_error_at(&mut self, error: ClientError, now: Mono) -> Result<()> {
         let began = self.outage.as_ref().map_or(now, |outage| outage.began);
         if self.outage.is_none() {
             // Do not check this during an outage: a master that has just started may not know all tokens yet.
@@ -144,7 +144,7 @@ fn is_permanent(error: &ClientError) -> bool {
     matches!(error.exit, Exit::NotAuthorized | Exit::NotFound | Exit::Usage)
 }
 
-async fn other_masters(target: &Target) -> Result<Vec<MarathonClient>, ClientError> {
+async fn other_masters(target: &Target) -> Result<Vec<MarathonClient>> {
     let status: ClusterStatus = target.get(PATH).await?;
     let addresses = reachable(&status.masters, target.address(), host::is_own);
     addresses.into_iter().map(|address| MarathonClient::new(&target.at_master(address))).collect()

@@ -13,17 +13,13 @@ use super::lookup::{self, Purpose};
 use super::remote_task::remote_task;
 use super::state::Instance;
 use crate::cluster::target::Target;
-use crate::{ClientError, Exit};
+use crate::{ClientError, Exit, Result};
 
 /// The running instances of a service in the order of `mesita ps`, or the instance that `name` refers to.
 ///
 /// # Errors
 /// Nothing has this name, or no instance runs.
-pub async fn running(
-    services: &MarathonClient,
-    name: &str,
-    purpose: Purpose,
-) -> Result<Vec<Instance>, ClientError> {
+pub async fn running(services: &MarathonClient, name: &str, purpose: Purpose) -> Result<Vec<Instance>> {
     let named = lookup::find(services, name, purpose).await?;
     let mut instances = match named.instance {
         Some(instance) => vec![instance],
@@ -42,7 +38,7 @@ pub async fn running(
 ///
 /// # Errors
 /// There are not so many instances.
-pub fn choose(mut instances: Vec<Instance>, number: Option<usize>) -> Result<Instance, ClientError> {
+pub fn choose(mut instances: Vec<Instance>, number: Option<usize>) -> Result<Instance> {
     let (number, count) = (number.unwrap_or(1), instances.len());
     if !(1..=count).contains(&number) {
         let message =
@@ -56,11 +52,7 @@ pub fn choose(mut instances: Vec<Instance>, number: Option<usize>) -> Result<Ins
 ///
 /// # Errors
 /// The instance has just ended.
-pub async fn enter(
-    target: &Target,
-    tasks: &[v1::Task],
-    id: &str,
-) -> Result<Box<dyn RunningTask>, ClientError> {
+pub async fn enter(target: &Target, tasks: &[v1::Task], id: &str) -> Result<Box<dyn RunningTask>> {
     let task = tasks.iter().find(|task| task.task_id.value == id);
     let (task, location) = task.zip(task.and_then(TaskLocation::of_task)).ok_or_else(|| {
         ClientError::not_found(format!("{id} has just ended")).hint("`mesita ps` shows its successor")
@@ -77,7 +69,7 @@ pub async fn enter_task(
     agent_id: &str,
     framework_id: &str,
     location: &TaskLocation,
-) -> Result<Box<dyn RunningTask>, ClientError> {
+) -> Result<Box<dyn RunningTask>> {
     // The user of an encrypted address may have no engine, or one that takes long to answer.
     if !target.is_encrypted() {
         match find_task(location).await {
@@ -98,12 +90,12 @@ fn machine<'a>(host: &'a str, target: &'a Target) -> &'a str {
 }
 
 /// The tasks that run or will soon.
-pub async fn tasks(target: &Target) -> Result<Vec<v1::Task>, ClientError> {
+pub async fn tasks(target: &Target) -> Result<Vec<v1::Task>> {
     Ok(all_tasks(target).await?.tasks)
 }
 
 /// All tasks that the master knows, also those that have ended.
-pub async fn all_tasks(target: &Target) -> Result<master::response::GetTasks, ClientError> {
+pub async fn all_tasks(target: &Target) -> Result<master::response::GetTasks> {
     Ok(target.ask(master::call::Type::GetTasks).await?.get_tasks.unwrap_or_default())
 }
 
@@ -111,7 +103,7 @@ pub async fn all_tasks(target: &Target) -> Result<master::response::GetTasks, Cl
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>, ClientError> {
+pub async fn active_agents(target: &Target) -> Result<Vec<v1::AgentInfo>> {
     let agents = target.ask(master::call::Type::GetAgents).await?.get_agents.unwrap_or_default().agents;
     Ok(agents.into_iter().filter(|agent| agent.active).map(|agent| agent.agent_info).collect())
 }

@@ -7,9 +7,9 @@ use serde_json::json;
 use super::client::{MarathonClient, if_found, typed};
 use super::outage::through_outage;
 use super::projects::author_query;
-use crate::ClientError;
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
+use crate::{ClientError, Result};
 
 /// Lists and runs the jobs of a cluster.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ impl JobClient {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn new(target: &Target) -> Result<Self, ClientError> {
+    pub fn new(target: &Target) -> Result<Self> {
         Ok(Self { services: MarathonClient::new(target)?, client: target.client()? })
     }
 
@@ -37,13 +37,13 @@ impl JobClient {
     ///
     /// # Errors
     /// The cluster does not answer, or has no API for jobs.
-    pub async fn list(&self) -> Result<Vec<JobStatus>, ClientError> {
+    pub async fn list(&self) -> Result<Vec<JobStatus>> {
         let mut jobs = self.all().await?;
         jobs.retain(|job| self.services.project().is_none_or(|own| job.project.as_deref() == Some(own)));
         Ok(jobs)
     }
 
-    async fn all(&self) -> Result<Vec<JobStatus>, ClientError> {
+    async fn all(&self) -> Result<Vec<JobStatus>> {
         let too_old =
             || ClientError::new("this cluster does not know scheduled jobs").hint("upgrade its masters");
         typed(if_found(self.services.get(PATH).await)?.ok_or_else(too_old)?["jobs"].take())
@@ -53,7 +53,7 @@ impl JobClient {
     ///
     /// # Errors
     /// There is no such job, or the cluster does not answer.
-    pub async fn find(&self, name: &str) -> Result<JobStatus, ClientError> {
+    pub async fn find(&self, name: &str) -> Result<JobStatus> {
         let jobs = self.all().await?;
         let by_id = || jobs.iter().find(|job| job.id.strip_prefix('/') == Some(name) || job.id == name);
         if let Some(job) = jobs.iter().find(|job| self.name_of(job) == name).or_else(by_id) {
@@ -70,7 +70,7 @@ impl JobClient {
     ///
     /// # Errors
     /// There is no job with this app, or the cluster does not answer.
-    pub async fn status(&self, id: &str) -> Result<JobStatus, ClientError> {
+    pub async fn status(&self, id: &str) -> Result<JobStatus> {
         let path = format!("{PATH}{id}");
         typed(through_outage(|| self.services.get(&path)).await?)
     }
@@ -79,7 +79,7 @@ impl JobClient {
     ///
     /// # Errors
     /// The cluster refuses, for example because an earlier run is open.
-    pub async fn run(&self, id: &str) -> Result<Run, ClientError> {
+    pub async fn run(&self, id: &str) -> Result<Run> {
         let reply = self.client.post(&format!("{PATH}{id}?{}", author_query()), &json!({})).await?;
         typed(self.services.check(reply)?)
     }
@@ -88,7 +88,7 @@ impl JobClient {
     ///
     /// # Errors
     /// The job has no task, or the cluster refuses.
-    pub async fn cancel(&self, job: &JobStatus) -> Result<Vec<u64>, ClientError> {
+    pub async fn cancel(&self, job: &JobStatus) -> Result<Vec<u64>> {
         let mut cancelled = Vec::new();
         for run in &job.runs {
             let Some(attempt) = run.attempts.last().filter(|attempt| attempt.end.is_none()) else { continue };

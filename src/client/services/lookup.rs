@@ -7,7 +7,7 @@ use mesita_api::replicas::Role;
 use super::client::{MarathonClient, absolute, unknown};
 use super::names::{SHORT_ID_LENGTH, container_of, parts};
 use super::state::{Instance, Service};
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// Minimum number of characters of an instance ID for commands that only show something.
 const MIN_ID_LENGTH: usize = 4;
@@ -34,11 +34,7 @@ pub enum Purpose {
 ///
 /// # Errors
 /// Nothing has this name, or several services or instances match. Then the message lists them.
-pub async fn find(
-    services: &MarathonClient,
-    typed: &str,
-    purpose: Purpose,
-) -> Result<ResolvedName, ClientError> {
+pub async fn find(services: &MarathonClient, typed: &str, purpose: Purpose) -> Result<ResolvedName> {
     resolve(&services.with_instances().await?, services.project(), typed, purpose)
 }
 
@@ -51,7 +47,7 @@ pub async fn find_all(
     services: &MarathonClient,
     typed: &[String],
     purpose: Purpose,
-) -> Result<Vec<ResolvedName>, ClientError> {
+) -> Result<Vec<ResolvedName>> {
     let list = services.with_instances().await?;
     if !typed.is_empty() {
         let mut found = Vec::new();
@@ -99,7 +95,7 @@ fn resolve(
     project: Option<&str>,
     typed: &str,
     purpose: Purpose,
-) -> Result<ResolvedName, ClientError> {
+) -> Result<ResolvedName> {
     let id = absolute(typed);
     if id.len() <= 1 {
         return Err(ClientError::usage(format!("{typed:?} names no service"))

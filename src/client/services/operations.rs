@@ -21,7 +21,7 @@ use super::outage::through_outage;
 use super::volumes::VOLUMES_PATH;
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
-use crate::{ClientError, Exit};
+use crate::{ClientError, Exit, Result};
 
 /// Interval between two looks at an operation.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -53,7 +53,7 @@ impl OperationClient {
     ///
     /// # Errors
     /// The address is not valid. All other functions fail if the cluster refuses, or does not answer.
-    pub fn new(target: &Target) -> Result<Self, ClientError> {
+    pub fn new(target: &Target) -> Result<Self> {
         Ok(Self {
             services: MarathonClient::new(target)?,
             client: target.client()?,
@@ -62,7 +62,7 @@ impl OperationClient {
     }
 
     /// The name of a volume in the cluster. In a project, users may type the one of the compose file.
-    pub async fn volume_name(&self, typed: &str) -> Result<String, ClientError> {
+    pub async fn volume_name(&self, typed: &str) -> Result<String> {
         let Some(project) = self.services.project() else { return Ok(typed.to_owned()) };
         let (volumes, backups) = (self.get(VOLUMES_PATH).await?, self.backups().await?);
         let list = |document: &Value, key: &str| document[key].as_array().cloned().unwrap_or_default();
@@ -75,27 +75,23 @@ impl OperationClient {
     }
 
     /// Begins a transfer, or with `is_dry_run` only returns it.
-    pub async fn begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Transfer, ClientError> {
+    pub async fn begin(&self, request: &TransferRequest, is_dry_run: bool) -> Result<Transfer> {
         self.change(&format!("{TRANSFERS_PATH}?dryRun={is_dry_run}"), WriteRequest::Post(json!(request)))
             .await
     }
 
     /// The open transfers, and the last ones that have ended.
-    pub async fn transfers(&self) -> Result<Vec<Transfer>, ClientError> {
+    pub async fn transfers(&self) -> Result<Vec<Transfer>> {
         typed(self.get(TRANSFERS_PATH).await?["transfers"].take())
     }
 
     /// One of these transfers.
-    pub async fn transfer(&self, number: u64) -> Result<Transfer, ClientError> {
+    pub async fn transfer(&self, number: u64) -> Result<Transfer> {
         typed(self.get(&format!("{TRANSFERS_PATH}/{number}")).await?)
     }
 
     /// Waits for the end of a transfer, also through a change of the leader. `show` gets each state that it finds.
-    pub async fn follow(
-        &self,
-        number: u64,
-        mut show: impl FnMut(&Transfer),
-    ) -> Result<Transfer, ClientError> {
+    pub async fn follow(&self, number: u64, mut show: impl FnMut(&Transfer)) -> Result<Transfer> {
         loop {
             let transfer = self.transfer(number).await?;
             show(&transfer);
@@ -107,23 +103,23 @@ impl OperationClient {
     }
 
     /// Cancels a transfer.
-    pub async fn cancel(&self, number: u64) -> Result<(), ClientError> {
+    pub async fn cancel(&self, number: u64) -> Result<()> {
         self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
     }
 
     /// The document with the `backups` and their `schedules`.
-    pub async fn backups(&self) -> Result<Value, ClientError> {
+    pub async fn backups(&self) -> Result<Value> {
         self.get(BACKUPS_PATH).await
     }
 
     /// How the lost volumes would return.
-    pub async fn recovery_plan(&self) -> Result<RecoveryPlan, ClientError> {
+    pub async fn recovery_plan(&self) -> Result<RecoveryPlan> {
         self.check_has_copies().await?;
         typed(self.backups().await?["recovery"].take())
     }
 
     /// Waits until the buckets have a state of the cluster that knows a backup. Returns the warnings of those that fail.
-    pub async fn await_cluster_backups(&self, backup: u64) -> Result<Vec<String>, ClientError> {
+    pub async fn await_cluster_backups(&self, backup: u64) -> Result<Vec<String>> {
         let is_awaited = |one: &ClusterSchedule| {
             one.is_due
                 && one.last.failure.is_none()
@@ -140,7 +136,7 @@ impl OperationClient {
     }
 
     /// The copies of all volumes. Empty for a cluster of an earlier version, and for the token of a project.
-    pub async fn copies(&self) -> Result<Vec<VolumeCopies>, ClientError> {
+    pub async fn copies(&self) -> Result<Vec<VolumeCopies>> {
         match self.get(COPIES_PATH).await {
             Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
             listed => typed(listed?["volumes"].take()),
@@ -148,7 +144,7 @@ impl OperationClient {
     }
 
     /// Checks that the cluster has a version that knows the copies of volumes.
-    pub async fn check_has_copies(&self) -> Result<(), ClientError> {
+    pub async fn check_has_copies(&self) -> Result<()> {
         match self.get(COPIES_PATH).await {
             Err(error) if error.exit == Exit::NotFound => {
                 Err(ClientError::new("the cluster has an earlier version, which cannot do that")
@@ -159,7 +155,7 @@ impl OperationClient {
     }
 
     /// Says which old copies stay of volumes that were removed.
-    pub async fn staying_copies(&self, removed: &[String]) -> Result<Vec<String>, ClientError> {
+    pub async fn staying_copies(&self, removed: &[String]) -> Result<Vec<String>> {
         let volumes = self.copies().await?.into_iter().filter(|volume| removed.contains(&volume.name));
         let described = volumes.filter_map(|VolumeCopies { name, copies }| {
             // The cluster lists the removed copy as given up until its node has reported.
@@ -172,7 +168,7 @@ impl OperationClient {
     }
 
     /// Removes a backup, and waits until its archive is gone. Returns a warning if the cluster has only forgotten it.
-    pub async fn remove_backup(&self, number: u64) -> Result<Option<String>, ClientError> {
+    pub async fn remove_backup(&self, number: u64) -> Result<Option<String>> {
         let answer: Value = self.change(&format!("{BACKUPS_PATH}/{number}"), WriteRequest::Delete).await?;
         loop {
             let listed = self.backups().await?;
@@ -189,12 +185,12 @@ impl OperationClient {
     }
 
     /// Adds a schedule of backups to a volume, or changes the one with the same times and the same store.
-    pub async fn set_schedule(&self, volume: &str, schedule: &ScheduleRequest) -> Result<(), ClientError> {
+    pub async fn set_schedule(&self, volume: &str, schedule: &ScheduleRequest) -> Result<()> {
         self.change::<Value>(&schedules_path(volume), WriteRequest::Put(json!(schedule))).await.map(drop)
     }
 
     /// Removes the schedule of a volume with this number, or all its schedules.
-    pub async fn remove_schedule(&self, volume: &str, number: Option<u32>) -> Result<(), ClientError> {
+    pub async fn remove_schedule(&self, volume: &str, number: Option<u32>) -> Result<()> {
         let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
         self.change::<Value>(&format!("{}{query}", schedules_path(volume)), WriteRequest::Delete)
             .await
@@ -202,7 +198,7 @@ impl OperationClient {
     }
 
     /// Plans, begins or changes the migration.
-    pub async fn migrate(&self, request: &MigrationRequest) -> Result<MigrationStatus, ClientError> {
+    pub async fn migrate(&self, request: &MigrationRequest) -> Result<MigrationStatus> {
         let request = match request {
             // A second attempt must not reverse the reversal.
             MigrationRequest::Reverse => {
@@ -214,21 +210,21 @@ impl OperationClient {
     }
 
     /// The last migration.
-    pub async fn migration(&self) -> Result<MigrationStatus, ClientError> {
+    pub async fn migration(&self) -> Result<MigrationStatus> {
         typed(self.get(MIGRATION_PATH).await?)
     }
 
     /// Begins the rebalancing, or changes it.
-    pub async fn rebalance(&self, request: &RebalanceRequest) -> Result<RebalancingStatus, ClientError> {
+    pub async fn rebalance(&self, request: &RebalanceRequest) -> Result<RebalancingStatus> {
         self.change(REBALANCING_PATH, WriteRequest::Post(json!(request))).await
     }
 
     /// What the rebalancing does, or would do.
-    pub async fn rebalancing(&self) -> Result<RebalancingStatus, ClientError> {
+    pub async fn rebalancing(&self) -> Result<RebalancingStatus> {
         typed(self.get(REBALANCING_PATH).await?)
     }
 
-    async fn get(&self, path: &str) -> Result<Value, ClientError> {
+    async fn get(&self, path: &str) -> Result<Value> {
         let ask = || self.services.get(path);
         if self.has_answered.load(Ordering::Relaxed) {
             through_outage(ask).await
@@ -237,7 +233,7 @@ impl OperationClient {
         }
     }
 
-    async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T, ClientError> {
+    async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T> {
         let ask = || async {
             let reply = match &change {
                 WriteRequest::Post(body) => self.client.post(path, body).await,
@@ -250,9 +246,9 @@ impl OperationClient {
     }
 
     /// Repeats a request while the cluster has no leader. A cluster that does not answer is an error at once.
-    async fn through_election<F>(&self, ask: impl Fn() -> F) -> Result<Value, ClientError>
+    async fn through_election<F>(&self, ask: impl Fn() -> F) -> Result<Value>
     where
-        F: Future<Output = Result<Value, ClientError>>,
+        F: Future<Output = Result<Value>>,
     {
         let mut attempts = 1;
         loop {

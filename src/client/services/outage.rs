@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::{ClientError, Exit};
+use crate::{Exit, Result};
 
 /// Time for which the cluster may have no leader, or not answer. It covers an election and the restart of a single master.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -16,9 +16,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// The cluster refuses the request, or the outage lasts longer than [`OUTAGE_TIMEOUT`].
-pub async fn through_outage<T, F>(ask: impl Fn() -> F) -> Result<T, ClientError>
+pub async fn through_outage<T, F>(ask: impl Fn() -> F) -> Result<T>
 where
-    F: Future<Output = Result<T, ClientError>>,
+    F: Future<Output = Result<T>>,
 {
     let deadline = Instant::now() + OUTAGE_TIMEOUT;
     loop {

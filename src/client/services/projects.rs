@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::cluster::target::Target;
 use crate::http::{HttpClient, Reply};
 use crate::services::client::{MarathonClient, if_found, typed};
-use crate::{ClientError, Exit};
+use crate::{ClientError, Exit, Result};
 
 /// Changes one project of a cluster, and asks for its state.
 #[derive(Clone, Debug)]
@@ -23,7 +23,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn new(target: &Target, project: &str) -> Result<Self, ClientError> {
+    pub fn new(target: &Target, project: &str) -> Result<Self> {
         let (services, client) = (MarathonClient::new(target)?, target.client()?);
         Ok(Self { services, client, path: format!("{PATH}/{project}") })
     }
@@ -32,7 +32,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The target has no project, or its cluster does not answer or does not have the API.
-    pub async fn of_target(target: &Target) -> Result<(&str, Self), ClientError> {
+    pub async fn of_target(target: &Target) -> Result<(&str, Self)> {
         let project = target.project().ok_or_else(|| {
             ClientError::usage("neither this folder nor one above has a compose file")
                 .hint("name the project with --project-name")
@@ -58,7 +58,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn is_supported(&self) -> Result<bool, ClientError> {
+    pub async fn is_supported(&self) -> Result<bool> {
         let reply = self.client.get(PATH).await?;
         if [404, 501].contains(&reply.status()) {
             return Ok(false);
@@ -70,7 +70,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn status(&self) -> Result<Option<ProjectStatus>, ClientError> {
+    pub async fn status(&self) -> Result<Option<ProjectStatus>> {
         if_found(self.read(self.client.get(&self.path).await?))
     }
 
@@ -78,7 +78,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn is_cluster_empty(&self) -> Result<bool, ClientError> {
+    pub async fn is_cluster_empty(&self) -> Result<bool> {
         let has_projects = self.services.get(PATH).await?["projects"].get(0).is_some();
         Ok(!has_projects && self.services.list().await?.is_empty())
     }
@@ -87,7 +87,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn has_first_release(&self) -> Result<bool, ClientError> {
+    pub async fn has_first_release(&self) -> Result<bool> {
         Ok(if_found(self.services.get(&format!("{}/releases/1", self.path)).await)?.is_some())
     }
 
@@ -95,7 +95,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster refuses. [`Exit::NotFound`]: it does not have the project.
-    pub async fn change(&self, change: &ProjectChange) -> Result<Receipt, ClientError> {
+    pub async fn change(&self, change: &ProjectChange) -> Result<Receipt> {
         self.send(change, &format!("?{}", author_query())).await
     }
 
@@ -103,11 +103,11 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The same as those of [`ProjectClient::change`].
-    pub async fn dry_run(&self, change: &ProjectChange) -> Result<Receipt, ClientError> {
+    pub async fn dry_run(&self, change: &ProjectChange) -> Result<Receipt> {
         self.send(change, "?dryRun=true").await
     }
 
-    async fn send(&self, change: &ProjectChange, query: &str) -> Result<Receipt, ClientError> {
+    async fn send(&self, change: &ProjectChange, query: &str) -> Result<Receipt> {
         let (operation, body) = match change {
             ProjectChange::Apply(apply) => {
                 return self.read(self.client.put(&format!("{}{query}", self.path), &json!(apply)).await?);
@@ -126,7 +126,7 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster does not answer, or does not know the release.
-    pub async fn verdict(&self, release: u64) -> Result<Verdict, ClientError> {
+    pub async fn verdict(&self, release: u64) -> Result<Verdict> {
         loop {
             if let Some(verdict) = self.release(release).await?.verdict {
                 return Ok(verdict);
@@ -135,7 +135,7 @@ impl ProjectClient {
     }
 
     /// A release. The answer waits some seconds for its verdict.
-    pub async fn release(&self, number: u64) -> Result<Release, ClientError> {
+    pub async fn release(&self, number: u64) -> Result<Release> {
         self.read(self.client.get(&format!("{}/releases/{number}", self.path)).await?)
     }
 
@@ -143,12 +143,12 @@ impl ProjectClient {
     ///
     /// # Errors
     /// The cluster does not answer, or no longer has the task.
-    pub async fn renew(&self, one_off: &str) -> Result<(), ClientError> {
+    pub async fn renew(&self, one_off: &str) -> Result<()> {
         let reply = self.client.put(&format!("{}/leases/{one_off}", self.path), &json!({})).await?;
         self.services.check(reply).map(drop)
     }
 
-    fn read<T: DeserializeOwned>(&self, reply: Reply) -> Result<T, ClientError> {
+    fn read<T: DeserializeOwned>(&self, reply: Reply) -> Result<T> {
         typed(self.services.check(reply)?)
     }
 }
@@ -161,7 +161,7 @@ pub(super) fn author_query() -> String {
 
 /// `None` if the caller may not change projects. A token for reading still serves `plan`, and a caller in a container may
 /// still change ordinary services through `/v2`.
-pub fn if_allowed<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub fn if_allowed<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.exit == Exit::NotAuthorized => Ok(None),
         result => result.map(Some),

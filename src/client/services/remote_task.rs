@@ -6,7 +6,7 @@ use mesita_agent::containerizer::remote::{Connector, RemoteTask};
 use mesita_api::ApiError;
 use mesita_api::interfaces::sessions::{PATH, SessionStream, SessionTask};
 
-use crate::ClientError;
+use crate::Result;
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
 
@@ -14,7 +14,7 @@ use crate::http::HttpClient;
 ///
 /// # Errors
 /// The address of the cluster is not valid.
-pub fn remote_task(target: &Target, task: &SessionTask, is_docker: bool) -> Result<RemoteTask, ClientError> {
+pub fn remote_task(target: &Target, task: &SessionTask, is_docker: bool) -> Result<RemoteTask> {
     let pairs = [("agent", &task.agent), ("framework", &task.framework), ("task", &task.task)];
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
     let connector = ThroughMaster { client: target.client()?, path: format!("{PATH}?{query}") };

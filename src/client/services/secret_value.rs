@@ -6,10 +6,10 @@ use std::path::Path;
 use mesita_api::secrets::MAX_SECRET_BYTES;
 use mesita_compose::reader::model::FileContent;
 
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// Reads a value from a file, or from standard input.
-pub fn read_value(file: Option<&Path>) -> Result<Vec<u8>, ClientError> {
+pub fn read_value(file: Option<&Path>) -> Result<Vec<u8>> {
     let unreadable = |error: std::io::Error| {
         let name = file.map_or_else(|| "standard input".to_owned(), |file| file.display().to_string());
         ClientError::new(format!("{name} cannot be read: {error}"))
@@ -34,7 +34,7 @@ pub fn read_value(file: Option<&Path>) -> Result<Vec<u8>, ClientError> {
 ///
 /// # Errors
 /// As [`read_value`].
-pub fn value_of(content: FileContent) -> Result<Option<Vec<u8>>, ClientError> {
+pub fn value_of(content: FileContent) -> Result<Option<Vec<u8>>> {
     match content {
         FileContent::File(path) => read_value(Some(&path)).map(Some),
         FileContent::Text(text) => Ok(Some(text.into_bytes())),

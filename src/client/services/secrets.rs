@@ -7,10 +7,10 @@ use mesita_definitions::check_secret_name;
 use serde_json::{Value, json};
 
 use super::client::MarathonClient;
-use crate::ClientError;
+use crate::{ClientError, Result};
 
 /// Returns whether the secret is new.
-pub async fn store(services: &MarathonClient, name: &str, value: &[u8]) -> Result<bool, ClientError> {
+pub async fn store(services: &MarathonClient, name: &str, value: &[u8]) -> Result<bool> {
     let (client, path, body) = (services.target().client()?, path(name)?, encoded(value));
     let mut reply = client.put(&path, &body).await?;
     let is_new = reply.status() != 409;
@@ -21,7 +21,7 @@ pub async fn store(services: &MarathonClient, name: &str, value: &[u8]) -> Resul
 }
 
 /// The path of a secret.
-pub fn path(name: &str) -> Result<String, ClientError> {
+pub fn path(name: &str) -> Result<String> {
     check_secret_name(name).map_err(ClientError::usage)?;
     Ok(format!("{SECRETS_PATH}/{name}"))
 }

@@ -5,7 +5,7 @@ use mesita_api::interfaces::OperatorApi as _;
 use serde_json::Value;
 
 use super::client::MarathonClient;
-use crate::ClientError;
+use crate::Result;
 use crate::cluster::target::Target;
 
 /// Path of the volumes in Marathon's API, an extension of mesita.
@@ -39,7 +39,7 @@ impl<'a> UnusedVolume<'a> {
     ///
     /// # Errors
     /// The machine does not answer, a container uses the volume, or it was not created for a compose project.
-    pub async fn remove(self, target: &Target) -> Result<(), ClientError> {
+    pub async fn remove(self, target: &Target) -> Result<()> {
         Ok(target.operator()?.remove_volume(self.agent_id.into(), self.name.to_owned()).await?)
     }
 }
@@ -48,7 +48,7 @@ impl<'a> UnusedVolume<'a> {
 ///
 /// # Errors
 /// The cluster has no such volume, or a task uses it.
-pub async fn give_up(services: &MarathonClient, name: &str) -> Result<(), ClientError> {
+pub async fn give_up(services: &MarathonClient, name: &str) -> Result<()> {
     let reply = services.target().client()?.delete(&path(name)).await?;
     services.check(reply).map(drop)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use mesita_api::docker::OtherContainer;
 use mesita_client::local::folder;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::{self, ImageFacts, RequiredThing, Requirement};
 use mesita_compose::reader::{Loaded, Project, summaries};
 use mesita_docker::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
@@ -27,7 +27,7 @@ pub async fn apps(
     rebuild: bool,
     remote: Option<&ClusterArchives>,
     reporter: &dyn Reporter,
-) -> Result<Vec<Value>, ClientError> {
+) -> Result<Vec<Value>> {
     let mut compose = loaded.project;
     let options = ProjectState::mapping_options(&compose)?;
     // Mistakes and warnings that do not depend on the images come first: an ignored key may be why a build fails.
@@ -139,7 +139,7 @@ fn pulled(progress: &PullProgress) -> String {
 }
 
 /// Checks that what the project does not create itself is there. The engine would create some of it, empty.
-async fn check_requirements(engine: &Engine, requirements: &[Requirement]) -> Result<(), ClientError> {
+async fn check_requirements(engine: &Engine, requirements: &[Requirement]) -> Result<()> {
     let mut missing = Vec::new();
     for Requirement { position, path, thing } in requirements {
         let problem = match thing {

@@ -14,8 +14,8 @@ use bollard::query_parameters::RemoveContainerOptionsBuilder;
 use mesita_api::marathon::App;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_client::ClientError;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
+use mesita_client::{ClientError, Result};
 use mesita_compose::apps::{FileToWrite, Mapped, Options, app_id, image_name};
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::Service;
@@ -60,7 +60,7 @@ pub(super) async fn write(
     project: &Project,
     options: &Options,
     mapped: &mut Mapped,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let state = &options.state_directory;
     for (name, service, app) in apps_of(project, &mut mapped.apps) {
         let image = image_name(&project.name, name, service.image.as_deref());

@@ -11,8 +11,8 @@ use bollard::query_parameters::EventsOptions;
 use futures_util::StreamExt as _;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{ProjectChange, ProjectStatus, Selection};
-use mesita_client::ClientError;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use tokio::time::{Instant, sleep};
 
 use super::list::{ProjectContainers, ServiceContainer};
@@ -42,7 +42,7 @@ pub async fn adopt_started(client: &ProjectClient, project: &str) -> Infallible 
 }
 
 /// Returns when the engine sends no more events.
-async fn follow_starts(client: &ProjectClient, project: &str) -> Result<(), ClientError> {
+async fn follow_starts(client: &ProjectClient, project: &str) -> Result<()> {
     // A project without containers needs no engine, and the agent reports one that goes away.
     let Ok(engine) = ProjectContainers::connect(project).await else { return Ok(()) };
     let label = format!("{}={project}", compose_labels::PROJECT);
@@ -69,7 +69,7 @@ async fn adopt(
     client: &ProjectClient,
     engine: &ProjectContainers,
     requested: &mut BTreeSet<String>,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let Some(status) = client.status().await?.filter(has_down_service) else { return Ok(()) };
     let mut started = engine.list().await?;
     started.retain(|container| lacks_task(&status, container) && !requested.contains(&container.id));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mesita_api::projects::{ProjectStatus, TaskStatus};
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::services::projects::ProjectClient;
 use mesita_docker::containerizer::labels;
 
@@ -26,7 +26,7 @@ pub async fn will_run_again(
     containers: &ProjectContainers,
     cluster: Option<&ProjectClient>,
     container: &ServiceContainer,
-) -> Result<bool, ClientError> {
+) -> Result<bool> {
     for _ in 0..MAX_EXIT_CHECKS {
         if containers.state_of(container).await?.is_some_and(|state| state.running == Some(true)) {
             return Ok(true);

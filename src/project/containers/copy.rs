@@ -6,7 +6,7 @@ use std::{fs, io};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use mesita_agent::containerizer::{Archive, FileKind, RunningTask, UnpackTarget, pack, unpack};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 /// Maximum number of symbolic links that lead to a destination.
@@ -34,13 +34,13 @@ pub fn parent(path: &str) -> &str {
 ///
 /// # Errors
 /// The source does not exist, or the destination cannot be written.
-pub async fn copy_out<Written: Future<Output = Result<(), ClientError>>>(
+pub async fn copy_out<Written: Future<Output = Result<()>>>(
     task: &dyn RunningTask,
     source: &str,
     destination: &str,
     follow_link: bool,
     write: impl Fn(Vec<u8>) -> Written,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     // The root has no name.
     let source = if source.trim_end_matches('/').is_empty() { "/." } else { source };
     let mut found = (source.to_owned(), task.file_kind(source).await.map_err(ClientError::new)?);
@@ -67,7 +67,7 @@ pub async fn copy_out<Written: Future<Output = Result<(), ClientError>>>(
 }
 
 /// Decides where an archive goes on this machine. `name` is the last part of the source.
-fn local_target(destination: &str, name: &str, is_directory: bool) -> Result<UnpackTarget, ClientError> {
+fn local_target(destination: &str, name: &str, is_directory: bool) -> Result<UnpackTarget> {
     let target = |path: PathBuf, is_renamed| Ok(UnpackTarget { path, is_renamed, owner: None });
     let path = PathBuf::from(destination);
     // Write through a link, as `cp` does.
@@ -102,7 +102,7 @@ pub async fn copy_in(
     source: &str,
     destination: &str,
     follow_link: bool,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let (destination, kind) = follow(task, destination).await?;
     if source == "-" {
         if kind != Some(FileKind::Directory) {
@@ -131,7 +131,7 @@ pub async fn copy_in(
 }
 
 /// Resolves symbolic links in the files of a task. Returns the final path, and the kind of the file if it exists.
-async fn follow(task: &dyn RunningTask, path: &str) -> Result<(String, Option<FileKind>), ClientError> {
+async fn follow(task: &dyn RunningTask, path: &str) -> Result<(String, Option<FileKind>)> {
     let mut path = path.to_owned();
     for _ in 0..MAX_LINKS {
         match task.file_kind(&path).await.map_err(ClientError::new)? {

@@ -8,7 +8,7 @@ use bollard::query_parameters::EventsOptions;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_docker::engine::time_parameter;
 
 use super::list::{ProjectContainers, ServiceContainer, engine_error};
@@ -46,7 +46,7 @@ impl ProjectContainers {
         &self,
         since: Option<Timestamp>,
         until: Option<Timestamp>,
-    ) -> BoxStream<'static, Result<ContainerEvent, ClientError>> {
+    ) -> BoxStream<'static, Result<ContainerEvent>> {
         // The engine cannot select containers that have either of two labels, so this function does that.
         let filters = Some(HashMap::from([("type".to_owned(), vec!["container".to_owned()])]));
         let options =

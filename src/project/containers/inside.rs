@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use mesita_agent::containerizer::Archive;
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_docker::containerizer::TaskContainer;
 use mesita_docker::engine::{explain, is_absent, time_parameter};
 
@@ -38,11 +38,7 @@ pub struct Commit {
 ///
 /// # Errors
 /// `listed`, from [`ProjectContainers::list`], has no such container.
-pub fn choose(
-    listed: Vec<ServiceContainer>,
-    service: &str,
-    number: Option<u32>,
-) -> Result<ServiceContainer, ClientError> {
+pub fn choose(listed: Vec<ServiceContainer>, service: &str, number: Option<u32>) -> Result<ServiceContainer> {
     let number = number.filter(|number| *number > 0);
     let mut own = listed.into_iter().filter(|container| container.service == service);
     let found =
@@ -58,11 +54,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer, or no such container runs.
-    pub async fn running_one(
-        &self,
-        service: &str,
-        number: Option<u32>,
-    ) -> Result<ServiceContainer, ClientError> {
+    pub async fn running_one(&self, service: &str, number: Option<u32>) -> Result<ServiceContainer> {
         let mut listed = self.list().await?;
         listed.retain(ServiceContainer::is_running);
         choose(listed, service, number)
@@ -77,7 +69,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The container is in that state already.
-    pub async fn set_paused(&self, id: &str, is_paused: bool) -> Result<(), ClientError> {
+    pub async fn set_paused(&self, id: &str, is_paused: bool) -> Result<()> {
         let changed = if is_paused {
             self.client.pause_container(id).await
         } else {
@@ -90,7 +82,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine refuses.
-    pub async fn kill_all(&self, is_chosen: impl Fn(&ServiceContainer) -> bool) -> Result<(), ClientError> {
+    pub async fn kill_all(&self, is_chosen: impl Fn(&ServiceContainer) -> bool) -> Result<()> {
         let mut containers = self.list().await?;
         containers.retain(|container| container.is_running() && is_chosen(container));
         let kills = containers.iter().map(|one| self.change(&one.id, ContainerChange::Signal("KILL")));
@@ -101,7 +93,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn await_exit(&self, id: &str) -> Result<Option<i64>, ClientError> {
+    pub async fn await_exit(&self, id: &str) -> Result<Option<i64>> {
         match self.client.wait_container(id, None).boxed().next().await.transpose() {
             Ok(Some(exit)) if exit.status_code == 0 => self.confirm_success(id).await,
             Ok(exit) => Ok(exit.map(|exit| exit.status_code)),
@@ -113,7 +105,7 @@ impl ProjectContainers {
 
     /// The exit code of a container whose wait has returned 0. Docker before 23 also returns that if its restart policy was
     /// quicker than the answer (moby/moby#39352).
-    async fn confirm_success(&self, id: &str) -> Result<Option<i64>, ClientError> {
+    async fn confirm_success(&self, id: &str) -> Result<Option<i64>> {
         let state = match self.client.inspect_container(id, None).await {
             Ok(found) if found.restart_count > Some(0) => found.state.unwrap_or_default(),
             Err(error) if !is_absent(&error) => return Err(engine_error(error)),
@@ -147,7 +139,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine refuses the name or an instruction.
-    pub async fn commit(&self, id: &str, commit: Commit) -> Result<String, ClientError> {
+    pub async fn commit(&self, id: &str, commit: Commit) -> Result<String> {
         let (repo, tag) = commit.reference.as_deref().map(split_tag).unzip();
         let options = CommitContainerOptions {
             container: Some(id.to_owned()),

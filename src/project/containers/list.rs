@@ -7,7 +7,7 @@ use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnu
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::ProjectStatus;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_docker::containerizer::labels;
 use mesita_docker::engine::{Engine, explain, is_absent};
 
@@ -104,7 +104,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// No engine answers.
-    pub async fn connect(project: &str) -> Result<Self, ClientError> {
+    pub async fn connect(project: &str) -> Result<Self> {
         let client = Engine::default().client().await.map_err(ClientError::of)?.clone();
         Ok(Self { client, project: project.to_owned() })
     }
@@ -114,7 +114,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn list(&self) -> Result<Vec<ServiceContainer>, ClientError> {
+    pub async fn list(&self) -> Result<Vec<ServiceContainer>> {
         let (mut listed, more) =
             tokio::try_join!(self.with_label(compose_labels::PROJECT), self.with_label(labels::PROJECT))?;
         listed.extend(more);
@@ -130,7 +130,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn of_all_projects(&self, with_stopped: bool) -> Result<Vec<ServiceContainer>, ClientError> {
+    pub async fn of_all_projects(&self, with_stopped: bool) -> Result<Vec<ServiceContainer>> {
         let options = ListContainersOptionsBuilder::new().all(with_stopped).build();
         let listed = self.client.list_containers(Some(options)).await.map_err(engine_error)?;
         let found = listed.into_iter().filter_map(ServiceContainer::read);
@@ -141,10 +141,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn state_of(
-        &self,
-        container: &ServiceContainer,
-    ) -> Result<Option<ContainerState>, ClientError> {
+    pub async fn state_of(&self, container: &ServiceContainer) -> Result<Option<ContainerState>> {
         match self.client.inspect_container(&container.id, None).await {
             Ok(found) => Ok(found.state),
             Err(error) if is_absent(&error) => Ok(None),
@@ -152,7 +149,7 @@ impl ProjectContainers {
         }
     }
 
-    async fn with_label(&self, label: &str) -> Result<Vec<ContainerSummary>, ClientError> {
+    async fn with_label(&self, label: &str) -> Result<Vec<ContainerSummary>> {
         let filters = HashMap::from([("label", vec![format!("{label}={}", self.project)])]);
         let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
         self.client.list_containers(Some(options)).await.map_err(engine_error)

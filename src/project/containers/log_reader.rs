@@ -10,8 +10,8 @@ use bollard::query_parameters::{AttachContainerOptionsBuilder, LogsOptions};
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
 use mesita_client::logs::line_splitter::LineSplitter;
+use mesita_client::{ClientError, Result};
 use mesita_docker::engine::{explain, is_absent, is_conflict};
 use tokio::sync::mpsc;
 
@@ -66,7 +66,7 @@ pub enum Activity {
 }
 
 /// Passes on what containers do, or the error that ends the reading.
-pub(super) type Outlet = mpsc::Sender<Result<(ServiceContainer, Activity), ClientError>>;
+pub(super) type Outlet = mpsc::Sender<Result<(ServiceContainer, Activity)>>;
 
 /// The position in stdout or in stderr. Times grow within one stream, but not from one stream to the other.
 #[derive(Debug, Default)]

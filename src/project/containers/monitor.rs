@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::StreamExt as _;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -50,7 +50,7 @@ pub struct Monitor {
     pub initial: Vec<ServiceContainer>,
     /// The engine's time at the beginning.
     began: Timestamp,
-    activities: mpsc::Receiver<Result<(ServiceContainer, Activity), ClientError>>,
+    activities: mpsc::Receiver<Result<(ServiceContainer, Activity)>>,
     /// The services of the containers that run, as far as that was reported, by the ids of the containers.
     running: BTreeMap<String, String>,
     /// The time of the last start that was reported, by the id of the container.
@@ -90,7 +90,7 @@ impl Monitor {
         containers: &ProjectContainers,
         subjects: Subjects,
         past: Option<LogRange>,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let began = engine_time(containers).await;
         let mut initial = containers.list().await?;
         initial.retain(|container| subjects.includes(container));
@@ -120,7 +120,7 @@ impl Monitor {
     ///
     /// # Errors
     /// The engine no longer answers.
-    pub async fn next(&mut self) -> Result<Option<(ServiceContainer, Activity)>, ClientError> {
+    pub async fn next(&mut self) -> Result<Option<(ServiceContainer, Activity)>> {
         let next = self.activities.recv().await.transpose()?;
         match &next {
             Some((container, Activity::Started(time))) => {
@@ -147,7 +147,7 @@ impl Monitor {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn is_behind(&self) -> Result<bool, ClientError> {
+    pub async fn is_behind(&self) -> Result<bool> {
         let listed = self.containers.list().await?;
         for container in listed.iter().filter(|one| self.subjects.includes(one) && !one.is_running()) {
             let started = self.containers.state_of(container).await?.and_then(|state| state.started_at);

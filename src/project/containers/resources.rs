@@ -8,7 +8,7 @@ use bollard::query_parameters::{
 };
 use mesita_api::kept_container::{COMPOSE_VERSION, compose_labels};
 use mesita_api::task_labels::PROJECT;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::{Network, Volume};
 use mesita_docker::containerizer::{ADDRESS_RELAY_PREFIX, remove_network};
 use mesita_docker::engine::volumes::{ExistingVolume, VolumeSettings};
@@ -46,7 +46,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn resources(&self) -> Result<Resources, ClientError> {
+    pub async fn resources(&self) -> Result<Resources> {
         let listing = tokio::try_join!(
             self.client.list_networks(None::<ListNetworksOptions>),
             self.client.list_volumes(None::<ListVolumesOptions>)
@@ -67,7 +67,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn built_images(&self) -> Result<BTreeSet<(String, String)>, ClientError> {
+    pub async fn built_images(&self) -> Result<BTreeSet<(String, String)>> {
         let label = format!("{}={}", compose_labels::PROJECT, self.project);
         let filters = Some(HashMap::from([("label".to_owned(), vec![label])]));
         let images = self.client.list_images(Some(ListImagesOptions { filters, ..Default::default() })).await;
@@ -82,7 +82,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine refuses for another reason.
-    pub async fn remove_resource(&self, kind: ResourceKind, name: &str) -> Result<bool, ClientError> {
+    pub async fn remove_resource(&self, kind: ResourceKind, name: &str) -> Result<bool> {
         let client = &self.client;
         let is_relay = |name: &Option<String>| name.iter().any(|name| name.starts_with(ADDRESS_RELAY_PREFIX));
         let removed = match kind {
@@ -112,7 +112,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn has_outdated_volume(&self, volume: &Volume) -> Result<bool, ClientError> {
+    pub async fn has_outdated_volume(&self, volume: &Volume) -> Result<bool> {
         let existing = ExistingVolume::find(&self.client, &volume.name).await.map_err(ClientError::new)?;
         let wanted = VolumeSettings::new(volume.driver.clone(), volume.driver_options.clone());
         Ok(existing.is_some_and(|existing| {
@@ -127,7 +127,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine refuses.
-    pub async fn create_volume(&self, key: &str, volume: &Volume) -> Result<(), ClientError> {
+    pub async fn create_volume(&self, key: &str, volume: &Volume) -> Result<()> {
         let request = VolumeCreateRequest {
             name: Some(volume.name.clone()),
             driver: volume.driver.clone(),
@@ -142,7 +142,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine refuses.
-    pub async fn create_network(&self, key: &str, network: &Network) -> Result<(), ClientError> {
+    pub async fn create_network(&self, key: &str, network: &Network) -> Result<()> {
         let ranges = network.ranges.iter().map(|range| IpamConfig {
             subnet: Some(range.subnet.clone()),
             gateway: range.gateway.clone(),

@@ -6,7 +6,7 @@ use bollard::models::HealthStatusEnum;
 use bollard::query_parameters::{
     KillContainerOptions, RemoveContainerOptions, RestartContainerOptions, StopContainerOptions,
 };
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
 use mesita_docker::engine::{is_absent, is_conflict};
 
@@ -38,7 +38,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The engine refuses.
-    pub async fn change(&self, container: &str, change: ContainerChange<'_>) -> Result<(), ClientError> {
+    pub async fn change(&self, container: &str, change: ContainerChange<'_>) -> Result<()> {
         let seconds =
             |timeout: Option<u32>| timeout.map(|seconds| i32::try_from(seconds).unwrap_or(i32::MAX));
         let ended = match change {
@@ -72,7 +72,7 @@ impl ProjectContainers {
     ///
     /// # Errors
     /// The container has ended or is unhealthy instead, or the engine does not describe it.
-    pub async fn await_condition(&self, container: &str, condition: Condition) -> Result<(), ClientError> {
+    pub async fn await_condition(&self, container: &str, condition: Condition) -> Result<()> {
         loop {
             let found = self.client.inspect_container(container, None).await.map_err(engine_error)?;
             let state = found.state.unwrap_or_default();

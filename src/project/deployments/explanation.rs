@@ -3,23 +3,20 @@
 use std::collections::BTreeSet;
 
 use mesita_api::marathon::Explanation;
-use mesita_client::ClientError;
 use mesita_client::escape::plain;
 use mesita_client::logs::reader::{Line, LogReader, Source, Stream};
 use mesita_client::services::client::{MarathonClient, typed};
 use mesita_client::services::faults;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::state::Service;
+use mesita_client::{ClientError, Result};
 use serde_json::{Value, json};
 
 /// Number of lines of stdout and of stderr that are shown of the last task that ended.
 const LAST_LINES: usize = 5;
 
 /// What a service is waiting for, as JSON and as lines for people.
-pub async fn explanation(
-    services: &MarathonClient,
-    service: &Service,
-) -> Result<(Value, Vec<String>), ClientError> {
+pub async fn explanation(services: &MarathonClient, service: &Service) -> Result<(Value, Vec<String>)> {
     let mut json = services.explain(&service.id).await?;
     let found: Explanation = typed(json.clone())?;
     let mut lines = vec![format!(
@@ -68,7 +65,7 @@ pub async fn explanation(
 }
 
 /// The names of the services for which the deployment of a service still waits, if the service itself is ready.
-async fn unfinished_others(services: &MarathonClient, service: &Service) -> Result<Vec<String>, ClientError> {
+async fn unfinished_others(services: &MarathonClient, service: &Service) -> Result<Vec<String>> {
     if !service.is_up_to_date() {
         return Ok(Vec::new());
     }
@@ -107,10 +104,7 @@ fn last_ended(explanation: Explanation) -> Option<Source> {
 }
 
 /// The last lines of a task, by stream. Streams without output are left out.
-async fn last_output(
-    services: &MarathonClient,
-    source: &Source,
-) -> Result<Vec<(Stream, Vec<String>)>, ClientError> {
+async fn last_output(services: &MarathonClient, source: &Source) -> Result<Vec<(Stream, Vec<String>)>> {
     let Some(framework_id) = services.framework_id().await? else { return Ok(Vec::new()) };
     let mut reader = LogReader::new(services.target(), framework_id);
     let mut output = Vec::new();

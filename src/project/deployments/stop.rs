@@ -6,7 +6,7 @@ use mesita_api::projects::{Leftovers, ProjectChange, Removal, Verdict};
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::services::state::{Instance, Service};
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
 
 use super::wait;
@@ -22,7 +22,7 @@ pub async fn stop(
     single: &[(Service, Instance)],
     timeout: Option<Duration>,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let change = if single.is_empty() { None } else { Some(services.end_instances(single).await?) };
     match (shelve(services, whole).await?, timeout) {
         (Some(_), None) => {}
@@ -45,7 +45,7 @@ pub async fn stop_in_order(
     list: &[Service],
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     if let [service] = list {
         let change = services.remove(&service.id).await?;
         return wait::settled(services, &change, timeout, reporter).await;
@@ -66,7 +66,7 @@ pub async fn stop_in_order(
 ///
 /// # Errors
 /// The cluster refuses.
-pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<(), ClientError> {
+pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<()> {
     // Once all of them are stopping, each one ends before those that it depends on.
     if list.len() > 1 {
         services.suspend(list).await?;
@@ -82,10 +82,7 @@ pub async fn withdraw(services: &MarathonClient, list: &[Service]) -> Result<(),
 ///
 /// # Errors
 /// The cluster refuses.
-async fn shelve(
-    services: &MarathonClient,
-    list: &[Service],
-) -> Result<Option<(ProjectClient, u64)>, ClientError> {
+async fn shelve(services: &MarathonClient, list: &[Service]) -> Result<Option<(ProjectClient, u64)>> {
     let project = list.first().and_then(|first| first.project.as_deref());
     let is_member =
         |one: &Service| one.is_in(project) && project.is_some_and(|own| one.id == app_id(own, &one.name));
@@ -113,7 +110,7 @@ pub async fn delete_project(
     list: &[Service],
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let project = project.filter(|_| !list.is_empty() && list.iter().all(|service| service.is_in(project)));
     let client = match project.map(|project| ProjectClient::new(services.target(), project)).transpose()? {
         Some(client) if client.is_supported().await? => client,
@@ -138,7 +135,7 @@ async fn await_removal(
     list: &[Service],
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let mut progress = reporter.progress();
     list.iter().for_each(|service| progress.set(&service.name, "stopping"));
     let verdict = tokio::time::timeout(timeout, client.verdict(release)).await;

@@ -21,7 +21,7 @@ use mesita_client::local::record::EngineChoice;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::faults;
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_docker::containerizer::Reaper;
 
 use self::subject::Subject;
@@ -53,14 +53,14 @@ pub struct DownOptions {
 /// Asks the user before data is destroyed. Each error is a refusal.
 pub trait DataLossConsent {
     /// The volumes of this project came from another folder.
-    fn for_other_folder(&self, project: &Project) -> Result<(), ClientError>;
+    fn for_other_folder(&self, project: &Project) -> Result<()>;
 
     /// Persistent volumes disappear with these services.
     fn for_services<'a>(
         &'a self,
         services: &'a MarathonClient,
         list: &'a [Service],
-    ) -> LocalBoxFuture<'a, Result<(), ClientError>>;
+    ) -> LocalBoxFuture<'a, Result<()>>;
 }
 
 /// What `down` has done so far.
@@ -85,7 +85,7 @@ pub async fn down(
     access: &ClusterOptions,
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
-) -> Result<(Project, DownOutcome), ClientError> {
+) -> Result<(Project, DownOutcome)> {
     let subject = Subject::find(options.project_name.clone(), &options.files, access.addr.is_some())?;
     let project = &subject.project;
     let _lock = ProjectLock::take(project, options.timeout, reporter).await?;
@@ -123,7 +123,7 @@ async fn find_cluster(
     project: &Project,
     access: &ClusterOptions,
     reporter: &dyn Reporter,
-) -> Result<Option<ProjectCluster>, ClientError> {
+) -> Result<Option<ProjectCluster>> {
     if let Some(address) = &access.addr {
         return ProjectCluster::named(address, project, access).map(Some);
     }
@@ -166,7 +166,7 @@ async fn confirm_other_folder(
     options: &DownOptions,
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let killed = || Some(ProjectState::of(project.clone()).ok()?.started?.project);
     let mut origin = cluster.and_then(|cluster| cluster.origin(project)).or_else(killed);
     if origin.is_none() && options.volumes {
@@ -187,7 +187,7 @@ async fn stop_in(
     options: &DownOptions,
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
-) -> Result<DownOutcome, ClientError> {
+) -> Result<DownOutcome> {
     let services = MarathonClient::new(&cluster.target)?;
     let is_of_subject = |own: &&RunningCluster| own.project.name.is_some() || options.project_name.is_none();
     let Some(own) = cluster.own.as_ref().filter(is_of_subject) else {
@@ -227,7 +227,7 @@ async fn stop_in_shared_cluster(
     options: &DownOptions,
     consent: &dyn DataLossConsent,
     reporter: &dyn Reporter,
-) -> Result<DownOutcome, ClientError> {
+) -> Result<DownOutcome> {
     let Some(name) = &subject.project.name else { return Ok(DownOutcome::default()) };
     let mut list = services.list().await?;
     list.retain(|service| service.is_in(Some(name)));
@@ -253,7 +253,7 @@ async fn clean_up(
     options: &DownOptions,
     outcome: &mut DownOutcome,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let (project, reaper) = (&subject.project, Reaper::default());
     let (clusters, engine) = (clusters::list(), EngineChoice::current());
     let mut states = ProjectState::list();
@@ -306,7 +306,7 @@ async fn clean_up(
 }
 
 /// Removes the secrets and configs that were written for a cluster elsewhere, unless the project also runs here.
-async fn remove_generated_files(project: &Project) -> Result<(), ClientError> {
+async fn remove_generated_files(project: &Project) -> Result<()> {
     let (Some(name), Ok(state)) = (&project.name, ProjectState::of(project.clone())) else { return Ok(()) };
     if state.data_dir().exists() || !owners::containers(name).await?.is_empty() {
         return Ok(());
@@ -321,7 +321,7 @@ async fn remove_named_volumes(
     name: &str,
     named: &BTreeSet<String>,
     spared: &BTreeSet<String>,
-) -> Result<Vec<String>, ClientError> {
+) -> Result<Vec<String>> {
     let mut volumes = named.clone();
     volumes.extend(volumes::unused_with_label(&format!("{PROJECT}={name}")).await?);
     if subject.definition.is_none() {

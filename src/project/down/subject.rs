@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::local::project_state::{DeploymentRecord, ProjectState};
-use mesita_client::ClientError;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::{EngineChoice, ProjectRecord};
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Request};
 
 /// The project to stop.
@@ -27,11 +27,7 @@ impl Subject {
     ///
     /// # Errors
     /// The name is not valid, or the files give none.
-    pub(super) fn find(
-        name: Option<String>,
-        files: &[PathBuf],
-        has_address: bool,
-    ) -> Result<Self, ClientError> {
+    pub(super) fn find(name: Option<String>, files: &[PathBuf], has_address: bool) -> Result<Self> {
         let request = Request { files: files.to_vec(), ..folder::request()? };
         let mut records: Vec<ProjectRecord> = clusters::list().iter().map(RunningCluster::record).collect();
         if !has_address {
@@ -63,7 +59,7 @@ impl Subject {
     }
 }
 
-fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Result<Project, ClientError> {
+fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Result<Project> {
     let is_valid =
         |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_".contains(letter);
     if !name.starts_with(|letter: char| letter.is_ascii_alphanumeric()) || !name.chars().all(is_valid) {
@@ -83,7 +79,7 @@ fn with_name(name: String, request: &Request, records: Vec<ProjectRecord>) -> Re
     Ok(Project { name, folder: if is_of_folder { here } else { PathBuf::new() } })
 }
 
-fn of_files(request: &Request) -> Result<Project, ClientError> {
+fn of_files(request: &Request) -> Result<Project> {
     let use_name = "--project-name stops a project without its files";
     if let Some(missing) = request.files.iter().find(|file| !file.is_file()) {
         return Err(ClientError::usage(format!("{} is not a file", missing.display())).hint(use_name));
@@ -92,7 +88,7 @@ fn of_files(request: &Request) -> Result<Project, ClientError> {
         .ok_or_else(|| ClientError::usage("the files give the project no name").hint(use_name))
 }
 
-fn of_current_folder(request: &Request, records: Vec<ProjectRecord>) -> Result<Project, ClientError> {
+fn of_current_folder(request: &Request, records: Vec<ProjectRecord>) -> Result<Project> {
     let here = folder::as_started(records.into_iter())?;
     if here.name.is_some() {
         return Ok(here);

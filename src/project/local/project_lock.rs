@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use mesita_client::local::project::Project;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_os::files::{passable_directory, private_options};
 
 use super::project_state::{self, LOCK_FILE, is_at};
@@ -31,11 +31,7 @@ impl ProjectLock {
     ///
     /// # Errors
     /// The other command takes longer than `timeout`.
-    pub async fn take(
-        project: &Project,
-        timeout: Duration,
-        reporter: &dyn Reporter,
-    ) -> Result<Option<Self>, ClientError> {
+    pub async fn take(project: &Project, timeout: Duration, reporter: &dyn Reporter) -> Result<Option<Self>> {
         let Ok(directory) = project_state::own_directory(project) else { return Ok(None) };
         let title = project.title();
         let locking = async {

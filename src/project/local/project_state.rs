@@ -22,10 +22,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use mesita_client::ClientError;
 use mesita_client::local::clusters::state_directory;
 use mesita_client::local::project::Project;
 use mesita_client::local::record::{EngineChoice, ProjectRecord};
+use mesita_client::{ClientError, Result};
 use mesita_compose::apps::Options;
 use mesita_compose::reader;
 use mesita_os::files::{passable_directory, write_owned};
@@ -66,7 +66,7 @@ impl ProjectState {
     ///
     /// # Errors
     /// There is no state directory.
-    pub fn of(project: Project) -> Result<Self, ClientError> {
+    pub fn of(project: Project) -> Result<Self> {
         Ok(Self::find(&projects_directory()?, project, &EngineChoice::current()))
     }
 
@@ -116,7 +116,7 @@ impl ProjectState {
     ///
     /// # Errors
     /// There is no state directory.
-    pub fn mapping_options(project: &reader::Project) -> Result<Options, ClientError> {
+    pub fn mapping_options(project: &reader::Project) -> Result<Options> {
         let project = Project::of_compose(project.name.clone(), &project.folder);
         Ok(Options { state_directory: Self::of(project)?.files() })
     }
@@ -130,7 +130,7 @@ impl ProjectState {
     ///
     /// # Errors
     /// It cannot be written.
-    pub fn create(&self) -> Result<(), ClientError> {
+    pub fn create(&self) -> Result<()> {
         passable_directory(&self.directory).map_err(|error| unusable(&self.directory, &error))
     }
 
@@ -138,7 +138,7 @@ impl ProjectState {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn record_start(&self) -> Result<(), ClientError> {
+    pub fn record_start(&self) -> Result<()> {
         write(&self.directory, PROJECT_FILE, &ProjectRecord::new(self.project.clone()))
     }
 
@@ -147,7 +147,7 @@ impl ProjectState {
     ///
     /// # Errors
     /// A file cannot be removed.
-    pub fn remove(&self, keeps_files: bool) -> Result<(), ClientError> {
+    pub fn remove(&self, keeps_files: bool) -> Result<()> {
         let own = own_directory(&self.project)?;
         let mut paths: Vec<PathBuf> = entries(&self.directory).collect();
         // The record goes last: after a failure, the next `down` still finds the rest.
@@ -183,7 +183,7 @@ impl DeploymentRecord {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn write(project: &Project, address: &str) -> Result<(), ClientError> {
+    pub fn write(project: &Project, address: &str) -> Result<()> {
         let deployed = Self { record: ProjectRecord::new(project.clone()), address: address.to_owned() };
         write(&own_directory(project)?, DEPLOYED_FILE, &deployed)
     }
@@ -192,7 +192,7 @@ impl DeploymentRecord {
     ///
     /// # Errors
     /// The file cannot be removed.
-    pub fn remove(project: &Project) -> Result<(), ClientError> {
+    pub fn remove(project: &Project) -> Result<()> {
         Self::of(project).map_or(Ok(()), |_| remove(&own_directory(project)?.join(DEPLOYED_FILE)))
     }
 }
@@ -201,7 +201,7 @@ impl DeploymentRecord {
 ///
 /// # Errors
 /// There is no state directory.
-pub(crate) fn own_directory(project: &Project) -> Result<PathBuf, ClientError> {
+pub(crate) fn own_directory(project: &Project) -> Result<PathBuf> {
     Ok(projects_directory()?.join(own_name(project, &EngineChoice::current())))
 }
 
@@ -225,7 +225,7 @@ fn name_with_hash(project: &Project, hash: u32) -> String {
     format!("{name}-{hash:08x}")
 }
 
-fn projects_directory() -> Result<PathBuf, ClientError> {
+fn projects_directory() -> Result<PathBuf> {
     Ok(state_directory()?.join("projects"))
 }
 
@@ -246,7 +246,7 @@ fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
 
-fn write(directory: &Path, name: &str, record: &impl Serialize) -> Result<(), ClientError> {
+fn write(directory: &Path, name: &str, record: &impl Serialize) -> Result<()> {
     let written = serde_json::to_vec(record).map_err(io::Error::other).and_then(|text| {
         passable_directory(directory)?;
         write_owned(directory, name, &text)
@@ -254,7 +254,7 @@ fn write(directory: &Path, name: &str, record: &impl Serialize) -> Result<(), Cl
     written.map_err(|error| unusable(directory, &error))
 }
 
-fn remove(path: &Path) -> Result<(), ClientError> {
+fn remove(path: &Path) -> Result<()> {
     let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     match removed {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use mesita_client::ClientError;
 use mesita_client::local::clusters::{self, RunningCluster};
+use mesita_client::{ClientError, Result};
 use mesita_os::files::private_options;
 use mesita_os::processes;
 use nix::sys::signal::Signal;
@@ -27,7 +27,7 @@ pub async fn start_cluster(
     state: &ProjectState,
     ends_if_unused: bool,
     timeout: Duration,
-) -> Result<RunningCluster, ClientError> {
+) -> Result<RunningCluster> {
     let project = &state.project;
     state.create()?;
     let failed =
@@ -66,7 +66,7 @@ pub async fn start_cluster(
 ///
 /// # Errors
 /// The system does not know the path.
-pub fn own_program() -> Result<PathBuf, ClientError> {
+pub fn own_program() -> Result<PathBuf> {
     std::env::current_exe()
         .map_err(|error| ClientError::new(format!("the path of this program is unknown: {error}")))
 }

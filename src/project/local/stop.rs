@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use mesita_client::ClientError;
 use mesita_client::local::clusters::RunningCluster;
+use mesita_client::{ClientError, Result};
 use nix::sys::signal::Signal;
 
 /// Maximum time that a cluster without services needs to stop.
@@ -19,7 +19,7 @@ const SIGNAL_PAUSE: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// The process does not end.
-pub async fn end_process(cluster: &RunningCluster, is_patient: bool) -> Result<(), ClientError> {
+pub async fn end_process(cluster: &RunningCluster, is_patient: bool) -> Result<()> {
     // The first signal stops the cluster. The second one also kills the tasks that still run.
     for (signal, patience) in [
         (Signal::SIGTERM, if is_patient { CLUSTER_STOP_TIMEOUT } else { SIGNAL_PAUSE }),

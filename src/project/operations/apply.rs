@@ -10,9 +10,9 @@ use std::path::PathBuf;
 use futures_util::future::LocalBoxFuture;
 use mesita_api::kept_container::{KeptContainer, compose_labels};
 use mesita_api::projects::{Apply, Goal, ProjectChange, Removal, ServiceAction};
-use mesita_client::ClientError;
 use mesita_client::local::project::Project;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{self, Loaded};
 
 use super::existing::{ExistingProject, finder};
@@ -95,8 +95,8 @@ impl<'a> PreparedApply<'a> {
         session: Session<'a>,
         mut loaded: Loaded,
         mut options: ApplyOptions,
-        provide_images: impl AsyncFnOnce(&mut reader::Project) -> Result<(), ClientError>,
-    ) -> Result<Self, ClientError> {
+        provide_images: impl AsyncFnOnce(&mut reader::Project) -> Result<()>,
+    ) -> Result<Self> {
         release::select(&mut loaded.project, &options.release.named, !options.skips_dependencies);
         if loaded.project.services.is_empty() && !session.has_all_resources {
             return Err(ClientError::new("no service selected"));
@@ -135,7 +135,7 @@ impl<'a> PreparedApply<'a> {
     ///
     /// # Errors
     /// No cluster can be had, it refuses, or the release fails.
-    pub async fn run(&self) -> Result<(), ClientError> {
+    pub async fn run(&self) -> Result<()> {
         let (connection, lock) = Box::pin(self.connect()).await?;
         Box::pin(self.send(&connection, lock)).await?.await
     }
@@ -144,7 +144,7 @@ impl<'a> PreparedApply<'a> {
     ///
     /// # Errors
     /// The engine does not answer, or no cluster can be had.
-    pub async fn connect(&self) -> Result<(Connection, Option<ProjectLock>), ClientError> {
+    pub async fn connect(&self) -> Result<(Connection, Option<ProjectLock>)> {
         let (session, graph) = (self.session, &self.graph);
         let lock = finder(session, &self.project, &[]).lock().await?;
         let (containers, present) = tokio::try_join!(self.engine.list(), self.engine.resources())?;
@@ -175,7 +175,7 @@ impl<'a> PreparedApply<'a> {
         &'b self,
         connection: &'b Connection,
         lock: Option<ProjectLock>,
-    ) -> Result<LocalBoxFuture<'b, Result<(), ClientError>>, ClientError> {
+    ) -> Result<LocalBoxFuture<'b, Result<()>>> {
         let Some(client) = connection.client() else {
             let services = self.loaded.project.services.keys();
             let actions = services.map(|name| (name.clone(), ServiceAction::Create)).collect();
@@ -203,7 +203,7 @@ impl<'a> PreparedApply<'a> {
     ///
     /// # Errors
     /// The cluster or the engine refuses.
-    pub async fn stop(&self, services: &BTreeSet<String>, timeout: Option<u32>) -> Result<(), ClientError> {
+    pub async fn stop(&self, services: &BTreeSet<String>, timeout: Option<u32>) -> Result<()> {
         let files = &self.loaded.project;
         ExistingProject::find(self.session, files.name.clone(), Some(files.clone()))
             .await?
@@ -222,7 +222,7 @@ impl<'a> PreparedApply<'a> {
     }
 
     /// Reports the dependencies that are not ready although the release has succeeded.
-    async fn report_dependencies(&self, client: &ProjectClient) -> Result<(), ClientError> {
+    async fn report_dependencies(&self, client: &ProjectClient) -> Result<()> {
         if let Some(service) = &self.unchecked {
             return Err(prerequisites::unchecked_error(&self.engine, service).await);
         }
@@ -236,7 +236,7 @@ impl<'a> PreparedApply<'a> {
     }
 
     /// The cluster for the request. `None` if there is none and nothing would need one.
-    async fn cluster(&self, containers: &[ServiceContainer]) -> Result<Option<FoundCluster>, ClientError> {
+    async fn cluster(&self, containers: &[ServiceContainer]) -> Result<Option<FoundCluster>> {
         let (session, finder) = (self.session, finder(self.session, &self.project, containers));
         if session.is_dry_run || self.apply.services.is_empty() {
             return finder.running().await;
@@ -255,7 +255,7 @@ impl<'a> PreparedApply<'a> {
     }
 
     /// Warns of orphans, or removes those among the containers that the cluster does not own.
-    async fn handle_orphans(&self, members: &[Member], mut unowned: Unowned<'_>) -> Result<(), ClientError> {
+    async fn handle_orphans(&self, members: &[Member], mut unowned: Unowned<'_>) -> Result<()> {
         let files = &self.loaded.project;
         let is_defined = |service: &String| {
             files.services.contains_key(service) || files.disabled_services.contains_key(service)
@@ -334,7 +334,7 @@ async fn replace_volumes(
     engine: &ProjectContainers,
     files: &reader::Project,
     is_confirmed: bool,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     if !is_confirmed && !session.observer.can_ask() {
         return Ok(());
     }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use mesita_api::kept_container::KeptContainer;
 use mesita_api::projects::{Goal, ProjectChange, ProjectStatus, Selection, ServiceAction};
-use mesita_client::ClientError;
 use mesita_client::local::folder;
 use mesita_client::local::project::Project;
 use mesita_client::services::lookup;
 use mesita_client::services::state::{Instance, Service};
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader;
 use mesita_node::DirectoryUse;
 
@@ -46,11 +46,7 @@ impl<'a> ExistingProject<'a> {
     ///
     /// # Errors
     /// The engine or the project's cluster does not answer, or its containers belong to another cluster.
-    pub async fn find(
-        session: Session<'a>,
-        name: String,
-        files: Option<reader::Project>,
-    ) -> Result<Self, ClientError> {
+    pub async fn find(session: Session<'a>, name: String, files: Option<reader::Project>) -> Result<Self> {
         Self::of(session, name, files, false).await
     }
 
@@ -60,7 +56,7 @@ impl<'a> ExistingProject<'a> {
         name: String,
         files: Option<reader::Project>,
         keeps_lock: bool,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let engine = ProjectContainers::connect(&name).await?;
         let project = match &files {
             Some(files) => Project::of_compose(name, &files.folder),
@@ -96,7 +92,7 @@ impl<'a> ExistingProject<'a> {
     ///
     /// # Errors
     /// One of `named` is such a name, or the cluster does not answer.
-    pub async fn refuse_replica_sets(&self, named: &[String]) -> Result<(), ClientError> {
+    pub async fn refuse_replica_sets(&self, named: &[String]) -> Result<()> {
         let unknown = &self.selected(named) - &self.graph.services();
         let Some(found) = self.found.as_ref().filter(|_| !unknown.is_empty()) else { return Ok(()) };
         let list = found.client.services().with_live_instances().await?;
@@ -125,7 +121,7 @@ impl<'a> ExistingProject<'a> {
     }
 
     /// Sends a change to the cluster. `None` if no cluster has the project.
-    async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>, ClientError> {
+    async fn send(&self, change: &ProjectChange) -> Result<Option<Follower<'_>>> {
         let Some(found) = self.found.as_ref().filter(|_| self.status.is_some()) else { return Ok(None) };
         Follower::send(self.session, &found.client, &self.engine, &self.graph, change).await.map(Some)
     }
@@ -150,7 +146,7 @@ impl<'a> ExistingProject<'a> {
         &self,
         change: &ProjectChange,
         steps: impl Fn(&Member) -> Vec<&'static str>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         let Some(mut follower) = self.send(change).await? else { return Ok(()) };
         self.expect(&mut follower, |_, member| steps(member));
         let verdict = follower.verdict().await?;
@@ -180,7 +176,7 @@ impl<'a> ExistingProject<'a> {
     ///
     /// # Errors
     /// The cluster or the engine refuses, or another command changes the services meanwhile.
-    pub async fn stop(&self, services: &BTreeSet<String>, timeout: Option<u32>) -> Result<(), ClientError> {
+    pub async fn stop(&self, services: &BTreeSet<String>, timeout: Option<u32>) -> Result<()> {
         let selection = Selection {
             services: Some(services.clone()),
             stop_timeout_seconds: timeout,
@@ -199,7 +195,7 @@ impl<'a> ExistingProject<'a> {
         services: &BTreeSet<String>,
         change: ContainerChange<'_>,
         awaits_all: bool,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         self.unowned(services).start(change, awaits_all).await?;
         let goal = if awaits_all { Goal::Healthy } else { Goal::Started };
         let selection = |stop_timeout_seconds| Selection {
@@ -257,17 +253,13 @@ fn graph_without_files(containers: &[ServiceContainer], status: Option<&ProjectS
     graph
 }
 
-fn refuse_replica_set(
-    list: &[(Service, Vec<Instance>)],
-    project: &str,
-    name: &str,
-) -> Result<(), ClientError> {
+fn refuse_replica_set(list: &[(Service, Vec<Instance>)], project: &str, name: &str) -> Result<()> {
     let own = lookup::replicas(list, Some(project), name).filter(|(one, _)| one.is_in(Some(project)));
     folder::refuse_replicas(name, own.map(|(one, _)| one.name.as_str()).collect())
 }
 
 /// Refuses containers of a node that runs, but that this command has not found. The node would undo each change.
-async fn check_owners(containers: &[ServiceContainer]) -> Result<(), ClientError> {
+async fn check_owners(containers: &[ServiceContainer]) -> Result<()> {
     let directories: BTreeSet<&Path> = containers.iter().filter_map(ServiceContainer::data_dir).collect();
     for directory in directories.into_iter().filter(|directory| directory.exists()) {
         if matches!(leftovers::check_use(directory.to_owned()).await?, DirectoryUse::Running) {

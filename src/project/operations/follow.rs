@@ -10,8 +10,8 @@ use futures_util::future::try_join_all;
 use mesita_api::projects::{FailureCause, ProjectChange, Receipt, ReleaseFailure, Verdict};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_client::ClientError;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
 
 use super::steps::{Line, Steps};
@@ -47,7 +47,7 @@ impl<'a> Follower<'a> {
         engine: &'a ProjectContainers,
         graph: &'a ServiceGraph,
         change: &ProjectChange,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let since = engine_time();
         let receipt =
             if session.is_dry_run { client.dry_run(change).await? } else { client.change(change).await? };
@@ -56,7 +56,7 @@ impl<'a> Follower<'a> {
     }
 
     /// Reports lines until the cluster has reached a verdict.
-    pub(super) async fn verdict(&mut self) -> Result<Verdict, ClientError> {
+    pub(super) async fn verdict(&mut self) -> Result<Verdict> {
         if self.session.is_dry_run {
             return Ok(Verdict::Succeeded);
         }
@@ -80,7 +80,7 @@ impl<'a> Follower<'a> {
 
     /// Turns the verdict into lines or an error. With `asks_engine`, containers only count as healthy once the engine agrees,
     /// because scripts ask it next.
-    pub(super) async fn conclude(mut self, verdict: Verdict, asks_engine: bool) -> Result<(), ClientError> {
+    pub(super) async fn conclude(mut self, verdict: Verdict, asks_engine: bool) -> Result<()> {
         match verdict {
             Verdict::Succeeded => {}
             Verdict::Superseded => {
@@ -128,10 +128,7 @@ pub(super) fn report(session: Session<'_>, lines: Vec<Line>) {
 ///
 /// # Errors
 /// The work fails, or takes too long.
-pub async fn within(
-    seconds: u32,
-    work: impl Future<Output = Result<(), ClientError>>,
-) -> Result<(), ClientError> {
+pub async fn within(seconds: u32, work: impl Future<Output = Result<()>>) -> Result<()> {
     if seconds == 0 {
         return work.await;
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesita_api::projects::{Leftovers, ProjectChange, Removal, Selection};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 
 use super::existing::ExistingProject;
 use super::steps::{KILL, Member, REMOVE};
@@ -14,7 +14,7 @@ impl ExistingProject<'_> {
     ///
     /// # Errors
     /// The cluster or the engine refuses, or the signal cannot reach another machine.
-    pub async fn kill(&self, named: &[String], signal: &str, has_orphans: bool) -> Result<(), ClientError> {
+    pub async fn kill(&self, named: &[String], signal: &str, has_orphans: bool) -> Result<()> {
         let mut services = self.selected(named);
         if has_orphans && named.is_empty() {
             services.extend(self.members.iter().map(|member| member.service.clone()));
@@ -55,8 +55,8 @@ impl ExistingProject<'_> {
         mut services: BTreeSet<String>,
         stops: bool,
         with_volumes: bool,
-        agrees: impl FnOnce(&[&str]) -> Result<bool, ClientError>,
-    ) -> Result<(), ClientError> {
+        agrees: impl FnOnce(&[&str]) -> Result<bool>,
+    ) -> Result<()> {
         if stops {
             self.stop(&services, None).await?;
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesita_api::docker::OtherContainer;
 use mesita_api::projects::{ProjectStatus, TaskStatus};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::model::{Condition, HealthTest, NetworkMode, Service, SharedNamespace};
 use mesita_compose::reader::{Loaded, Project};
 
@@ -16,7 +16,7 @@ use crate::release::{self, ReleaseOptions};
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Refuses a `start_interval` that would have no effect, as Docker Compose does.
-pub(super) fn check_start_intervals(project: &Project) -> Result<(), ClientError> {
+pub(super) fn check_start_intervals(project: &Project) -> Result<()> {
     let mut checks =
         project.services.iter().filter_map(|(name, one)| Some((name, one.healthcheck.as_ref()?)));
     match checks.find(|(_, check)| check.start_interval_ms.is_some() && check.start_period_ms.is_none()) {
@@ -28,7 +28,7 @@ pub(super) fn check_start_intervals(project: &Project) -> Result<(), ClientError
 }
 
 /// Refuses a service that shares something with one that is neither selected nor has a container.
-pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> Result<(), ClientError> {
+pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> Result<()> {
     let is_there = |name: &str| {
         files.services.contains_key(name)
             || containers.iter().any(|one| !one.is_one_off && one.service == name)
@@ -64,7 +64,7 @@ pub(super) fn check_shared(files: &Project, containers: &[ServiceContainer]) -> 
 pub(super) async fn without_unchecked(
     loaded: &mut Loaded,
     reporter: &dyn Reporter,
-) -> Result<Option<String>, ClientError> {
+) -> Result<Option<String>> {
     let services = &loaded.project.services;
     let has_test = |service: &Service| {
         service.healthcheck.iter().flat_map(|check| &check.test).any(|test| *test != HealthTest::Disabled)

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mesita_api::projects::{Leftovers, ProjectChange, Removal};
-use mesita_client::ClientError;
 use mesita_client::services::faults;
+use mesita_client::{ClientError, Result};
 use mesita_compose::apps::image_name;
 use mesita_compose::reader;
 use mesita_docker::engine::find_image;
@@ -59,7 +59,7 @@ pub async fn remove(
     name: String,
     mut files: Option<reader::Project>,
     options: &RemoveOptions,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     files.iter_mut().for_each(|files| release::select(files, &options.services, true));
     let mut existing = ExistingProject::of(session, name, files, true).await?;
     let named = existing.selected(&options.services);
@@ -114,7 +114,7 @@ async fn remove_containers(
     existing: &ExistingProject<'_>,
     services: &BTreeSet<String>,
     options: &RemoveOptions,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let (timeout, has_one_offs) = (options.stop_timeout_seconds, options.removes_orphans);
     let is_meant = |one: &ServiceContainer| match one.is_one_off {
         true => {
@@ -158,7 +158,7 @@ fn defined(existing: &ExistingProject<'_>) -> (BTreeSet<String>, BTreeSet<String
 async fn doomed_resources(
     existing: &ExistingProject<'_>,
     options: &RemoveOptions,
-) -> Result<BTreeSet<(ResourceKind, String)>, ClientError> {
+) -> Result<BTreeSet<(ResourceKind, String)>> {
     let ((networks, volumes), has_files) = (defined(existing), existing.files.is_some());
     let mut present = existing.engine.resources().await?;
     present.retain(|(kind, name), is_own| match kind {
@@ -205,7 +205,7 @@ async fn end_cluster(
     existing: &ExistingProject<'_>,
     lock: Option<ProjectLock>,
     has_volumes: bool,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let project = &existing.project;
     let Ok(state) = ProjectState::of(project.clone()) else { return Ok(()) };
     if let Some(found) = &existing.found {

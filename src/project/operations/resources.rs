@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Project;
 
 use super::{Event, Session};
@@ -16,7 +16,7 @@ pub(super) async fn create_unused(
     engine: &ProjectContainers,
     files: &Project,
     present: &Resources,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let (networks, volumes) = release::resources_of(files, files.services.values());
     let is_absent = |kind, name: &String| !present.contains_key(&(kind, name.clone()));
     for (key, one) in files.networks.iter().filter(|(_, one)| !one.is_external) {
@@ -36,8 +36,8 @@ async fn create(
     session: Session<'_>,
     kind: ResourceKind,
     name: &str,
-    work: impl Future<Output = Result<(), ClientError>>,
-) -> Result<(), ClientError> {
+    work: impl Future<Output = Result<()>>,
+) -> Result<()> {
     session.observer.event(Event::Step(kind, name, "Creating"));
     if !session.is_dry_run {
         work.await?;
@@ -51,7 +51,7 @@ pub(super) async fn remove(
     session: Session<'_>,
     engine: &ProjectContainers,
     resources: &BTreeSet<(ResourceKind, String)>,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let removing = resources.iter().map(async |(kind, name)| {
         session.observer.event(Event::Step(*kind, name, "Removing"));
         if session.is_dry_run || engine.remove_resource(*kind, name).await? {

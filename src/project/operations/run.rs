@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use mesita_agent::containerizer::Session;
 use mesita_api::projects::{FailureCause, Verdict};
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_docker::containerizer::AttachRequest;
 
 use super::apply::{Connection, PreparedApply};
@@ -41,7 +41,7 @@ impl<'a> PreparedRun<'a> {
     ///
     /// # Errors
     /// No cluster can be had, the name of the container is in use, or this program could not attach to it.
-    pub async fn connect(mut prepared: PreparedApply<'a>, task: OneOffTask) -> Result<Self, ClientError> {
+    pub async fn connect(mut prepared: PreparedApply<'a>, task: OneOffTask) -> Result<Self> {
         task.mark(&mut prepared.apply);
         let (connection, lock) = Box::pin(prepared.connect()).await?;
         if task.container_id(&prepared.engine).await?.is_some() {
@@ -65,8 +65,8 @@ impl<'a> PreparedRun<'a> {
         is_dry_run: bool,
         request: AttachRequest<'_>,
         mut interrupt: impl AsyncFnMut(),
-        attend: impl AsyncFnOnce(Session) -> Result<Exit, ClientError>,
-    ) -> Result<RunOutcome, ClientError> {
+        attend: impl AsyncFnOnce(Session) -> Result<Exit>,
+    ) -> Result<RunOutcome> {
         let release = Box::pin(self.prepared.send(&self.connection, self.lock.take())).await?;
         let Some(client) = self.connection.client().filter(|_| !is_dry_run) else {
             return release.await.map(|()| RunOutcome::Ended(Exit::Ok));
@@ -98,8 +98,8 @@ impl<'a> PreparedRun<'a> {
         client: &ProjectClient,
         request: AttachRequest<'_>,
         mut interrupt: impl AsyncFnMut(),
-        attend: impl AsyncFnOnce(Session) -> Result<Exit, ClientError>,
-    ) -> Result<Exit, ClientError> {
+        attend: impl AsyncFnOnce(Session) -> Result<Exit>,
+    ) -> Result<Exit> {
         let (task, engine) = (&self.task, &self.prepared.engine);
         let id = task.container_id(engine).await?;
         let id = id.ok_or_else(|| {
@@ -135,10 +135,10 @@ impl<'a> PreparedRun<'a> {
     /// Removes a task that will not run, and returns `outcome`. A further interrupt leaves that to the cluster.
     async fn give_up(
         &self,
-        outcome: Result<Exit, ClientError>,
+        outcome: Result<Exit>,
         client: &ProjectClient,
         interrupt: impl Future<Output = ()>,
-    ) -> Result<Exit, ClientError> {
+    ) -> Result<Exit> {
         tokio::select! {
             removed = Box::pin(self.task.discard(client, &self.prepared.engine)) => if let Err(error) = removed {
                 tracing::warn!("{} was not removed: {error}", self.task.name());
@@ -150,7 +150,7 @@ impl<'a> PreparedRun<'a> {
 }
 
 /// Why the task has not started, and whether its own container is to blame. `None` if it has.
-fn failure(verdict: Result<Verdict, ClientError>, task: &OneOffTask) -> Option<(ClientError, bool)> {
+fn failure(verdict: Result<Verdict>, task: &OneOffTask) -> Option<(ClientError, bool)> {
     match verdict {
         Ok(Verdict::Succeeded) => None,
         Ok(Verdict::Superseded) => {

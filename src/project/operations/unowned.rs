@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::try_join_all;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::model::Condition;
 
 use super::steps::{KILL, REMOVE, RESTART, START, STOP};
@@ -20,7 +20,7 @@ pub(super) struct Unowned<'a> {
 
 impl Unowned<'_> {
     /// Makes these changes to each container, before those of the services that it depends on.
-    pub(super) async fn end(&self, changes: &[ContainerChange<'_>]) -> Result<(), ClientError> {
+    pub(super) async fn end(&self, changes: &[ContainerChange<'_>]) -> Result<()> {
         for layer in self.layers().iter().rev() {
             let ending = self.of(layer).map(async |container| {
                 for change in changes {
@@ -34,7 +34,7 @@ impl Unowned<'_> {
     }
 
     /// Sends a signal to all containers at once.
-    pub(super) async fn signal(&self, signal: &str) -> Result<(), ClientError> {
+    pub(super) async fn signal(&self, signal: &str) -> Result<()> {
         let sending =
             self.containers.iter().map(|container| self.change(container, ContainerChange::Signal(signal)));
         try_join_all(sending).await.map(drop)
@@ -42,11 +42,7 @@ impl Unowned<'_> {
 
     /// Starts or restarts each container, once the services that it depends on are ready. With `awaits_all`, this also waits
     /// until all are healthy.
-    pub(super) async fn start(
-        &self,
-        change: ContainerChange<'_>,
-        awaits_all: bool,
-    ) -> Result<(), ClientError> {
+    pub(super) async fn start(&self, change: ContainerChange<'_>, awaits_all: bool) -> Result<()> {
         let mut awaited = BTreeSet::new();
         for layer in self.layers() {
             for need in layer.iter().flat_map(|service| self.graph.needs(service)) {
@@ -74,7 +70,7 @@ impl Unowned<'_> {
         self.wait(&(&self.services() - &awaited), Condition::Healthy).await
     }
 
-    async fn wait(&self, services: &BTreeSet<String>, condition: Condition) -> Result<(), ClientError> {
+    async fn wait(&self, services: &BTreeSet<String>, condition: Condition) -> Result<()> {
         let reached = if condition == Condition::Completed { "Exited" } else { "Healthy" };
         let waiting = self.of(services).map(|container| {
             self.step(
@@ -86,11 +82,7 @@ impl Unowned<'_> {
         try_join_all(waiting).await.map(drop)
     }
 
-    async fn change(
-        &self,
-        container: &ServiceContainer,
-        change: ContainerChange<'_>,
-    ) -> Result<(), ClientError> {
+    async fn change(&self, container: &ServiceContainer, change: ContainerChange<'_>) -> Result<()> {
         let texts = match change {
             ContainerChange::Start => START,
             ContainerChange::Stop(_) => STOP,
@@ -105,8 +97,8 @@ impl Unowned<'_> {
         &self,
         container: &ServiceContainer,
         [before, after]: [&'static str; 2],
-        work: impl Future<Output = Result<(), ClientError>>,
-    ) -> Result<(), ClientError> {
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         let (observer, kind) = (self.session.observer, ResourceKind::Container);
         observer.event(Event::Step(kind, &container.name, before));
         if !self.session.is_dry_run {

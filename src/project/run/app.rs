@@ -15,7 +15,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::instances;
 use mesita_client::services::names::service_of;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use serde_json::{Value, json};
 
 use super::task::{InputSetup, Placement, SingleTask, TaskOptions};
@@ -108,8 +108,8 @@ pub async fn run(
     input: &InputSetup,
     target: &Target,
     reporter: &dyn Reporter,
-    follow: impl AsyncFnOnce(AppTask<'_>) -> Result<Exit, ClientError>,
-) -> Result<Exit, ClientError> {
+    follow: impl AsyncFnOnce(AppTask<'_>) -> Result<Exit>,
+) -> Result<Exit> {
     let id = app["id"].as_str().unwrap_or_default().to_owned();
     add_input(&mut app, input);
     app["env"][SPOOL_VARIABLE] = "true".into();
@@ -174,7 +174,7 @@ pub struct AppTask<'a> {
 
 impl AppTask<'_> {
     /// Waits until the cluster has found an agent for the task.
-    async fn placed(&self) -> Result<v1::Task, ClientError> {
+    async fn placed(&self) -> Result<v1::Task> {
         for poll in 1_u32.. {
             let found = instances::all_tasks(self.services.target()).await?;
             let mut all = found.tasks.into_iter().chain(found.completed_tasks);
@@ -204,7 +204,7 @@ impl AppTask<'_> {
 }
 
 impl SingleTask for AppTask<'_> {
-    async fn place(&mut self, timeout: Duration) -> Result<Placement, ClientError> {
+    async fn place(&mut self, timeout: Duration) -> Result<Placement> {
         let Ok(placed) = tokio::time::timeout(timeout, self.placed()).await else {
             return Err(self.not_placed(timeout).await);
         };
@@ -217,7 +217,7 @@ impl SingleTask for AppTask<'_> {
     }
 
     /// Waits a moment, and returns the newest status of the task.
-    async fn next_status(&mut self, placement: &Placement) -> Result<v1::TaskStatus, ClientError> {
+    async fn next_status(&mut self, placement: &Placement) -> Result<v1::TaskStatus> {
         tokio::time::sleep(POLL_INTERVAL).await;
         let found = instances::all_tasks(self.services.target()).await?;
         let mut all = found.tasks.into_iter().chain(found.completed_tasks).chain(found.unreachable_tasks);
@@ -228,12 +228,12 @@ impl SingleTask for AppTask<'_> {
         Ok(task.statuses.last().cloned().unwrap_or(staging))
     }
 
-    async fn kill(&mut self) -> Result<(), ClientError> {
+    async fn kill(&mut self) -> Result<()> {
         self.services.remove(self.id).await.map(drop)
     }
 
     /// [`run`] removes the app, however the task ends.
-    async fn release(self) -> Result<(), ClientError> {
+    async fn release(self) -> Result<()> {
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use mesita_api::v1::scheduler::{self, call};
 use mesita_api::{ApiError, v1};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::instances;
-use mesita_client::{ClientError, Exit, Framework, scalar_resource};
+use mesita_client::{ClientError, Exit, Framework, Result, scalar_resource};
 
 use super::task::{InputSetup, Placement, SingleTask, TaskOptions};
 
@@ -45,7 +45,7 @@ impl CommandTask {
         image: Option<&str>,
         options: &TaskOptions,
         input: &InputSetup,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let (task, needs_this_machine) = (task(image, options, input)?, !input.helper.is_empty());
         let api = Arc::new(target.scheduler()?);
         let info = v1::FrameworkInfo { name: "mesita run".to_owned(), ..Default::default() };
@@ -54,7 +54,7 @@ impl CommandTask {
     }
 
     /// Waits for an offer with enough resources, and accepts it. A plain process with an input needs an agent on this machine.
-    async fn launch(&mut self, wanted: &Resources) -> Result<(), ClientError> {
+    async fn launch(&mut self, wanted: &Resources) -> Result<()> {
         loop {
             let offers = self.next_event().await?.offers.map(|offers| offers.offers).unwrap_or_default();
             let mut chosen = None;
@@ -81,7 +81,7 @@ impl CommandTask {
         }
     }
 
-    async fn next_event(&mut self) -> Result<scheduler::Event, ClientError> {
+    async fn next_event(&mut self) -> Result<scheduler::Event> {
         match self.framework.next_event().await {
             None => Err(ClientError::new("the master closed the stream")),
             Some(scheduler::Event { error: Some(error), .. }) => Err(ClientError::new(error.message)),
@@ -91,7 +91,7 @@ impl CommandTask {
 }
 
 impl SingleTask for CommandTask {
-    async fn place(&mut self, timeout: Duration) -> Result<Placement, ClientError> {
+    async fn place(&mut self, timeout: Duration) -> Result<Placement> {
         let wanted = Resources::from_wire(&self.task.resources).map_err(ClientError::of)?;
         tokio::time::timeout(timeout, self.launch(&wanted)).await.unwrap_or_else(|_| {
             let problem = format!("no agent offered {wanted} within {} s", timeout.as_secs());
@@ -106,7 +106,7 @@ impl SingleTask for CommandTask {
         })
     }
 
-    async fn next_status(&mut self, _: &Placement) -> Result<v1::TaskStatus, ClientError> {
+    async fn next_status(&mut self, _: &Placement) -> Result<v1::TaskStatus> {
         loop {
             if let Some(status) = self.unacknowledged.clone() {
                 self.framework.acknowledge(&status).await.map_err(call_error)?;
@@ -124,11 +124,11 @@ impl SingleTask for CommandTask {
         }
     }
 
-    async fn kill(&mut self) -> Result<(), ClientError> {
+    async fn kill(&mut self) -> Result<()> {
         self.framework.kill(self.task.task_id.clone(), self.task.agent_id.clone()).await.map_err(call_error)
     }
 
-    async fn release(self) -> Result<(), ClientError> {
+    async fn release(self) -> Result<()> {
         self.framework.teardown().await.map_err(call_error)
     }
 }
@@ -137,7 +137,7 @@ impl SingleTask for CommandTask {
 ///
 /// # Errors
 /// An amount is not valid.
-pub fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource>, ClientError> {
+pub fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource>> {
     let (cpus, mem) = (cpus.unwrap_or(DEFAULT_CPUS), mem.unwrap_or(DEFAULT_MEM_MIB));
     let resources = vec![scalar_resource("cpus", cpus), scalar_resource("mem", mem)];
     Resources::from_wire(&resources)
@@ -146,7 +146,7 @@ pub fn resources(cpus: Option<f64>, mem: Option<f64>) -> Result<Vec<v1::Resource
 }
 
 /// Builds the task. Its agent is not known yet.
-fn task(image: Option<&str>, options: &TaskOptions, input: &InputSetup) -> Result<v1::TaskInfo, ClientError> {
+fn task(image: Option<&str>, options: &TaskOptions, input: &InputSetup) -> Result<v1::TaskInfo> {
     let spool = (SPOOL_VARIABLE.to_owned(), "true".to_owned());
     let variables = options.variables.iter().cloned().chain([spool]);
     let variables = variables.map(|(name, value)| v1::environment::Variable {

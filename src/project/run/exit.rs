@@ -2,7 +2,7 @@
 
 use mesita_api::task_exit::described_signal;
 use mesita_api::v1::{self, TaskState};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 /// How the task ended.
 pub struct Ended {
@@ -15,7 +15,7 @@ impl Ended {
     ///
     /// # Errors
     /// The status has an unknown state.
-    pub fn of(status: &v1::TaskStatus) -> Result<Option<Self>, ClientError> {
+    pub fn of(status: &v1::TaskStatus) -> Result<Option<Self>> {
         let is_live =
             [TaskState::TaskStaging, TaskState::TaskStarting, TaskState::TaskRunning, TaskState::TaskKilling];
         let state = TaskState::try_from(status.state)

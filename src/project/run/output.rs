@@ -17,7 +17,7 @@ use mesita_api::v1::{TaskState, agent};
 use mesita_base::future::BoxFuture;
 use mesita_client::cluster::target::Target;
 use mesita_client::logs::reader::{LogReader, Stream};
-use mesita_client::{ClientError, HttpAgent};
+use mesita_client::{ClientError, HttpAgent, Result};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -39,8 +39,7 @@ const PATIENCE_AFTER_SUCCESS: Duration = Duration::from_secs(60);
 const PATIENCE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// Prints bytes of a stream.
-pub type WriteOutput =
-    Box<dyn Fn(Stream, Vec<u8>) -> BoxFuture<'static, Result<(), ClientError>> + Send + Sync>;
+pub type WriteOutput = Box<dyn Fn(Stream, Vec<u8>) -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
 /// How far the task is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +55,7 @@ enum Phase {
 /// the acknowledgement of an update.
 pub struct TaskOutput {
     /// `None` when all output is printed.
-    printing: Option<JoinHandle<Result<(), ClientError>>>,
+    printing: Option<JoinHandle<Result<()>>>,
     phase: watch::Sender<Phase>,
 }
 
@@ -71,7 +70,7 @@ impl TaskOutput {
         write: WriteOutput,
         streams_share_a_file: bool,
         typed: Arc<Notify>,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let (phase, phases) = watch::channel(Phase::Starting);
         let stdout = StreamReader::new(target, source, Stream::Stdout)?;
         let stderr = StreamReader::new(target, source, Stream::Stderr)?;
@@ -103,13 +102,13 @@ impl TaskOutput {
     ///
     /// # Errors
     /// Output was lost, or cannot be printed.
-    pub async fn finish(mut self, ended: &Ended) -> Result<(), ClientError> {
+    pub async fn finish(mut self, ended: &Ended) -> Result<()> {
         let phase = if ended.state == TaskState::TaskFinished { Phase::Succeeded } else { Phase::Failed };
         self.phase.send_replace(phase);
         self.printed().await
     }
 
-    async fn printed(&mut self) -> Result<(), ClientError> {
+    async fn printed(&mut self) -> Result<()> {
         let Some(printing) = &mut self.printing else { return Ok(()) };
         let printed = printing.await;
         self.printing = None;
@@ -129,7 +128,7 @@ async fn print(
     write: &WriteOutput,
     mut phases: watch::Receiver<Phase>,
     typed: &Notify,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     // An error means that the owner is gone, which also stops this function.
     let _ = phases.wait_for(|phase| *phase != Phase::Starting).await;
     let mut fast_polls = FAST_POLLS;
@@ -160,7 +159,7 @@ async fn print(
 }
 
 /// Tells the agent that the spools still have a client. Never completes.
-async fn send_heartbeats(readers: &[StreamReader]) -> Result<(), ClientError> {
+async fn send_heartbeats(readers: &[StreamReader]) -> Result<()> {
     loop {
         tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         for reader in readers {
@@ -193,7 +192,7 @@ struct StreamReader {
 }
 
 impl StreamReader {
-    fn new(target: &Target, source: &Placement, stream: Stream) -> Result<Self, ClientError> {
+    fn new(target: &Target, source: &Placement, stream: Stream) -> Result<Self> {
         Ok(Self {
             source: source.clone(),
             stream,
@@ -212,7 +211,7 @@ impl StreamReader {
     }
 
     /// Returns the next bytes, or none if there are none at the moment. The task was in `phase` before this call.
-    async fn read(&mut self, phase: Phase) -> Result<Vec<u8>, ClientError> {
+    async fn read(&mut self, phase: Phase) -> Result<Vec<u8>> {
         if self.is_complete {
             return Ok(Vec::new());
         }
@@ -269,7 +268,7 @@ impl StreamReader {
     }
 
     /// Reads the files of the sandbox. The task goes on whatever happens to them, so doubts count only at its end.
-    async fn read_sandbox(&mut self, phase: Phase) -> Result<Result<Vec<u8>, ApiError>, ClientError> {
+    async fn read_sandbox(&mut self, phase: Phase) -> Result<Result<Vec<u8>, ApiError>> {
         let Placement { task_id, agent_id, .. } = &self.source;
         let bytes = self.sandbox.read(task_id, agent_id, self.stream).await?;
         if !bytes.is_empty() || matches!(phase, Phase::Starting | Phase::Running) {

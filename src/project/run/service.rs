@@ -11,7 +11,7 @@ use mesita_client::cluster::options::ClusterOptions;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use serde_json::Value;
 
 use super::app::task_of;
@@ -48,7 +48,7 @@ pub async fn destination(
     definitions: &Definitions,
     options: &ClusterOptions,
     reporter: &dyn Reporter,
-) -> Result<Destination, ClientError> {
+) -> Result<Destination> {
     let project = definitions.project()?;
     let (named, timeout) = (options.addr.as_deref(), DEPENDENCIES_TIMEOUT);
     let start = Start { definitions, named, data_dir: None, is_one_off: true, uses_node: true, timeout };
@@ -72,7 +72,7 @@ impl ServiceRun {
         options: &TaskOptions,
         destination: &mut Destination,
         reporter: &dyn Reporter,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let (running, lock) = match destination {
             Destination::Running(cluster, _) => (Some(&cluster.target), None),
             Destination::New(lock) => (None, lock.take()),
@@ -91,7 +91,7 @@ impl ServiceRun {
     }
 
     /// Separates the app of the service from its dependencies, and turns it into a one-off task.
-    fn of_apps(apps: Vec<Value>, name: &str, options: &TaskOptions) -> Result<Self, ClientError> {
+    fn of_apps(apps: Vec<Value>, name: &str, options: &TaskOptions) -> Result<Self> {
         let (own, dependencies): (Vec<Value>, Vec<Value>) =
             apps.into_iter().partition(|app| app["labels"][SERVICE].as_str() == Some(name));
         let service = own.first().ok_or_else(|| ClientError::new(format!("{name} has no definition")))?;
@@ -116,8 +116,8 @@ impl ServiceRun {
         target: &Target,
         mut timeout: Duration,
         reporter: &dyn Reporter,
-        run_app: impl AsyncFnOnce(Value, Duration) -> Result<Exit, ClientError>,
-    ) -> Result<Exit, ClientError> {
+        run_app: impl AsyncFnOnce(Value, Duration) -> Result<Exit>,
+    ) -> Result<Exit> {
         let lock = self.lock.take();
         let services = MarathonClient::new(target)?;
         let missing = not_started(self.dependencies.clone(), &services.list().await?);

@@ -6,7 +6,7 @@ use mesita_agent::containerizer::{RunningTask, TaskLocation};
 use mesita_api::v1;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::instances::{active_agents, enter_task, is_here};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 
 /// What the user asks of a task.
 #[derive(Clone, Debug, Default)]
@@ -39,19 +39,16 @@ pub struct InputSetup {
 /// A task that a cluster runs for this program.
 pub trait SingleTask {
     /// Waits until the task has an agent.
-    fn place(&mut self, timeout: Duration) -> impl Future<Output = Result<Placement, ClientError>>;
+    fn place(&mut self, timeout: Duration) -> impl Future<Output = Result<Placement>>;
 
     /// Waits for a status. The caller may drop this future and call again.
-    fn next_status(
-        &mut self,
-        placement: &Placement,
-    ) -> impl Future<Output = Result<v1::TaskStatus, ClientError>>;
+    fn next_status(&mut self, placement: &Placement) -> impl Future<Output = Result<v1::TaskStatus>>;
 
     /// Asks the cluster to end the task.
-    fn kill(&mut self) -> impl Future<Output = Result<(), ClientError>>;
+    fn kill(&mut self) -> impl Future<Output = Result<()>>;
 
     /// Tells the cluster that this program needs no more output of the ended task.
-    fn release(self) -> impl Future<Output = Result<(), ClientError>>;
+    fn release(self) -> impl Future<Output = Result<()>>;
 }
 
 /// Where a task runs.
@@ -68,11 +65,7 @@ impl Placement {
     ///
     /// # Errors
     /// The status names no container, or the address of the cluster is not valid.
-    pub async fn enter(
-        &self,
-        target: &Target,
-        status: &v1::TaskStatus,
-    ) -> Result<Box<dyn RunningTask>, ClientError> {
+    pub async fn enter(&self, target: &Target, status: &v1::TaskStatus) -> Result<Box<dyn RunningTask>> {
         let location = TaskLocation::of_status(self.container.as_deref(), status);
         let location = location.ok_or_else(|| ClientError::new("its agent does not name its container"))?;
         enter_task(target, &self.agent_id, &self.framework_id, &location).await
@@ -81,10 +74,7 @@ impl Placement {
 
 /// The host name of an agent on this machine, because only such an agent can pass the input to a plain process. If there is none, tells
 /// the user that the task gets no input.
-pub async fn agent_for_input(
-    target: &Target,
-    reporter: &dyn Reporter,
-) -> Result<Option<String>, ClientError> {
+pub async fn agent_for_input(target: &Target, reporter: &dyn Reporter) -> Result<Option<String>> {
     let mut names = active_agents(target).await?.into_iter().map(|agent| agent.hostname);
     let found = names.find(|name| is_here(name, target));
     if found.is_none() {

@@ -8,7 +8,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use mesita_api::task_labels::SERVICE;
 use mesita_client::services::client::{Change, MarathonClient};
 use mesita_client::services::state::Instance;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{Reporter, Result};
 use serde_json::{Value, json};
 
 use super::decide::{FileTargets, Source};
@@ -59,7 +59,7 @@ impl<'a> Deployer<'a> {
         apps: Vec<Value>,
         definitions: &Definitions,
         rebuilt: &BTreeSet<String>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         self.rollout = Rollout::keeping_orphans(definitions);
         let (mut deployed, mut changed) = (Vec::new(), Vec::new());
         for app in &apps {
@@ -94,7 +94,7 @@ impl<'a> Deployer<'a> {
         Ok(())
     }
 
-    async fn deploy(&self, apps: &[Value]) -> Result<(), ClientError> {
+    async fn deploy(&self, apps: &[Value]) -> Result<()> {
         let mounted: Vec<Value> = apps.iter().map(|app| self.with_mounts(app)).collect();
         let change =
             Box::pin(self.rollout.send(self.services, &mounted, true, DEPLOY_TIMEOUT, self.reporter)).await?;
@@ -145,7 +145,7 @@ impl<'a> Deployer<'a> {
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub(super) async fn instances(&self, id: &str) -> Result<Vec<Instance>, ClientError> {
+    pub(super) async fn instances(&self, id: &str) -> Result<Vec<Instance>> {
         let mut instances = self.services.instances(id).await?;
         instances.retain(Instance::is_running);
         Ok(instances)
@@ -155,7 +155,7 @@ impl<'a> Deployer<'a> {
     ///
     /// # Errors
     /// The cluster refuses the change.
-    pub(super) async fn restart(&mut self, id: &str, files: FileTargets) -> Result<(), ClientError> {
+    pub(super) async fn restart(&mut self, id: &str, files: FileTargets) -> Result<()> {
         let mounts = self.mounts.entry(id.to_owned()).or_default();
         let before = mounts.clone();
         for (target, file) in files {

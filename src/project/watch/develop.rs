@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 
 use mesita_agent::containerizer::ExecCommand;
 use mesita_api::kept_container::Hook;
-use mesita_client::ClientError;
 use mesita_client::escape::shell_command;
 use mesita_client::services::client::if_found;
 use mesita_client::services::instances::{enter, tasks};
 use mesita_client::services::state::Instance;
+use mesita_client::{ClientError, Result};
 use mesita_compose::apps::{app_id, image_name};
 use mesita_compose::reader::model::{Build, BuildContext, Service, WatchAction, WatchRule};
 
@@ -131,7 +131,7 @@ impl Develop {
         service: &str,
         actions: Actions,
         deployer: &mut Deployer<'_>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         let id = app_id(&self.project, service);
         if !actions.copies.is_empty() {
             let instances = deployer.instances(&id).await?;
@@ -176,7 +176,7 @@ impl Develop {
         changed: &FileTargets,
         instances: &[Instance],
         deployer: &Deployer<'_>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         let copied = self.copied.entry(service.to_owned()).or_default();
         copied.files.extend(changed.clone());
         copied.instances.retain(|task| instances.iter().any(|instance| instance.task_id == *task));
@@ -214,7 +214,7 @@ impl Develop {
 }
 
 /// The rules of a service.
-pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>, ClientError> {
+pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>> {
     let wrong = |problem: String| {
         let position = service.position_of("develop").unwrap_or(&service.position);
         ClientError::usage(format!("{position}: develop.watch: {problem}"))
@@ -250,7 +250,7 @@ async fn run_in_instances(
     command: &Hook,
     instances: &[Instance],
     deployer: &Deployer<'_>,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let shown = shell_command(command.command.iter().map(String::as_str));
     let target = deployer.services.target();
     let tasks = tasks(target).await?;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use notify::{Config, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -49,7 +49,7 @@ impl FileEvents {
     ///
     /// # Errors
     /// The system does not report changes.
-    pub(super) fn start() -> Result<Self, ClientError> {
+    pub(super) fn start() -> Result<Self> {
         let changes = Arc::new(Changes::default());
         let receiver = Arc::clone(&changes);
         let on_event = move |event: notify::Result<notify::Event>| match event {
@@ -66,7 +66,7 @@ impl FileEvents {
     ///
     /// # Errors
     /// The system does not report changes of so many folders.
-    pub(super) fn follow(&mut self, folder: &Path, is_recursive: bool) -> Result<(), ClientError> {
+    pub(super) fn follow(&mut self, folder: &Path, is_recursive: bool) -> Result<()> {
         let is_known = |known: &Followed| known.is_recursive || !is_recursive;
         if self.followed.get(folder).is_some_and(is_known) {
             return Ok(());
@@ -91,7 +91,7 @@ impl FileEvents {
     ///
     /// # Errors
     /// The same as those of [`FileEvents::follow`].
-    pub(super) fn follow_path(&mut self, path: &Path) -> Result<(), ClientError> {
+    pub(super) fn follow_path(&mut self, path: &Path) -> Result<()> {
         if let Some(folder) = path.ancestors().skip(1).find(|above| above.is_dir()) {
             self.follow(folder, false)?;
         }

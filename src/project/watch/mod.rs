@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use mesita_client::local::folder::ReadFiles;
 use mesita_client::services::client::MarathonClient;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::model::FileContent;
 use serde_json::Value;
 
@@ -54,7 +54,7 @@ impl Watch {
     ///
     /// # Errors
     /// There are no files to follow, or the system does not report their changes.
-    pub fn start(sources: Sources, read: ReadFiles, definitions: &Definitions) -> Result<Self, ClientError> {
+    pub fn start(sources: Sources, read: ReadFiles, definitions: &Definitions) -> Result<Self> {
         if definitions.is_empty() {
             return Err(no_definitions("watch"));
         }
@@ -76,7 +76,7 @@ impl Watch {
 
     /// Follows the folders of all definitions, and what `develop.watch` names. Editors replace files, so only the folder
     /// of a file reports all its changes.
-    fn follow(&mut self) -> Result<(), ClientError> {
+    fn follow(&mut self) -> Result<()> {
         mounted_files(&self.definitions).for_each(|path| self.read.add(path));
         for folder in self.read.folders() {
             self.events.follow(&folder, false)?;
@@ -119,7 +119,7 @@ impl Watch {
     }
 
     /// Reads the definitions again, and deploys what changed.
-    async fn update(&mut self, deployer: &mut Deployer<'_>) -> Result<(), ClientError> {
+    async fn update(&mut self, deployer: &mut Deployer<'_>) -> Result<()> {
         let definitions = self.sources.read_and_note(&self.read)?;
         if definitions.is_empty() {
             return Err(ClientError::new("the compose file does not exist any more"));
@@ -134,7 +134,7 @@ impl Watch {
         definitions: Definitions,
         rebuilt: &BTreeSet<String>,
         deployer: &mut Deployer<'_>,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         for service in rebuilt {
             deployer.reporter.note(&format!("{service}: building its image again"));
         }

@@ -9,7 +9,7 @@ use bollard::query_parameters::RemoveImageOptions;
 use mesita_agent::containerizer::{OutputStream, RunningTask as _, Session, SessionControl};
 use mesita_api::kept_container::Hook;
 use mesita_client::services::instances::start_error;
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::image_name;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::{MountSource, Service, WatchAction, WatchRule};
@@ -63,7 +63,7 @@ impl ProjectWatch {
     ///
     /// # Errors
     /// No service has rules, a rule has a mistake, or the system does not report changes.
-    pub(super) fn start(project: &Project, reporter: &dyn Reporter) -> Result<Self, ClientError> {
+    pub(super) fn start(project: &Project, reporter: &dyn Reporter) -> Result<Self> {
         let (rules, users) = (BTreeMap::new(), BTreeMap::new());
         let mut watch = Self { rules, users, sources: SourceTree::default(), events: FileEvents::start()? };
         for (name, service) in &project.services {
@@ -95,7 +95,7 @@ impl ProjectWatch {
         Ok(watch)
     }
 
-    fn follow(&mut self) -> Result<(), ClientError> {
+    fn follow(&mut self) -> Result<()> {
         self.rules.values().flatten().try_for_each(|rule| self.events.follow_path(&rule.definition().path))
     }
 
@@ -112,7 +112,7 @@ impl ProjectWatch {
     ///
     /// # Errors
     /// The system does not report the changes in a new folder.
-    pub(super) async fn next(&mut self) -> Result<WatchBatch, ClientError> {
+    pub(super) async fn next(&mut self) -> Result<WatchBatch> {
         loop {
             let changed = self.events.next().await;
             // Follow new folders before their files are listed, so that no change is missed.
@@ -129,11 +129,7 @@ impl ProjectWatch {
     ///
     /// # Errors
     /// A container refuses them. One that does not run cannot delete files.
-    pub(super) async fn sync(
-        &self,
-        changed: &ChangedFiles,
-        containers: &ProjectContainers,
-    ) -> Result<(), ClientError> {
+    pub(super) async fn sync(&self, changed: &ChangedFiles, containers: &ProjectContainers) -> Result<()> {
         let user = self.users.get(&changed.service).cloned().unwrap_or_default();
         for container in containers_of(&changed.service, containers).await? {
             Box::pin(write(&containers.enter(&container.id), &changed.files, &user)).await?;
@@ -150,7 +146,7 @@ pub(super) async fn start_command(
     service: &str,
     command: &Hook,
     containers: &ProjectContainers,
-) -> Result<Vec<(OutputStream, Arc<dyn SessionControl>)>, ClientError> {
+) -> Result<Vec<(OutputStream, Arc<dyn SessionControl>)>> {
     let mut sessions = Vec::new();
     for container in containers_of(service, containers).await?.iter().filter(|one| one.is_running()) {
         let Session { mut input, output, control } =
@@ -169,7 +165,7 @@ pub(super) async fn start_command(
 pub(super) async fn images_of(
     services: &[String],
     containers: &ProjectContainers,
-) -> Result<BTreeSet<String>, ClientError> {
+) -> Result<BTreeSet<String>> {
     let own = containers.list().await?.into_iter().filter(|container| services.contains(&container.service));
     Ok(own.filter_map(|container| container.summary.image_id).collect())
 }
@@ -186,10 +182,7 @@ pub(super) async fn prune(images: BTreeSet<String>, containers: &ProjectContaine
     }
 }
 
-async fn containers_of(
-    service: &str,
-    containers: &ProjectContainers,
-) -> Result<Vec<ServiceContainer>, ClientError> {
+async fn containers_of(service: &str, containers: &ProjectContainers) -> Result<Vec<ServiceContainer>> {
     let mut listed = containers.list().await?;
     listed.retain(|container| container.service == service && !container.is_one_off);
     Ok(listed)

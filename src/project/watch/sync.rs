@@ -15,9 +15,9 @@ use futures_util::StreamExt as _;
 use mesita_agent::containerizer::{Archive, ExecCommand, Output, RunningTask, Session};
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
-use mesita_client::ClientError;
 use mesita_client::escape::shell_command;
 use mesita_client::services::instances::start_error;
+use mesita_client::{ClientError, Result};
 use mesita_docker::engine::Engine;
 use mesita_docker::engine::owners::{GROUP_PATH, Owner, PASSWD_PATH, is_root, read_entries, read_text};
 use tar::EntryType;
@@ -84,11 +84,7 @@ pub(super) fn topmost(files: &FileTargets) -> impl Iterator<Item = (&String, &So
 ///
 /// # Errors
 /// The container refuses, or something must be deleted and it has no `rm`.
-pub(super) async fn write(
-    task: &dyn RunningTask,
-    files: &FileTargets,
-    service: &ServiceUser,
-) -> Result<(), ClientError> {
+pub(super) async fn write(task: &dyn RunningTask, files: &FileTargets, service: &ServiceUser) -> Result<()> {
     let (known, complete) = (BTreeMap::new(), BTreeSet::new());
     let mut tree = ContainerTree { task, service, user: None, known, complete, lookups: 0 };
     let (removed, entries) = tree.plan(files).await.map_err(ClientError::new)?;
@@ -109,7 +105,7 @@ pub(super) async fn write(
 ///
 /// # Errors
 /// The command does not start, or fails. The message has the beginning of its output.
-pub(super) async fn run(task: &dyn RunningTask, command: ExecCommand) -> Result<(), ClientError> {
+pub(super) async fn run(task: &dyn RunningTask, command: ExecCommand) -> Result<()> {
     let shown = shell_command(command.argv.iter().map(String::as_str));
     let Session { mut input, mut output, control } = task.exec(command).await.map_err(start_error)?;
     // An error means that the command has closed its input, or has ended.

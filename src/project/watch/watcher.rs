@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use mesita_agent::containerizer::OutputStream;
 use mesita_api::projects::Recreate;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Loaded;
 use mesita_compose::reader::model::PullPolicy;
 
@@ -17,17 +17,14 @@ use crate::release;
 /// Shows the user what a [`Watcher`] does.
 pub trait WatchDisplay {
     /// Prints a line about a step.
-    fn say(&self, line: String) -> Result<(), ClientError>;
+    fn say(&self, line: String) -> Result<()>;
 
     /// Prints the output of a command until its end.
-    fn print(&self, output: OutputStream) -> LocalBoxFuture<'_, Result<(), ClientError>>;
+    fn print(&self, output: OutputStream) -> LocalBoxFuture<'_, Result<()>>;
 
     /// Calls [`PreparedApply::new`], and shows its builds and pulls.
-    fn prepare(
-        &self,
-        loaded: Loaded,
-        options: ApplyOptions,
-    ) -> LocalBoxFuture<'_, Result<PreparedApply<'_>, ClientError>>;
+    fn prepare(&self, loaded: Loaded, options: ApplyOptions)
+    -> LocalBoxFuture<'_, Result<PreparedApply<'_>>>;
 }
 
 /// Carries out the rules in `develop.watch`.
@@ -49,7 +46,7 @@ impl<'a> Watcher<'a> {
         loaded: &Loaded,
         named: &[String],
         has_dependencies: bool,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let mut loaded = Loaded { warnings: Vec::new(), ..loaded.clone() };
         release::select(&mut loaded.project, named, has_dependencies);
         let files = ProjectWatch::start(&loaded.project, session.reporter)?;
@@ -58,7 +55,7 @@ impl<'a> Watcher<'a> {
     }
 
     /// Builds and starts the `named` services.
-    pub async fn start_services(&self, mut loaded: Loaded, named: Vec<String>) -> Result<(), ClientError> {
+    pub async fn start_services(&self, mut loaded: Loaded, named: Vec<String>) -> Result<()> {
         // The images must have the changes from before this command.
         let developed =
             loaded.project.services.values_mut().filter(|one| one.build.is_some() && !one.watch.is_empty());
@@ -68,7 +65,7 @@ impl<'a> Watcher<'a> {
 
     /// Brings changes into the containers, which must exist by now. A change that fails is reported, and the next one may
     /// mend it.
-    pub async fn follow(&mut self) -> Result<Infallible, ClientError> {
+    pub async fn follow(&mut self) -> Result<Infallible> {
         for changed in self.files.initial_files() {
             self.files.sync(&changed, &self.engine).await?;
         }
@@ -89,7 +86,7 @@ impl<'a> Watcher<'a> {
     }
 
     /// Copies files, restarts services and runs commands.
-    async fn update(&self, batch: &WatchBatch) -> Result<(), ClientError> {
+    async fn update(&self, batch: &WatchBatch) -> Result<()> {
         for changed in &batch.synced {
             let (service, count) = (&changed.service, changed.count());
             self.display.say(format!("Syncing service {service:?} after {count} changes were detected"))?;
@@ -123,7 +120,7 @@ impl<'a> Watcher<'a> {
     }
 
     /// Builds the images of services, and replaces their containers.
-    async fn rebuild(&self, services: &[String]) -> Result<(), ClientError> {
+    async fn rebuild(&self, services: &[String]) -> Result<()> {
         if services.is_empty() {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use mesita_api::interfaces::cluster::{Availability, ClusterStatus, DrainSettings
 use mesita_api::migration::{MachineSet, MigrationRequest, Route};
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use serde_json::json;
 
 use super::{RETRY_DELAY, node_named};
@@ -46,11 +46,7 @@ pub(crate) struct DrainArgs {
 const GRACE_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Begins the drain of a node, and waits for its end if the user wants that.
-pub(super) async fn drain(
-    arguments: &DrainArgs,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(super) async fn drain(arguments: &DrainArgs, target: &Target, printer: Printer) -> Result<Report> {
     let node = &arguments.node;
     if arguments.with_volumes {
         let route = Route {
@@ -85,14 +81,14 @@ pub(super) async fn drain(
 }
 
 /// Lets a node take tasks again. This also cancels a drain whose services are still moving.
-pub(super) async fn reactivate(node: &str, target: &Target) -> Result<Report, ClientError> {
+pub(super) async fn reactivate(node: &str, target: &Target) -> Result<Report> {
     let path = drain_path(node, target).await?;
     let status: DrainStatus = read(&checked(target.client()?.delete(&path).await?)?)?;
     Ok(report(node, &status, vec![format!("{node} takes tasks again")]))
 }
 
 /// The name of the node whose ID a user has typed. Any other text stays as it is.
-async fn name_of(typed: &str, target: &Target) -> Result<String, ClientError> {
+async fn name_of(typed: &str, target: &Target) -> Result<String> {
     let status: ClusterStatus = target.get(PATH).await?;
     let id = node_named(&status, typed, false).unwrap_or_default();
     let of_master = status.masters.into_iter().map(|master| (master.id, master.name));
@@ -102,18 +98,13 @@ async fn name_of(typed: &str, target: &Target) -> Result<String, ClientError> {
         .map_or_else(|| typed.to_owned(), |(_, name)| name))
 }
 
-async fn drain_path(node: &str, target: &Target) -> Result<String, ClientError> {
+async fn drain_path(node: &str, target: &Target) -> Result<String> {
     let status: ClusterStatus = target.get(PATH).await?;
     Ok(format!("{PATH}/nodes/{}/drain", node_named(&status, node, false)?))
 }
 
 /// Asks for the state of a drain until it is over. `status` always has the last answer.
-async fn until_drained(
-    node: &str,
-    path: &str,
-    target: &Target,
-    status: &mut DrainStatus,
-) -> Result<(), ClientError> {
+async fn until_drained(node: &str, path: &str, target: &Target, status: &mut DrainStatus) -> Result<()> {
     let client = target.client()?;
     loop {
         match status.availability {

@@ -8,7 +8,7 @@ use mesita_api::migration::{
 use mesita_api::transfers::{Machine, Phase};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
-use mesita_client::{ClientError, Exit, Reporter as _};
+use mesita_client::{ClientError, Exit, Reporter as _, Result};
 use serde_json::json;
 
 use crate::commands::volume::transfers;
@@ -47,11 +47,7 @@ pub(crate) struct MigrateArgs {
     detach: bool,
 }
 
-pub(super) async fn migrate(
-    arguments: MigrateArgs,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(super) async fn migrate(arguments: MigrateArgs, target: &Target, printer: Printer) -> Result<Report> {
     let MigrateArgs { from, to, dry_run, leave_host_paths, pause, continues, reverse, cancel, detach } =
         arguments;
     let route = from.zip(to).map(|(from, to)| Route {
@@ -78,7 +74,7 @@ pub(super) async fn run(
     waits: bool,
     target: &Target,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let operations = OperationClient::new(target)?;
     let mut status = operations.migrate(request).await?;
     if !waits || status.migration.state != MigrationState::Running {
@@ -115,7 +111,7 @@ pub(super) async fn run(
 }
 
 /// How a step has ended.
-async fn outcome(operations: &OperationClient, transfer: Option<u64>) -> Result<String, ClientError> {
+async fn outcome(operations: &OperationClient, transfer: Option<u64>) -> Result<String> {
     let Some(number) = transfer else { return Ok("done".to_owned()) };
     let line = match operations.transfer(number).await {
         Ok(transfer) if transfer.phase == Phase::Done => {

@@ -8,7 +8,7 @@ use mesita_api::interfaces::cluster::{Availability, ClusterStatus, CreatedToken,
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::lookup::ambiguous;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::settings::Settings;
 use serde_json::json;
 
@@ -126,10 +126,10 @@ pub(crate) struct RemoveArgs {
 /// settings of `mesita node` on this machine.
 pub(crate) async fn cluster(
     command: ClusterCommand,
-    target: impl Fn() -> Result<Target, ClientError>,
+    target: impl Fn() -> Result<Target>,
     node: &Settings,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     match command {
         ClusterCommand::Status => status(&target()?).await,
         ClusterCommand::JoinToken(arguments) => join_token(arguments, &target()?).await,
@@ -153,7 +153,7 @@ pub(crate) async fn cluster(
     }
 }
 
-async fn status(target: &Target) -> Result<Report, ClientError> {
+async fn status(target: &Target) -> Result<Report> {
     let reply = checked(target.client()?.get(PATH).await?)?;
     let status: ClusterStatus = read(&reply)?;
     let mut table =
@@ -212,7 +212,7 @@ fn yes_or_no(answer: Option<bool>) -> String {
     answer.map_or("?", |is_yes| if is_yes { "yes" } else { "no" }).to_owned()
 }
 
-async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report, ClientError> {
+async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report> {
     let request = JoinTokenRequest {
         role: arguments.role,
         expires_in_seconds: arguments.expires.map(|expires| expires.as_secs()),
@@ -226,7 +226,7 @@ async fn join_token(arguments: JoinTokenArgs, target: &Target) -> Result<Report,
 }
 
 /// Starts the replacement of the authority, or continues to wait for one that is in progress.
-async fn replace_authority(arguments: &ReplaceAuthorityArgs, target: &Target) -> Result<Report, ClientError> {
+async fn replace_authority(arguments: &ReplaceAuthorityArgs, target: &Target) -> Result<Report> {
     if !arguments.yes {
         let problem = "every node would get a new certificate, and all join tokens would end";
         return Err(ClientError::usage(problem).hint("mesita cluster replace-authority --yes"));
@@ -266,7 +266,7 @@ async fn replace_authority(arguments: &ReplaceAuthorityArgs, target: &Target) ->
     ))
 }
 
-async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report, ClientError> {
+async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report> {
     let typed = arguments.node;
     check_node_name(&typed)?;
     let client = target.client()?;
@@ -303,7 +303,7 @@ async fn remove(arguments: RemoveArgs, target: &Target) -> Result<Report, Client
     Ok(Report::new(json, lines, vec![id]))
 }
 
-fn check_node_name(typed: &str) -> Result<(), ClientError> {
+fn check_node_name(typed: &str) -> Result<()> {
     let is_part = |letter: char| letter.is_ascii_alphanumeric() || ".-_:".contains(letter);
     if typed.starts_with(|letter: char| letter.is_ascii_alphanumeric()) && typed.chars().all(is_part) {
         return Ok(());
@@ -313,7 +313,7 @@ fn check_node_name(typed: &str) -> Result<(), ClientError> {
 }
 
 /// Finds the node with this name, ID or unique prefix of an ID. Returns its ID.
-fn node_named(status: &ClusterStatus, typed: &str, is_certain: bool) -> Result<String, ClientError> {
+fn node_named(status: &ClusterStatus, typed: &str, is_certain: bool) -> Result<String> {
     check_node_name(typed)?;
     let names = status.masters.iter().map(|master| (&master.name, master.id.as_str()));
     let names = names.chain(status.agent_nodes.iter().map(|node| (&node.name, node.id.as_str())));

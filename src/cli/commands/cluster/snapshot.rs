@@ -7,8 +7,8 @@ use clap::{Args, Subcommand};
 use mesita_api::backup_policy::DEFAULT_S3_REGION;
 use mesita_api::interfaces::cluster::PATH;
 use mesita_api::transfers::BackupStore;
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Result};
 use mesita_crypto::secrets::KEY_FILE;
 use mesita_node::membership::{
     Contents, Recovery, Snapshot, StoredCluster, check_empty, restore as restore_into,
@@ -83,7 +83,7 @@ pub(crate) struct Confirmation {
 }
 
 /// Saves a snapshot of the running cluster. Only the owner of the file can read it.
-pub(crate) async fn save(path: &Path, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn save(path: &Path, target: &Target) -> Result<Report> {
     let reply =
         mesita_client::cluster::replies::checked(target.client()?.get(&format!("{PATH}/snapshot")).await?)?;
     let broken = |problem: String| {
@@ -96,13 +96,13 @@ pub(crate) async fn save(path: &Path, target: &Target) -> Result<Report, ClientE
 }
 
 /// Shows the contents of a snapshot file.
-pub(crate) fn inspect(path: &Path) -> Result<Report, ClientError> {
+pub(crate) fn inspect(path: &Path) -> Result<Report> {
     let snapshot = read(path)?;
     Ok(report(&snapshot.contents(), described(&snapshot), vec![taken(&snapshot)]))
 }
 
 /// Creates the data directory for the first node of a new cluster from a snapshot. Blocks.
-pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
+pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report> {
     let stored = read_bucket(arguments)?;
     let snapshot =
         stored.as_ref().map_or_else(|| read(&arguments.file), |stored| Ok(stored.snapshot().clone()))?;
@@ -157,7 +157,7 @@ pub(crate) fn restore(arguments: &RestoreArgs) -> Result<Report, ClientError> {
 }
 
 /// Reads the state in a bucket. `None` if the arguments name a file.
-fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>, ClientError> {
+fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>> {
     let (typed, endpoint) = (arguments.file.to_string_lossy(), arguments.s3_endpoint.as_deref());
     let (bucket, key_file) =
         match (BackupStore::parse(&typed, endpoint, &arguments.s3_region, ""), &arguments.key_file) {
@@ -186,7 +186,7 @@ fn read_bucket(arguments: &RestoreArgs) -> Result<Option<StoredCluster>, ClientE
 }
 
 /// Changes the data directory of a stopped master so that the master can continue alone.
-pub(crate) fn recover(arguments: &RecoverArgs, node: &Settings) -> Result<Report, ClientError> {
+pub(crate) fn recover(arguments: &RecoverArgs, node: &Settings) -> Result<Report> {
     if !arguments.from_this_node {
         return Err(ClientError::usage("recovery makes the state of this one node the state of the cluster, and removes all other masters permanently",
         )
@@ -228,14 +228,14 @@ pub(crate) fn recover(arguments: &RecoverArgs, node: &Settings) -> Result<Report
     Ok(report(&contents, json, lines))
 }
 
-fn confirm(is_confirmed: bool, what: &str, command: &str) -> Result<(), ClientError> {
+fn confirm(is_confirmed: bool, what: &str, command: &str) -> Result<()> {
     if is_confirmed {
         return Ok(());
     }
     Err(ClientError::usage(what).hint(format!("check with --dry-run first, then run {command}")))
 }
 
-fn read(path: &Path) -> Result<Snapshot, ClientError> {
+fn read(path: &Path) -> Result<Snapshot> {
     Snapshot::read(path).map_err(ClientError::of)
 }
 

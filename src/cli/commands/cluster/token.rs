@@ -2,9 +2,9 @@
 
 use clap::{Args, Subcommand};
 use mesita_api::interfaces::cluster::{ApiTokenRequest, ApiTokenStatus, CreatedToken, PATH};
-use mesita_client::ClientError;
 use mesita_client::cluster::replies::{checked, read};
 use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use crate::output::{Report, Table};
@@ -49,7 +49,7 @@ pub(crate) struct CreateTokenArgs {
 }
 
 /// Runs a subcommand of `mesita cluster token`.
-pub(crate) async fn tokens(command: TokenCommand, target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn tokens(command: TokenCommand, target: &Target) -> Result<Report> {
     match command {
         TokenCommand::Create(arguments) => create(arguments, target).await,
         TokenCommand::Ls => list(target).await,
@@ -57,7 +57,7 @@ pub(crate) async fn tokens(command: TokenCommand, target: &Target) -> Result<Rep
     }
 }
 
-async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, ClientError> {
+async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report> {
     if !arguments.admin && !arguments.read && arguments.role.is_empty() && arguments.project.is_none() {
         let problem = format!("the token {} would allow nothing", arguments.name);
         return Err(
@@ -78,7 +78,7 @@ async fn create(arguments: CreateTokenArgs, target: &Target) -> Result<Report, C
     Ok(Report::new(json, vec![created.token.clone()], vec![created.token]))
 }
 
-async fn list(target: &Target) -> Result<Report, ClientError> {
+async fn list(target: &Target) -> Result<Report> {
     let reply = checked(target.client()?.get(&format!("{PATH}/api-tokens")).await?)?;
     let tokens: Vec<ApiTokenStatus> = read(&reply)?;
     let mut table = Table::new(&["NAME", "MAY", "EXPIRES"]);
@@ -96,14 +96,14 @@ async fn list(target: &Target) -> Result<Report, ClientError> {
     Ok(Report { json, items: Some("tokens"), lines: table.lines(), ids })
 }
 
-async fn revoke(name: String, target: &Target) -> Result<Report, ClientError> {
+async fn revoke(name: String, target: &Target) -> Result<Report> {
     checked(target.client()?.delete(&format!("{PATH}/api-tokens/{name}")).await?)?;
     let json = json!({ "schema": 1, "revoked": name });
     Ok(Report::new(json, vec![format!("revoked {name}")], vec![name]))
 }
 
 /// Makes the APIs require a token.
-pub(crate) async fn enable(target: &Target) -> Result<Report, ClientError> {
+pub(crate) async fn enable(target: &Target) -> Result<Report> {
     checked(target.client()?.put(&format!("{PATH}/authentication"), &json!({})).await?)?;
     let line = "the APIs now require a token. Commands on the machine of a node find its token themselves; all other clients need one (mesita cluster token create)";
     let json = json!({ "schema": 1, "authentication": true });

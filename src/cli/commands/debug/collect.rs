@@ -2,11 +2,11 @@
 
 use mesita_api::history;
 use mesita_api::interfaces::{AgentApi as _, cluster};
-use mesita_client::ClientError;
 use mesita_client::cluster::replies::checked;
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
 use mesita_client::services::instances::all_tasks;
+use mesita_client::{ClientError, Result};
 use mesita_node::settings::{KEYS, NodeCommand, Settings};
 use serde_json::{Map, Value, json};
 
@@ -41,7 +41,7 @@ struct Collection {
 }
 
 impl Collection {
-    fn add(&mut self, name: impl Into<String>, meaning: &'static str, content: Result<Content, ClientError>) {
+    fn add(&mut self, name: impl Into<String>, meaning: &'static str, content: Result<Content>) {
         let name = name.into();
         match content {
             Ok(content) => self.found.push((name, meaning, content)),
@@ -50,7 +50,7 @@ impl Collection {
     }
 
     /// Removes all secrets, also those that one part reveals about another.
-    fn redact(self) -> Result<Collected, ClientError> {
+    fn redact(self) -> Result<Collected> {
         let mut redactor = Redactor::default();
         let own = SECRET_VARIABLES.into_iter().filter_map(|name| std::env::var(name).ok());
         own.for_each(|value| redactor.learn_value(&value));
@@ -78,10 +78,7 @@ impl Collection {
 const SECRET_VARIABLES: [&str; 2] = ["MESITA_TOKEN", "MESITA_JOIN_TOKEN"];
 
 /// Collects everything that is there. A part that fails is named in the result.
-pub(super) async fn collect(
-    node: &Settings,
-    target: Result<&Target, &ClientError>,
-) -> Result<Collected, ClientError> {
+pub(super) async fn collect(node: &Settings, target: Result<&Target, &ClientError>) -> Result<Collected> {
     let mut parts = Collection::default();
     parts.add("versions.json", "versions", Ok(Content::Document(version::version())));
     parts.add("configuration.json", "settings of `mesita node` here", Ok(Content::Document(settings(node))));
@@ -104,7 +101,7 @@ fn settings(node: &Settings) -> Value {
     keys.map(|key| (key.name.to_owned(), value(node.value(key)))).collect::<Map<_, _>>().into()
 }
 
-async fn engine() -> Result<Content, ClientError> {
+async fn engine() -> Result<Content> {
     use mesita_docker::engine::{Engine, explain};
 
     let engine = Engine::default();
@@ -126,7 +123,7 @@ async fn engine() -> Result<Content, ClientError> {
     })))
 }
 
-async fn of_cluster(parts: &mut Collection, target: &Target) -> Result<(), ClientError> {
+async fn of_cluster(parts: &mut Collection, target: &Target) -> Result<()> {
     let client = target.client()?;
     let documents = [
         ("cluster.json", "masters and nodes", cluster::PATH),
@@ -166,7 +163,7 @@ async fn of_cluster(parts: &mut Collection, target: &Target) -> Result<(), Clien
     Ok(())
 }
 
-async fn get(client: &HttpClient, path: &str) -> Result<mesita_client::http::Reply, ClientError> {
+async fn get(client: &HttpClient, path: &str) -> Result<mesita_client::http::Reply> {
     checked(client.get(path).await?)
 }
 
@@ -178,7 +175,7 @@ fn newest(log: &str) -> String {
     line.and_then(|line| log.get(excess + line + 1..)).unwrap_or_default().to_owned()
 }
 
-async fn log_of_agent(target: &Target, id: &str) -> Result<String, ClientError> {
+async fn log_of_agent(target: &Target, id: &str) -> Result<String> {
     let (agent, path) = (target.agent(id)?, "/slave/log".to_owned());
     let size = agent.read_file(path.clone(), 0, Some(0)).await?.size;
     let (mut offset, mut log) = (size.saturating_sub(MAX_LOG_BYTES), Vec::new());
@@ -194,7 +191,7 @@ async fn log_of_agent(target: &Target, id: &str) -> Result<String, ClientError> 
 }
 
 /// What happened to the tasks that the master still knows.
-async fn events(target: &Target) -> Result<Content, ClientError> {
+async fn events(target: &Target) -> Result<Content> {
     let known = all_tasks(target).await?;
     let tasks = known.tasks.iter().chain(&known.completed_tasks).chain(&known.unreachable_tasks);
     let mut events: Vec<(f64, Value)> = tasks

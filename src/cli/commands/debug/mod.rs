@@ -6,8 +6,8 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Result};
 use mesita_node::settings::{Layers, NodeCommand};
 use serde_json::json;
 
@@ -41,11 +41,7 @@ pub(crate) enum DebugCommand {
 }
 
 /// Saves the archive.
-pub(crate) async fn debug(
-    command: DebugCommand,
-    layers: &Layers,
-    target: Result<Target, ClientError>,
-) -> Result<Report, ClientError> {
+pub(crate) async fn debug(command: DebugCommand, layers: &Layers, target: Result<Target>) -> Result<Report> {
     let DebugCommand::Bundle { file } = command;
     let now = now();
     let path = file.unwrap_or_else(|| {

@@ -10,8 +10,8 @@ use mesita_api::interfaces::cluster::{ClusterStatus, PATH};
 use mesita_api::node_health::DiskStatus;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::{Clock as _, Timestamp};
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
+use mesita_client::{ClientError, Result};
 use mesita_node::membership::certificate_end;
 use mesita_node::settings::{self, Settings};
 use mesita_os::cgroup::{Control, TaskGroups};
@@ -36,10 +36,7 @@ const DNS_PORT: u16 = 53;
 
 /// Collects all facts. `settings` are those of `mesita node` on this machine. Without a `target`, the error says why the
 /// command does not know which cluster to ask.
-pub(super) async fn collect(
-    settings: &Settings,
-    target: Result<&Target, &ClientError>,
-) -> Result<Facts, ClientError> {
+pub(super) async fn collect(settings: &Settings, target: Result<&Target, &ClientError>) -> Result<Facts> {
     let data_dir = PathBuf::from(settings.text(&settings::DATA_DIR).unwrap_or_default());
     let domain = settings.text(&settings::DNS_DOMAIN).unwrap_or_default();
     let identity = data_dir.clone();

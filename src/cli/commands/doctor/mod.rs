@@ -4,7 +4,7 @@
 
 use mesita_api::node_health::Level;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::settings::{Layers, NodeCommand, Settings};
 use serde_json::{Value, json};
 
@@ -25,11 +25,7 @@ const CHECK_WIDTH: usize = 11;
 const LEVEL_WIDTH: usize = 7;
 
 /// Prints the findings. The exit code is 1 if there is a failure, and 0 if there are only warnings.
-pub(crate) async fn doctor(
-    global: &Global,
-    layers: &Layers,
-    target: Result<Target, ClientError>,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn doctor(global: &Global, layers: &Layers, target: Result<Target>) -> Result<Exit> {
     let findings = findings(&facts::collect(&layers.effective(NodeCommand::Node), target.as_ref()).await?);
     let has_failure = findings.iter().any(|finding| finding.level == Level::Failure);
     global.printer().report(&report(&findings, Paint::stdout(global.color)))?;
@@ -37,10 +33,7 @@ pub(crate) async fn doctor(
 }
 
 /// The findings as a JSON document. `node` holds the settings of `mesita node` on this machine.
-pub(crate) async fn document(
-    node: &Settings,
-    target: Result<&Target, &ClientError>,
-) -> Result<Value, ClientError> {
+pub(crate) async fn document(node: &Settings, target: Result<&Target, &ClientError>) -> Result<Value> {
     Ok(json!({ "schema": 1, "findings": rows(&findings(&facts::collect(node, target).await?)) }))
 }
 

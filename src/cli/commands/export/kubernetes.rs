@@ -11,7 +11,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::groups::ListedGroup;
 use mesita_client::services::secret_value::value_of;
 use mesita_client::services::secrets;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::apps::{self, Options};
 use mesita_compose::reader::model::FileContent;
 use mesita_compose::reader::{Loaded, Project, summaries};
@@ -27,7 +27,7 @@ use crate::commands::secret::decoded;
 use crate::output::{Printer, Report};
 
 /// Prints the manifests, and their notes as warnings.
-pub(super) fn print(input: &Input, printer: Printer) -> Result<Exit, ClientError> {
+pub(super) fn print(input: &Input, printer: Printer) -> Result<Exit> {
     let export = convert(input);
     export.notes.iter().for_each(|note| printer.warning(note));
     let name = |object: &Value| {
@@ -49,7 +49,7 @@ pub(super) fn print(input: &Input, printer: Printer) -> Result<Exit, ClientError
     Ok(Exit::Ok)
 }
 
-fn parse(definition: &Value) -> Result<AppSpec, ClientError> {
+fn parse(definition: &Value) -> Result<AppSpec> {
     AppSpec::of_document(definition)
         .map_err(|error| ClientError::new(format!("{} cannot be read: {error}", definition["id"])))
 }
@@ -64,7 +64,7 @@ pub(super) async fn of_cluster(
     client: &MarathonClient,
     chosen: &BTreeSet<&str>,
     with_secrets: bool,
-) -> Result<Input, ClientError> {
+) -> Result<Input> {
     // `MarathonClient::groups` would remove the label with the exposed ports.
     let root = client.get("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods").await?;
     let (groups, mut input) = (ListedGroup::all(&root), Input::default());
@@ -93,11 +93,7 @@ pub(super) async fn of_cluster(
 }
 
 /// The services in the files that `names` and the flags of the project choose.
-pub(super) async fn of_files(
-    names: &[String],
-    with_secrets: bool,
-    printer: Printer,
-) -> Result<Input, ClientError> {
+pub(super) async fn of_files(names: &[String], with_secrets: bool, printer: Printer) -> Result<Input> {
     let names = names.iter().map(PathBuf::from).collect();
     let definitions = Sources { names, project: folder::choice(), ..Sources::default() }.read()?;
     if definitions.is_empty() {
@@ -115,12 +111,7 @@ pub(super) async fn of_files(
     Ok(input)
 }
 
-async fn add_project(
-    input: &mut Input,
-    loaded: Loaded,
-    with_secrets: bool,
-    printer: Printer,
-) -> Result<(), ClientError> {
+async fn add_project(input: &mut Input, loaded: Loaded, with_secrets: bool, printer: Printer) -> Result<()> {
     let mut project = loaded.project;
     let secret_files = project.secrets.values().filter_map(|secret| match &secret.content {
         FileContent::File(path) => Some(path.clone()),

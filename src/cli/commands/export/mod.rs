@@ -12,7 +12,7 @@ use mesita_api::task_labels::{DEPENDS_ON, HEALTH, HOST_IP, NETWORKS, RESTART};
 use mesita_client::services::client::{MarathonClient, absolute, unknown};
 use mesita_client::services::groups::{ListedGroup, ListedService};
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_definitions::{ids, is_in_group};
 use mesita_project::cluster_search;
 use serde_json::{Map, Value, json};
@@ -49,7 +49,7 @@ enum System {
 }
 
 /// Prints the chosen services as the smallest group that contains them, or as manifests.
-pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit, ClientError> {
+pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     if arguments.to == System::Marathon && (arguments.from_files || arguments.with_secrets) {
         return Err(ClientError::usage("--from-files and --with-secrets are only for Kubernetes")
@@ -81,11 +81,7 @@ pub(crate) async fn export(arguments: &Export, global: &Global) -> Result<Exit, 
 }
 
 /// The IDs of the services that the user names, or those of the current project.
-fn chosen<'a>(
-    list: &'a [Service],
-    project: Option<&str>,
-    names: &[String],
-) -> Result<BTreeSet<&'a str>, ClientError> {
+fn chosen<'a>(list: &'a [Service], project: Option<&str>, names: &[String]) -> Result<BTreeSet<&'a str>> {
     let mut found = BTreeSet::new();
     if names.is_empty() {
         let own = list.iter().filter(|service| project.is_none() || service.is_in(project));

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use futures_util::{StreamExt as _, stream};
 use mesita_api::interfaces::AgentApi as _;
 use mesita_api::v1::{self, agent};
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::groups::ListedGroup;
 use mesita_client::services::instances::active_agents;
+use mesita_client::{ClientError, Result};
 use mesita_definitions::AppSpec;
 use mesita_marathon::core::{PlacementFailure, placement_failure_alone};
 
@@ -44,11 +44,7 @@ impl Destination {
     ///
     /// # Errors
     /// The cluster does not answer, or a definition cannot be read.
-    pub(super) async fn read(
-        target: &Target,
-        services: &MarathonClient,
-        printer: Printer,
-    ) -> Result<Self, ClientError> {
+    pub(super) async fn read(target: &Target, services: &MarathonClient, printer: Printer) -> Result<Self> {
         let groups = ListedGroup::all(&services.groups(false).await?);
         let mut known = BTreeMap::new();
         for service in groups.iter().flat_map(|group| &group.services) {
@@ -121,7 +117,7 @@ impl Agent {
 }
 
 /// The agents that are connected to the cluster.
-async fn agents(target: &Target, printer: Printer) -> Result<Vec<Agent>, ClientError> {
+async fn agents(target: &Target, printer: Printer) -> Result<Vec<Agent>> {
     let reading = stream::iter(active_agents(target).await?).map(|info| async move {
         let settings = settings_of(&info, target).await.unwrap_or_else(|error| {
             printer.warning(&format!(
@@ -135,7 +131,7 @@ async fn agents(target: &Target, printer: Printer) -> Result<Vec<Agent>, ClientE
     Ok(reading.buffered(CONCURRENT_AGENTS).collect().await)
 }
 
-async fn settings_of(info: &v1::AgentInfo, target: &Target) -> Result<BTreeMap<String, String>, ClientError> {
+async fn settings_of(info: &v1::AgentInfo, target: &Target) -> Result<BTreeMap<String, String>> {
     let id = info.id.as_ref().map(|id| id.value.as_str()).unwrap_or_default();
     let call = agent::Call { r#type: Some(agent::call::Type::GetFlags.into()), ..Default::default() };
     let response = target.agent(id)?.read_state(call).await?;

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::{MarathonClient, absolute};
 use mesita_client::services::groups::ListedGroup;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use serde_json::{Value, json};
 
 use self::compare::{MovePlan, Options, PlannedMove};
@@ -88,11 +88,7 @@ struct Source {
 }
 
 /// Runs a subcommand of `mesita import`.
-pub(crate) async fn import(
-    command: ImportCommand,
-    target: &Target,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn import(command: ImportCommand, target: &Target, printer: Printer) -> Result<Exit> {
     let ImportCommand::Marathon(arguments) = command;
     let marathon = MarathonClient::new(&Target::of_marathon(&arguments.url)?)?;
     let source = Source::read(&marathon).await?;
@@ -158,7 +154,7 @@ impl Source {
     ///
     /// # Errors
     /// Nothing answers at the URL, or it is no Marathon, or it asks for a login.
-    async fn read(marathon: &MarathonClient) -> Result<Self, ClientError> {
+    async fn read(marathon: &MarathonClient) -> Result<Self> {
         let failed = |error: ClientError| {
             let hint = match error.exit {
                 Exit::NotAuthorized => "put the login into the URL: https://USER:PASSWORD@HOST:PORT",

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesita_client::services::client::{Change, MarathonClient};
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_project::deployments::wait;
 use serde_json::Value;
 
@@ -33,7 +33,7 @@ impl Migration {
     ///
     /// # Errors
     /// A cluster refuses, or a service does not become healthy in time.
-    pub(super) async fn create(&self, plan: &MovePlan) -> Result<(), ClientError> {
+    pub(super) async fn create(&self, plan: &MovePlan) -> Result<()> {
         for (position, batch) in plan.batches.iter().enumerate() {
             let created = self.create_batch(batch).await;
             created.map_err(|error| unfinished(error, &plan.batches[position + 1..]))?;
@@ -41,7 +41,7 @@ impl Migration {
         Ok(())
     }
 
-    async fn create_batch(&self, batch: &[PlannedGroup]) -> Result<(), ClientError> {
+    async fn create_batch(&self, batch: &[PlannedGroup]) -> Result<()> {
         for group in batch {
             let Some(settings) = &group.settings else { continue };
             self.printer.note(&format!("setting up the group {}", group.path));
@@ -66,7 +66,7 @@ impl Migration {
         Ok(())
     }
 
-    async fn settled(&self, change: &Change) -> Result<(), ClientError> {
+    async fn settled(&self, change: &Change) -> Result<()> {
         wait::settled(&self.cluster, change, self.timeout, &self.printer).await
     }
 
@@ -75,7 +75,7 @@ impl Migration {
     ///
     /// # Errors
     /// A new service does not run as it should. Then its old instances, and those of what it needs, keep running.
-    pub(super) async fn stop_old(&self, plan: &MovePlan) -> Result<Vec<String>, ClientError> {
+    pub(super) async fn stop_old(&self, plan: &MovePlan) -> Result<Vec<String>> {
         let old = self.marathon.list().await?;
         let mut stopped = Vec::new();
         for batch in plan.batches.iter().rev() {
@@ -109,7 +109,7 @@ impl Migration {
     }
 
     /// Checks that the new instances of a service can replace the old ones.
-    async fn check_replacement(&self, id: &str) -> Result<(), ClientError> {
+    async fn check_replacement(&self, id: &str) -> Result<()> {
         let found = self.cluster.find(id).await?;
         if found.is_some_and(|service| service.instances > 0 && service.is_settled()) {
             return Ok(());
@@ -120,7 +120,7 @@ impl Migration {
     }
 
     /// Waits until a deployment of Marathon has ended.
-    async fn ended(&self, change: &Change) -> Result<(), ClientError> {
+    async fn ended(&self, change: &Change) -> Result<()> {
         let waiting = async {
             while self.marathon.deployments().await?.iter().any(|one| one.id == change.deployment) {
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,6 +1,6 @@
 //! The result of `mesita import`, for people and for programs.
 
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_definitions::ids;
 use serde_json::{Value, json};
 
@@ -36,7 +36,7 @@ impl MovePlan {
     ///
     /// # Errors
     /// Something keeps services from moving. The message names them.
-    pub(super) fn check(&self, skips: bool) -> Result<(), ClientError> {
+    pub(super) fn check(&self, skips: bool) -> Result<()> {
         let plan_hint = "`mesita import marathon URL --dry-run` shows all problems";
         if !self.conflicts.is_empty() {
             let message = format!("these services cannot be together: {}", self.conflicts.join("; "));

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use mesita_api::config::Begin;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_node::settings::{self, Commands, KEYS, Kind, NodeCommand, Settings, Source, Value};
 use mesita_os::files;
 
@@ -28,7 +28,7 @@ const DROP_IN_FILE: &str = "run/systemd/system/mesita.service.d/first-start.conf
 const TOKEN_FILE: &str = "run/mesita-join-token";
 
 /// Runs a program of systemd, and returns its output.
-type Runner<'a> = &'a dyn Fn(&[&str]) -> Result<String, ClientError>;
+type Runner<'a> = &'a dyn Fn(&[&str]) -> Result<String>;
 
 /// The service manager of a machine.
 pub(super) struct Systemd<'a> {
@@ -42,12 +42,7 @@ impl Systemd<'_> {
     }
 
     /// Writes the settings and the unit, and starts and enables the service. After a failure, the user can repeat the command.
-    pub(super) fn install(
-        &self,
-        settings: &Settings,
-        begin: &Begin,
-        is_member: bool,
-    ) -> Result<(), ClientError> {
+    pub(super) fn install(&self, settings: &Settings, begin: &Begin, is_member: bool) -> Result<()> {
         self.check(begin, is_member)?;
         self.write(SETTINGS_FILE, &settings_text(settings)?, 0o644)?;
         if !self.has_any(&UNIT_FILES) {
@@ -65,7 +60,7 @@ impl Systemd<'_> {
         Ok(())
     }
 
-    fn check(&self, begin: &Begin, is_member: bool) -> Result<(), ClientError> {
+    fn check(&self, begin: &Begin, is_member: bool) -> Result<()> {
         let (problem, hint) = match begin {
             _ if !self.has_any(&["run/systemd/system"]) => {
                 ("systemd does not run on this machine", "let your service manager run `mesita node`")
@@ -91,7 +86,7 @@ impl Systemd<'_> {
         Err(ClientError::usage(problem).hint(hint))
     }
 
-    fn start(&self, begin: &Begin) -> Result<(), ClientError> {
+    fn start(&self, begin: &Begin) -> Result<()> {
         let arguments = match begin {
             Begin::Again => String::new(),
             Begin::Bootstrap => " --bootstrap".to_owned(),
@@ -121,7 +116,7 @@ impl Systemd<'_> {
         paths.iter().any(|path| self.root.join(path).exists())
     }
 
-    fn write(&self, path: &str, text: &str, mode: u32) -> Result<(), ClientError> {
+    fn write(&self, path: &str, text: &str, mode: u32) -> Result<()> {
         let path = self.root.join(path);
         let (folder, name) = (path.parent().unwrap_or(&self.root), path.file_name().unwrap_or_default());
         fs::create_dir_all(folder)
@@ -132,7 +127,7 @@ impl Systemd<'_> {
 }
 
 /// The settings of this command that the service would not find in other files, without those of the first start.
-fn settings_text(settings: &Settings) -> Result<String, ClientError> {
+fn settings_text(settings: &Settings) -> Result<String> {
     let mut text = "# The settings that `mesita node install` was given.\n".to_owned();
     for key in KEYS.iter().filter(|key| key.commands != Commands::All && key.is_for(NodeCommand::Node)) {
         let Some(setting) = settings.set(key) else { continue };
@@ -162,7 +157,7 @@ fn unwritable(path: &Path, error: &io::Error) -> ClientError {
     ClientError { hint, ..ClientError::new(format!("{} cannot be written: {error}", path.display())) }
 }
 
-fn run(words: &[&str]) -> Result<String, ClientError> {
+fn run(words: &[&str]) -> Result<String> {
     let failed = |cause: String| ClientError::new(format!("`{}` has failed: {cause}", words.join(" ")));
     let output = Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;

@@ -15,7 +15,7 @@ use mesita_base::text;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, Announcement, RunningCluster};
 use mesita_client::local::project::Project;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::settings::{Setting, Settings};
 use mesita_node::{Node, settings};
 use mesita_os::notify::{self, News};
@@ -56,11 +56,7 @@ pub(crate) struct NodeArgs {
 }
 
 /// Runs the node until it is interrupted or fails.
-pub(crate) async fn node(
-    arguments: NodeArgs,
-    settings: &Settings,
-    printer: Printer,
-) -> Result<Exit, ClientError> {
+pub(crate) async fn node(arguments: NodeArgs, settings: &Settings, printer: Printer) -> Result<Exit> {
     mesita_os::host::check_runs_nodes().map_err(ClientError::of)?;
     let config = resolve(&arguments, settings)?;
     let mut interrupt = Interrupt::install()?;
@@ -89,11 +85,7 @@ pub(crate) async fn node(
 }
 
 /// Runs `mesita node install` up to its checks, and returns the master of the new node if it has one.
-pub(crate) fn install(
-    arguments: &NodeArgs,
-    settings: &Settings,
-    printer: Printer,
-) -> Result<Option<Target>, ClientError> {
+pub(crate) fn install(arguments: &NodeArgs, settings: &Settings, printer: Printer) -> Result<Option<Target>> {
     let config = resolve(arguments, settings)?;
     let begin = begin(arguments, settings, &config.data_dir)?;
     // Ctrl-C ends `systemctl`. This process must still remove the arguments of the first start.
@@ -108,7 +100,7 @@ pub(crate) fn install(
 }
 
 /// Runs the hidden command `data-plane`.
-pub(crate) async fn data_plane(directory: &Path) -> Result<Exit, ClientError> {
+pub(crate) async fn data_plane(directory: &Path) -> Result<Exit> {
     let ran = Box::pin(mesita_dataplane::run(directory)).await;
     ran.map(|()| Exit::Ok).map_err(|error| ClientError::new(format!("the data plane failed: {error}")))
 }
@@ -119,7 +111,7 @@ async fn until_the_end(
     interrupt: &mut Interrupt,
     drain: &mut DrainSignal,
     printer: Printer,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     tokio::select! {
         () = interrupt.wait() => return Ok(()),
         fatal = node.wait_for_failure() => return failed(&fatal, printer),
@@ -143,7 +135,7 @@ async fn until_the_end(
 }
 
 /// Handles the failure of a part of the node.
-fn failed(fatal: &Fatal, printer: Printer) -> Result<(), ClientError> {
+fn failed(fatal: &Fatal, printer: Printer) -> Result<()> {
     let error = ClientError::new(fatal.to_string());
     if !fatal.is_removal {
         // Exit at once. The state of the disk is uncertain, so the node must not write to it any more.
@@ -169,7 +161,7 @@ fn announce_to_commands(line: &serde_json::Value) -> Option<Announcement> {
     clusters::announce(&node).inspect_err(|error| tracing::debug!("the node is not announced: {error}")).ok()
 }
 
-fn announce(line: &serde_json::Value, printer: Printer) -> Result<(), ClientError> {
+fn announce(line: &serde_json::Value, printer: Printer) -> Result<()> {
     if printer.is_json() {
         return printer.data(&[line.to_string()]);
     }
@@ -190,7 +182,7 @@ fn announce(line: &serde_json::Value, printer: Printer) -> Result<(), ClientErro
     printer.data(&lines)
 }
 
-fn resolve(arguments: &NodeArgs, settings: &Settings) -> Result<NodeConfig, ClientError> {
+fn resolve(arguments: &NodeArgs, settings: &Settings) -> Result<NodeConfig> {
     let mut config = setup::resolve(settings)?;
     config.tasks_outlive = true;
     config.fault.clone_from(&arguments.fault);
@@ -215,7 +207,7 @@ fn resolve(arguments: &NodeArgs, settings: &Settings) -> Result<NodeConfig, Clie
 
 /// Decides how the node becomes a member of a cluster. A node that has joined before needs no token; it only asks the
 /// master for the addresses of the others.
-fn begin(arguments: &NodeArgs, settings: &Settings, data_dir: &DataDir) -> Result<Begin, ClientError> {
+fn begin(arguments: &NodeArgs, settings: &Settings, data_dir: &DataDir) -> Result<Begin> {
     let joins = settings.set(&settings::JOIN_ADDR);
     if arguments.bootstrap {
         return match joins {
@@ -253,7 +245,7 @@ fn read_token(path: String) -> io::Result<String> {
 }
 
 /// The address at which the node listened for other nodes before its restart.
-fn kept_address(data_dir: &DataDir) -> Result<Option<SocketAddr>, ClientError> {
+fn kept_address(data_dir: &DataDir) -> Result<Option<SocketAddr>> {
     let DataDir::At(path) = data_dir else { return Ok(None) };
     mesita_node::kept_address(path).map_err(|error| {
         let message =

@@ -17,7 +17,7 @@ use mesita_client::local::project::Project;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::apps::{ImageFacts, Mapped, app_id};
 use mesita_compose::reader::WarningKind;
 use mesita_compose::{apps, reader};
@@ -48,7 +48,7 @@ pub(crate) struct Plan {
 }
 
 /// Compares the definitions with what runs.
-pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<DeploymentPlan, ClientError> {
+pub(crate) async fn plan(sources: &SourceArgs, global: &Global) -> Result<DeploymentPlan> {
     let mut definitions = sources.to_sources().read()?;
     if definitions.is_empty() {
         return Err(no_definitions("plan"));
@@ -141,7 +141,7 @@ struct ComparedCluster {
 impl ComparedCluster {
     /// Finds the cluster that the user names, or that of the project, or else the one that other commands would use.
     /// None if there is none.
-    async fn find(project: &Project, global: &Global) -> Result<Option<Self>, ClientError> {
+    async fn find(project: &Project, global: &Global) -> Result<Option<Self>> {
         let own = match &global.cluster.addr {
             Some(_) => None,
             None => match cluster_search::search(project, &global.cluster).await? {
@@ -174,7 +174,7 @@ impl ComparedCluster {
     }
 
     /// The definitions of those of these apps that exist.
-    async fn definitions(&self, ids: &BTreeSet<String>) -> Result<BTreeMap<String, App>, ClientError> {
+    async fn definitions(&self, ids: &BTreeSet<String>) -> Result<BTreeMap<String, App>> {
         let mut found = BTreeMap::new();
         for service in self.services.iter().filter(|service| ids.contains(&service.id)) {
             let definition = self.client.definition(&service.id).await?;
@@ -187,7 +187,7 @@ impl ComparedCluster {
     }
 
     /// Warns about secrets that services need and the cluster does not have. `deploy` itself sets those in `own`.
-    async fn missing_secrets(&self, apps: &[&App], own: &[String]) -> Result<Vec<String>, ClientError> {
+    async fn missing_secrets(&self, apps: &[&App], own: &[String]) -> Result<Vec<String>> {
         let started = apps.iter().copied().filter(|app| app.instances > 0);
         let mut missing: BTreeSet<&str> = started.flat_map(needed_secrets).collect();
         missing.retain(|name| own.iter().all(|own| own != name));
@@ -206,7 +206,7 @@ impl ComparedCluster {
     }
 
     /// The apps that a deployment starts again although their definition is unchanged.
-    async fn restarts(&self, apps: &[Value]) -> Result<Restarts, ClientError> {
+    async fn restarts(&self, apps: &[Value]) -> Result<Restarts> {
         let mut changed_content = self.client.apps_with_changed_files(apps, &self.services).await?;
         changed_content.extend(self.client.apps_with_changed_secrets(apps, &self.services).await?);
         Ok(Restarts {
@@ -232,10 +232,7 @@ struct OtherMachines {
 
 impl OtherMachines {
     /// Finds out whether there are any. Then the services get their secrets from the store of the cluster.
-    async fn find(
-        cluster: Option<&ComparedCluster>,
-        definitions: &mut Definitions,
-    ) -> Result<Self, ClientError> {
+    async fn find(cluster: Option<&ComparedCluster>, definitions: &mut Definitions) -> Result<Self> {
         let Some(cluster) = cluster else { return Ok(Self::default()) };
         let archives = ClusterArchives::of(cluster.client.target()).await?;
         let read = definitions.compose_project();
@@ -261,7 +258,7 @@ impl OtherMachines {
         &self,
         wanted: &mut [(ServiceSummary, App)],
         current: &BTreeMap<String, App>,
-    ) -> Result<Vec<String>, ClientError> {
+    ) -> Result<Vec<String>> {
         let Some(archives) = &self.archives else { return Ok(Vec::new()) };
         let mut shipment = Shipment::preview(archives, self.project.as_ref())?;
         for (_, app) in wanted {
@@ -275,7 +272,7 @@ impl OtherMachines {
     }
 
     /// Changes the pods as `deploy` does, without sending anything.
-    async fn adapt_pods(&self, mut pods: Vec<Value>) -> Result<Vec<Value>, ClientError> {
+    async fn adapt_pods(&self, mut pods: Vec<Value>) -> Result<Vec<Value>> {
         if let Some(archives) = &self.archives {
             let mut shipment = Shipment::preview(archives, None)?;
             for pod in &mut pods {
@@ -295,7 +292,7 @@ fn app_ids(definitions: &Definitions) -> BTreeSet<String> {
 async fn wanted(
     definitions: Definitions,
     current: &BTreeMap<String, App>,
-) -> Result<(Vec<(ServiceSummary, App)>, Vec<String>), ClientError> {
+) -> Result<(Vec<(ServiceSummary, App)>, Vec<String>)> {
     let (mut services, mut warnings) = (Vec::new(), app_files::warnings(&definitions.marathon));
     for definition in definitions.marathon {
         let app: App = serde_json::from_value(definition)
@@ -316,7 +313,7 @@ async fn wanted(
 }
 
 /// Turns the services of a compose project into apps.
-async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Result<Mapped, ClientError> {
+async fn map(project: &reader::Project, current: &BTreeMap<String, App>) -> Result<Mapped> {
     // What the services inherit from those images that this machine has.
     let known = mesita_images::known(&project.name, &project.services).await;
     let mut images = known.clone();

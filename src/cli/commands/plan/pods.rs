@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::marathon::App;
-use mesita_client::ClientError;
 use mesita_client::services::client::MarathonClient;
+use mesita_client::{ClientError, Result};
 use mesita_definitions::{AppSpec, check_reserved_by_pod};
 use mesita_project::app_files;
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ impl PodPlans {
     ///
     /// # Errors
     /// The cluster does not answer, or has a pod that this version cannot read.
-    pub(crate) async fn new(pods: Vec<Value>, cluster: Option<&MarathonClient>) -> Result<Self, ClientError> {
+    pub(crate) async fn new(pods: Vec<Value>, cluster: Option<&MarathonClient>) -> Result<Self> {
         let read = |pod: &Value| {
             AppSpec::of_document(pod)
                 .map_err(|error| ClientError::new(format!("the pod {} cannot be read: {error}", pod["id"])))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesita_api::v1::TaskState;
 use mesita_client::cluster::target::Target;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::run::exit::Ended;
 use mesita_project::run::output::{TaskOutput, WriteOutput};
 use mesita_project::run::{SingleTask, agent_for_input, app};
@@ -26,7 +26,7 @@ pub(super) struct Console<'a> {
 
 impl Console<'_> {
     /// Runs an app as a one-off task, and returns its exit code.
-    pub(super) async fn run_app(&self, mut app: Value, timeout: Duration) -> Result<Exit, ClientError> {
+    pub(super) async fn run_app(&self, mut app: Value, timeout: Duration) -> Result<Exit> {
         let (mut kind, has_image) = (InputKind::detect(self.no_tty), app::has_image(&app));
         if kind != InputKind::Nothing && !has_image {
             match agent_for_input(self.target, &self.printer).await? {
@@ -47,7 +47,7 @@ impl Console<'_> {
         mut task: impl SingleTask,
         input: TaskInput,
         timeout: Duration,
-    ) -> Result<Exit, ClientError> {
+    ) -> Result<Exit> {
         let Self { target, printer, .. } = *self;
         let (mut interrupt, mut second_interrupt) = (self.interrupt.clone(), self.interrupt.clone());
         let placement = tokio::select! {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_agent::containerizer::{InputWriter, RunningTask};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_os::terminal::PseudoTerminal;
 use mesita_project::local::spawn::own_program;
 use mesita_project::run::InputSetup;
@@ -52,7 +52,7 @@ impl TaskInput {
     ///
     /// # Errors
     /// There are no more pipes or pseudo terminals.
-    pub(crate) fn new(kind: InputKind, is_docker: bool) -> Result<Self, ClientError> {
+    pub(crate) fn new(kind: InputKind, is_docker: bool) -> Result<Self> {
         let failed = |error: io::Error| ClientError::new(format!("the input cannot be passed on: {error}"));
         Ok(match kind {
             InputKind::Nothing => Self::Nothing,
@@ -69,7 +69,7 @@ impl TaskInput {
     ///
     /// # Errors
     /// This program does not know its own path.
-    pub(crate) fn setup(&self) -> Result<InputSetup, ClientError> {
+    pub(crate) fn setup(&self) -> Result<InputSetup> {
         let (option, path) = match self {
             Self::Nothing => return Ok(InputSetup::default()),
             Self::Container(kind) => {
@@ -94,10 +94,10 @@ impl TaskInput {
     /// The terminal of this program cannot be used.
     pub(crate) async fn start(
         self,
-        container: impl Future<Output = Result<Box<dyn RunningTask>, ClientError>>,
+        container: impl Future<Output = Result<Box<dyn RunningTask>>>,
         typed: Arc<Notify>,
         printer: Printer,
-    ) -> Result<PassedInput, ClientError> {
+    ) -> Result<PassedInput> {
         match self {
             Self::Nothing => Ok(PassedInput::default()),
             Self::Container(kind) => {
@@ -151,7 +151,7 @@ pub(crate) struct PassedInput {
     passing: Option<JoinHandle<()>>,
     /// The end of the pipe or terminal that the task has opened, too.
     task_end: Option<OwnedFd>,
-    printing: Option<JoinHandle<Result<(), ClientError>>>,
+    printing: Option<JoinHandle<Result<()>>>,
 }
 
 impl PassedInput {
@@ -159,7 +159,7 @@ impl PassedInput {
     ///
     /// # Errors
     /// Stdout cannot be written.
-    pub(crate) async fn finish(mut self) -> Result<(), ClientError> {
+    pub(crate) async fn finish(mut self) -> Result<()> {
         if let Some(passing) = self.passing.take() {
             passing.abort();
         }
@@ -177,7 +177,7 @@ impl PassedInput {
 
 /// Connects the input of a container.
 async fn attach_container(
-    container: Result<Box<dyn RunningTask>, ClientError>,
+    container: Result<Box<dyn RunningTask>>,
 ) -> Result<(Box<dyn RunningTask>, InputWriter), String> {
     let task = container.map_err(|error| error.message)?;
     let input = task.attach_input().await?;
@@ -205,7 +205,7 @@ async fn pass_keys(mut input: InputWriter, typed: &Notify) {
 }
 
 /// Prints what the task writes to its terminal, until nothing has that open.
-async fn print(mut from: tokio::fs::File, printer: Printer) -> Result<(), ClientError> {
+async fn print(mut from: tokio::fs::File, printer: Printer) -> Result<()> {
     loop {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         // At the end, a terminal reports an error.

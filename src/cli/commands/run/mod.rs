@@ -12,7 +12,7 @@ use mesita_client::escape::shell_command;
 use mesita_client::local::folder;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader::OneOffChanges;
 use mesita_project::run::command::{self, CommandTask};
 use mesita_project::run::service::{self, ServiceRun};
@@ -85,7 +85,7 @@ impl Run {
         first.chain(&self.arguments).chain(&self.command).cloned().collect()
     }
 
-    fn options(&self) -> Result<TaskOptions, ClientError> {
+    fn options(&self) -> Result<TaskOptions> {
         Ok(TaskOptions {
             // With such flags, the service has its command already, after the words of its entry point.
             command: if self.changes.are_empty() { self.words() } else { Vec::new() },
@@ -100,7 +100,7 @@ impl Run {
 }
 
 /// Runs the task and returns its exit code. If mesita itself fails, the code is 125, as with `docker run`.
-pub(crate) async fn run(arguments: Run, global: &Global) -> Result<Exit, ClientError> {
+pub(crate) async fn run(arguments: Run, global: &Global) -> Result<Exit> {
     let exit = match arguments.service() {
         Some(_) => Box::pin(run_service(&arguments, global)).await,
         None => Box::pin(run_command(&arguments, global)).await,
@@ -108,7 +108,7 @@ pub(crate) async fn run(arguments: Run, global: &Global) -> Result<Exit, ClientE
     exit.map_err(|error| ClientError { exit: error.exit.beside_command(), ..error })
 }
 
-async fn run_command(arguments: &Run, global: &Global) -> Result<Exit, ClientError> {
+async fn run_command(arguments: &Run, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     arguments.changes.refuse()?;
     if arguments.words().is_empty() {
@@ -142,7 +142,7 @@ async fn run_command(arguments: &Run, global: &Global) -> Result<Exit, ClientErr
 }
 
 /// Runs a task of a service. Unless a compose file in this folder defines the service, it must run in the cluster.
-async fn run_service(arguments: &Run, global: &Global) -> Result<Exit, ClientError> {
+async fn run_service(arguments: &Run, global: &Global) -> Result<Exit> {
     let printer = global.printer();
     let options = arguments.options()?;
     let (name, command) = (arguments.service().unwrap_or_default(), arguments.words());
@@ -172,7 +172,7 @@ async fn run_from_file(
     options: &TaskOptions,
     arguments: &Run,
     global: &Global,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let printer = global.printer();
     let name = arguments.service().unwrap_or_default();
     definitions.rebuild = arguments.changes.build;

@@ -9,7 +9,7 @@ use mesita_client::cluster::local_node::LocalNode;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
 use mesita_client::local::project::Project;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
 use mesita_project::cluster_search;
@@ -24,7 +24,7 @@ use crate::own_cluster::{ready, setup};
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the running cluster, or starts a temporary one for this task.
-pub(super) async fn find_or_start(global: &Global) -> Result<(Target, Option<Node>), ClientError> {
+pub(super) async fn find_or_start(global: &Global) -> Result<(Target, Option<Node>)> {
     let printer = global.printer();
     let target = cluster_search::of_current_folder(&global.cluster, &printer).await?;
     let answers = target.client()?.get("/health").await;
@@ -52,8 +52,8 @@ pub(super) async fn for_project(
     has_dependencies: bool,
     printer: Printer,
     interrupt: &Interrupt,
-    run: impl AsyncFnOnce(&Target) -> Result<Exit, ClientError>,
-) -> Result<Exit, ClientError> {
+    run: impl AsyncFnOnce(&Target) -> Result<Exit>,
+) -> Result<Exit> {
     let title = project.title();
     if !printer.is_json() {
         printer.note(&format!("{title} does not run; starting a cluster for this task"));
@@ -84,7 +84,7 @@ pub(super) async fn for_project(
     stop(node, outcome, printer, &mut end).await
 }
 
-async fn start(config: NodeConfig) -> Result<(Target, Node), ClientError> {
+async fn start(config: NodeConfig) -> Result<(Target, Node)> {
     let node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     let first = node.addresses().master_urls().into_iter().next().unwrap_or_default();
     Ok((Target::at(first), node))
@@ -97,10 +97,10 @@ async fn start(config: NodeConfig) -> Result<(Target, Node), ClientError> {
 /// The task failed, or not everything of the cluster could be removed.
 pub(super) async fn stop(
     node: Node,
-    outcome: Result<Exit, ClientError>,
+    outcome: Result<Exit>,
     printer: Printer,
     interrupt: &mut Interrupt,
-) -> Result<Exit, ClientError> {
+) -> Result<Exit> {
     let stopped = Box::pin(node.stop(interrupt.wait_again())).await;
     let Err(left) = stopped else { return outcome };
     let problem = ClientError::not_cleaned_up(&left);

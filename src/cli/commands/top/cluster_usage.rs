@@ -10,7 +10,7 @@ use mesita_api::v1::agent;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::state::{Instance, Service};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt as _;
 
@@ -60,7 +60,7 @@ struct ServiceUse {
 }
 
 /// Shows the cluster until `q` or Ctrl-C, or once if the output is not for people at a terminal.
-pub(crate) async fn show(global: &Global, target: &Target) -> Result<Exit, ClientError> {
+pub(crate) async fn show(global: &Global, target: &Target) -> Result<Exit> {
     let printer = global.printer();
     let paint = Paint::stdout(global.color);
     let services = MarathonClient::new(target)?;
@@ -93,7 +93,7 @@ pub(crate) async fn show(global: &Global, target: &Target) -> Result<Exit, Clien
 }
 
 /// The services of the project in this folder, or all services if it has none, with their running instances.
-async fn running_instances(services: &MarathonClient) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+async fn running_instances(services: &MarathonClient) -> Result<Vec<(Service, Vec<Instance>)>> {
     let mut list = services.with_instances().await?;
     if list.iter().any(|(service, _)| service.is_in(services.project())) {
         list.retain(|(service, _)| service.is_in(services.project()));
@@ -105,7 +105,7 @@ async fn running_instances(services: &MarathonClient) -> Result<Vec<(Service, Ve
 }
 
 /// Asks the agents of these instances what their containers use. Leaves out agents that do not answer.
-async fn containers(target: &Target, list: &[(Service, Vec<Instance>)]) -> Result<Containers, ClientError> {
+async fn containers(target: &Target, list: &[(Service, Vec<Instance>)]) -> Result<Containers> {
     let instances = list.iter().flat_map(|(_, instances)| instances);
     let ids: BTreeSet<&str> = instances.map(|instance| instance.agent_id.as_str()).collect();
     let agents = ids.into_iter().map(|id| target.agent(id)).collect::<Result<Vec<_>, _>>()?;
@@ -174,11 +174,7 @@ fn service_use(instances: &[Instance], before: &Containers, now: &Containers) ->
     sum
 }
 
-async fn overview(
-    services: &MarathonClient,
-    before: &mut Containers,
-    paint: Paint,
-) -> Result<Report, ClientError> {
+async fn overview(services: &MarathonClient, before: &mut Containers, paint: Paint) -> Result<Report> {
     let target = services.target();
     let history: ClusterHistory = target.get(PATH).await?;
     let list = running_instances(services).await?;

@@ -7,7 +7,7 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::instances::{enter, running, tasks};
 use mesita_client::services::lookup::Purpose;
 use mesita_client::services::names::{short_service, shown_id};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use serde_json::json;
 
 use crate::options::global::Global;
@@ -26,7 +26,7 @@ pub(crate) struct Top {
 }
 
 /// Lists the processes of services, or shows the use of the cluster.
-pub(crate) async fn top(arguments: &Top, global: &Global, target: &Target) -> Result<Exit, ClientError> {
+pub(crate) async fn top(arguments: &Top, global: &Global, target: &Target) -> Result<Exit> {
     if arguments.services.is_empty() {
         return cluster_usage::show(global, target).await;
     }
@@ -34,7 +34,7 @@ pub(crate) async fn top(arguments: &Top, global: &Global, target: &Target) -> Re
 }
 
 /// Lists the processes of instances. An instance that cannot be reached becomes a warning.
-async fn processes(names: &[String], target: &Target) -> Result<Report, ClientError> {
+async fn processes(names: &[String], target: &Target) -> Result<Report> {
     let services = MarathonClient::new(target)?;
     let mut instances = Vec::new();
     for name in names {

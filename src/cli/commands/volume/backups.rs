@@ -11,10 +11,10 @@ use mesita_api::transfers::{
     Backup, BackupFile, BackupStore, ENCRYPTED_SUFFIX, Hooks, OTHER_VOLUME_REMEDY, Purpose, ScheduleRequest,
     TransferRequest, other_volume_problem,
 };
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
 use mesita_client::services::operations::OperationClient;
+use mesita_client::{ClientError, Result};
 use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};
@@ -132,7 +132,7 @@ struct S3Args {
 
 impl S3Args {
     /// The store that a user means. `None` for a file on this machine.
-    fn store(&self, typed: &str) -> Result<Option<BackupStore>, ClientError> {
+    fn store(&self, typed: &str) -> Result<Option<BackupStore>> {
         let store = BackupStore::parse(typed, self.s3_endpoint.as_deref(), &self.s3_region, &self.s3_secret);
         if store.is_none() && (typed.starts_with("node:") || typed.contains("://") || typed.is_empty()) {
             return Err(ClientError::usage(format!("{typed:?} is no place for backups"))
@@ -142,7 +142,7 @@ impl S3Args {
     }
 
     /// The archive that a user means, in the form in which lists show it. `None` for a file on this machine.
-    fn file(&self, typed: &str) -> Result<Option<BackupFile>, ClientError> {
+    fn file(&self, typed: &str) -> Result<Option<BackupFile>> {
         let Some(store) = self.store(typed)? else { return Ok(None) };
         let separators: &[char] = if matches!(store, BackupStore::S3(_)) { &['/'] } else { &['/', ':'] };
         let (store, name) = typed.split_at(typed.rfind(separators).map_or(0, |at| at + 1));
@@ -150,11 +150,7 @@ impl S3Args {
     }
 }
 
-pub(super) async fn backup(
-    arguments: BackupArgs,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(super) async fn backup(arguments: BackupArgs, target: &Target, printer: Printer) -> Result<Report> {
     let BackupArgs {
         name,
         to,
@@ -216,7 +212,7 @@ async fn backup_to_file(
     path: PathBuf,
     target: &Target,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let directory =
         path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
     tempfile::tempfile_in(if path.is_dir() { &path } else { directory })
@@ -244,11 +240,7 @@ async fn backup_to_file(
     Ok(report)
 }
 
-pub(super) async fn restore(
-    arguments: RestoreArgs,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(super) async fn restore(arguments: RestoreArgs, target: &Target, printer: Printer) -> Result<Report> {
     let RestoreArgs { name: Some(name), lost: false, from, to, only, yes, s3, start } = arguments else {
         return super::recovery::restore_lost(arguments.yes, arguments.start.dry_run, target, printer).await;
     };
@@ -313,7 +305,7 @@ pub(super) async fn verify(
     arguments: VerifyArgs,
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let VerifyArgs { name, from, command, start } = arguments;
     operations.check_has_copies().await?;
     let request =
@@ -321,7 +313,7 @@ pub(super) async fn verify(
     transfers::run(&request, start, &[], operations, printer).await
 }
 
-pub(super) async fn create_key(file: &Path, target: &Target) -> Result<Report, ClientError> {
+pub(super) async fn create_key(file: &Path, target: &Target) -> Result<Report> {
     let (public, path) = (backup_files::create_key(target, file).await?, file.display().to_string());
     let lines = vec![
         format!("wrote the recovery key to {path}; the cluster encrypts its backups from now on"),
@@ -334,7 +326,7 @@ pub(super) async fn list(
     arguments: BackupsArgs,
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     if let Some(number) = arguments.rm {
         if !arguments.yes {
             data_loss::ask(&format!("this destroys the backup {number}"), &number.to_string(), printer)?;
@@ -353,7 +345,7 @@ pub(super) async fn list(
     listing(&operations.backups().await?, volume.as_deref())
 }
 
-fn listing(document: &Value, volume: Option<&str>) -> Result<Report, ClientError> {
+fn listing(document: &Value, volume: Option<&str>) -> Result<Report> {
     let mut backups: Vec<Backup> =
         serde_json::from_value(document["backups"].clone()).map_err(ClientError::of)?;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));

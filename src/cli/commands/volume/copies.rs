@@ -4,8 +4,8 @@ use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::copies::{KnownCopy, VolumeCopies};
 use mesita_api::transfers::TransferRequest;
-use mesita_client::ClientError;
 use mesita_client::services::operations::OperationClient;
+use mesita_client::{ClientError, Result};
 use serde_json::json;
 
 use super::transfers::{self, StartArgs};
@@ -30,14 +30,14 @@ pub(super) async fn choose(
     arguments: UseArgs,
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let UseArgs { name, copy, only, start } = arguments;
     let request = TransferRequest::UseCopy { volume: operations.volume_name(&name).await?, copy, only };
     operations.check_has_copies().await?;
     transfers::run(&request, start, &[], operations, printer).await
 }
 
-pub(super) async fn list(name: Option<String>, operations: &OperationClient) -> Result<Report, ClientError> {
+pub(super) async fn list(name: Option<String>, operations: &OperationClient) -> Result<Report> {
     operations.check_has_copies().await?;
     let mut volumes = operations.copies().await?;
     if let Some(typed) = name {
@@ -85,7 +85,7 @@ pub(super) async fn remove(
     yes: bool,
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let mut lines = Vec::new();
     for name in &names {
         let request = TransferRequest::RemoveCopy {

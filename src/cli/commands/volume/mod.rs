@@ -8,7 +8,7 @@ mod replace;
 pub(crate) mod transfers;
 
 use clap::Subcommand;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::agent_names::NamesOfAgents;
 use mesita_client::services::client::MarathonClient;
@@ -109,11 +109,7 @@ pub(crate) enum VolumeCommand {
 }
 
 /// Runs a subcommand of `mesita volume`.
-pub(crate) async fn volume(
-    command: VolumeCommand,
-    target: &Target,
-    printer: Printer,
-) -> Result<Report, ClientError> {
+pub(crate) async fn volume(command: VolumeCommand, target: &Target, printer: Printer) -> Result<Report> {
     let (services, operations) = (MarathonClient::new(target)?, OperationClient::new(target)?);
     Ok(match command {
         VolumeCommand::Move(arguments) => transfers::move_volume(arguments, &operations, printer).await?,
@@ -166,7 +162,7 @@ pub(crate) async fn volume(
 }
 
 /// Asks for all volumes before the first one is removed. The cluster refuses those that it does not list.
-fn confirm(names: &[String], listed: &Value, printer: Printer) -> Result<(), ClientError> {
+fn confirm(names: &[String], listed: &Value, printer: Printer) -> Result<()> {
     for name in names {
         let mut volumes = listed["volumes"].as_array().into_iter().flatten();
         let Some(volume) = volumes.find(|volume| volume["name"] == **name) else { continue };
@@ -177,12 +173,7 @@ fn confirm(names: &[String], listed: &Value, printer: Printer) -> Result<(), Cli
 }
 
 /// Removes a volume, or at least gives up its data. Warns if the volume stays on its machine.
-async fn remove(
-    services: &MarathonClient,
-    listed: &Value,
-    name: &str,
-    printer: Printer,
-) -> Result<(), ClientError> {
+async fn remove(services: &MarathonClient, listed: &Value, name: &str, printer: Printer) -> Result<()> {
     let in_engine = UnusedVolume::all(listed).find(|volume| volume.name == name);
     let problem = match in_engine {
         Some(volume) => volume.remove(services.target()).await.err().map(|problem| (volume.host, problem)),

@@ -6,7 +6,7 @@ use mesita_api::cluster_backups::PlannedRestore;
 use mesita_api::transfers::{Phase, Transfer, TransferRequest};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::operations::{OperationClient, POLL_INTERVAL};
-use mesita_client::{ClientError, Reporter as _};
+use mesita_client::{ClientError, Reporter as _, Result};
 use serde_json::json;
 
 use super::transfers;
@@ -21,7 +21,7 @@ pub(super) async fn restore_lost(
     is_dry_run: bool,
     target: &Target,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let operations = OperationClient::new(target)?;
     let plan = operations.recovery_plan().await?;
     plan.warnings.iter().for_each(|warning| printer.warning(warning));
@@ -60,11 +60,7 @@ pub(super) async fn restore_lost(
 
 /// A service may become healthy only with the data of another one, so the next restore does not wait for that. A damaged backup
 /// does not hold up the others.
-async fn restore_all(
-    all: &[PlannedRestore],
-    operations: &OperationClient,
-    printer: Printer,
-) -> Result<(), ClientError> {
+async fn restore_all(all: &[PlannedRestore], operations: &OperationClient, printer: Printer) -> Result<()> {
     let (mut starting, mut failures) = (VecDeque::new(), Vec::new());
     for (at, planned) in all.iter().enumerate() {
         match bring_data(planned, operations, printer).await {
@@ -90,7 +86,7 @@ async fn bring_data(
     planned: &PlannedRestore,
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Transfer, ClientError> {
+) -> Result<Transfer> {
     // The earlier restores may have taken hours, and a machine that has returned meanwhile has newer data than its backup.
     let (names, plan) = (planned.volumes.join(", "), operations.recovery_plan().await?);
     if !plan.problems.is_empty() || !plan.restores.iter().any(|one| one.volumes == planned.volumes) {

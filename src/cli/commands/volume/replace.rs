@@ -6,13 +6,13 @@ use mesita_client::services::client::MarathonClient;
 use mesita_client::services::lookup::{self, Purpose};
 use mesita_client::services::state::{Health, Instance};
 use mesita_client::services::volumes::give_up;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_definitions::AppSpec;
 use serde_json::json;
 
 use crate::output::Report;
 
-pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Report, ClientError> {
+pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Report> {
     let (service, list) =
         (lookup::find(services, typed, Purpose::Change).await?.service, services.with_instances().await?);
     let is_one = lookup::replicas(&list, services.project(), typed).next().is_none();
@@ -59,7 +59,7 @@ pub(super) async fn replace(typed: &str, services: &MarathonClient) -> Result<Re
     Ok(Report::new(json!({ "schema": 1, "service": service.id, "removed": names }), lines, names))
 }
 
-async fn volumes(services: &MarathonClient, id: &str) -> Result<Vec<String>, ClientError> {
+async fn volumes(services: &MarathonClient, id: &str) -> Result<Vec<String>> {
     let app = serde_json::from_value(services.definition(id).await?)
         .map_err(|error| ClientError::new(format!("cannot read {id}: {error}")))?;
     Ok(AppSpec::new(app).volumes().map(str::to_owned).collect())

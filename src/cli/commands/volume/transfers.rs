@@ -6,7 +6,7 @@ use clap::Args;
 use indicatif::HumanBytes;
 use mesita_api::transfers::{Phase, Progress, Purpose, Transfer, TransferRequest};
 use mesita_client::services::operations::OperationClient;
-use mesita_client::{ClientError, Reporter as _};
+use mesita_client::{ClientError, Reporter as _, Result};
 use serde_json::json;
 
 use crate::output::{Printer, Report, Table, ago, now};
@@ -46,7 +46,7 @@ pub(super) async fn move_volume(
     arguments: MoveArgs,
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let MoveArgs { name, to, leave_host_paths, start } = arguments;
     let request = TransferRequest::Move {
         volume: operations.volume_name(&name).await?,
@@ -64,7 +64,7 @@ pub(super) async fn run(
     known: &[String],
     operations: &OperationClient,
     printer: Printer,
-) -> Result<Report, ClientError> {
+) -> Result<Report> {
     let transfer = operations.begin(request, start.dry_run).await?;
     let warn = |transfer: &Transfer, earlier: &[String]| {
         let new = transfer.warnings.iter().filter(|text| !known.contains(text) && !earlier.contains(text));
@@ -101,11 +101,7 @@ pub(super) async fn run(
 }
 
 /// Shows the progress of a transfer until it has succeeded.
-pub(super) async fn follow(
-    number: u64,
-    operations: &OperationClient,
-    printer: Printer,
-) -> Result<Transfer, ClientError> {
+pub(super) async fn follow(number: u64, operations: &OperationClient, printer: Printer) -> Result<Transfer> {
     let mut display = printer.progress();
     let has_bar = display.replaces_texts();
     let followed = operations.follow(number, |transfer| {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesita_api::docker::{registry, with_tag};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Canonical;
 use mesita_docker::engine::{Engine, RegistryLogins, digest_in_registry};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 ///
 /// # Errors
 /// The engine or a registry does not answer, or does not have an image.
-pub(super) async fn resolve(project: &mut Canonical) -> Result<(), ClientError> {
+pub(super) async fn resolve(project: &mut Canonical) -> Result<()> {
     let services = project.names("services");
     let (engine, logins) = (Engine::default(), RegistryLogins::of_user());
     let mut known: BTreeMap<String, String> = BTreeMap::new();

@@ -11,7 +11,7 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
 pub(super) use complete::complete;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 pub(super) use version::{Version, plugin_metadata};
 
 use super::context::Context;
@@ -44,7 +44,7 @@ pub(super) struct Refused {
 }
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit> {
     let refusal = match command {
         Command::Config(arguments) => return Box::pin(show::config(&arguments, context)).await,
         Command::Version(arguments) => return arguments.print(context.printer),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use mesita_client::local::folder::DiskFiles;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader::{self, Canonical, Description, Notation, SkippedSteps};
 use mesita_project::compose_apps::config_hash;
 
@@ -78,7 +78,7 @@ pub(in crate::compose) struct Config {
 }
 
 /// Checks the project, and prints what the flags ask for.
-pub(super) async fn config(arguments: &Config, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn config(arguments: &Config, context: &Context) -> Result<Exit> {
     let text = match arguments.list(context)? {
         Some(lines) => lines.into_iter().map(|line| line + "\n").collect(),
         None if arguments.variables => {
@@ -113,7 +113,7 @@ impl Config {
     }
 
     /// The lines of the list that a flag asks for, if one does.
-    fn list(&self, context: &Context) -> Result<Option<Vec<String>>, ClientError> {
+    fn list(&self, context: &Context) -> Result<Option<Vec<String>>> {
         let skipped = self.skipped(context);
         let all = || describe(&[], SkippedSteps { env_files: true, ..skipped }, context);
         let chosen = || describe(&self.chosen, skipped, context);
@@ -143,7 +143,7 @@ impl Config {
         }))
     }
 
-    async fn project_text(&self, context: &Context) -> Result<String, ClientError> {
+    async fn project_text(&self, context: &Context) -> Result<String> {
         let notation = match self.format.as_deref() {
             None | Some("yaml") => Notation::Yaml,
             Some("json") => Notation::Json,
@@ -174,11 +174,7 @@ impl Config {
     }
 }
 
-fn describe(
-    services: &[String],
-    skipped: SkippedSteps,
-    context: &Context,
-) -> Result<Description, ClientError> {
+fn describe(services: &[String], skipped: SkippedSteps, context: &Context) -> Result<Description> {
     let request = context.request(services)?;
     let mut found = reader::describe(&request, &DiskFiles, skipped)
         .map_err(|problems| phrases::error(&problems, &request))?;
@@ -200,7 +196,7 @@ fn images(project: &Canonical) -> Vec<String> {
     images
 }
 
-fn check_container_names(project: &Canonical) -> Result<(), ClientError> {
+fn check_container_names(project: &Canonical) -> Result<()> {
     let mut owners = std::collections::BTreeMap::new();
     for service in project.names("services") {
         if let Some(name) =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::{VariableUse, yaml_text};
 use serde::Serialize as _;
 use serde_json::ser::{PrettyFormatter, Serializer};
@@ -14,10 +14,7 @@ use crate::output::Table;
 const INDENTATION: &str = "    ";
 
 /// The list in the form that `--format` names.
-pub(super) fn text(
-    uses: &BTreeMap<String, VariableUse>,
-    format: Option<&str>,
-) -> Result<String, ClientError> {
+pub(super) fn text(uses: &BTreeMap<String, VariableUse>, format: Option<&str>) -> Result<String> {
     let document = |key: fn(&str) -> String| -> Value {
         let entry = |name: &String, used: &VariableUse| {
             json!({

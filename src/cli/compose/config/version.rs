@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mesita_api::kept_container::COMPOSE_VERSION;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use serde_json::{Value, json};
 
 use crate::output::Printer;
@@ -20,7 +20,7 @@ pub(in crate::compose) struct Version {
 
 impl Version {
     /// Prints the version. Scripts take the last word of the line, so mesita's name is the build metadata of that word.
-    pub(in crate::compose) fn print(&self, printer: Printer) -> Result<Exit, ClientError> {
+    pub(in crate::compose) fn print(&self, printer: Printer) -> Result<Exit> {
         let line = match self.format.as_deref() {
             _ if self.short => COMPOSE_VERSION.to_owned(),
             Some("json") => json!({ "version": format!("v{COMPOSE_VERSION}") }).to_string(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Project;
 
 use super::outcome::{Abort, Outcome};
@@ -43,7 +43,7 @@ pub(in crate::compose) struct AttachFlags {
 
 impl AttachFlags {
     /// Refuses flags that contradict each other. `detaching` is the flag that leaves the foreground, if the user gave one.
-    pub(in crate::compose) fn check(&self, detaching: Option<&str>) -> Result<(), ClientError> {
+    pub(in crate::compose) fn check(&self, detaching: Option<&str>) -> Result<()> {
         let needs_foreground =
             self.abort() != Abort::Never || self.attach_dependencies || !self.attach.is_empty();
         let problem = match detaching {
@@ -89,11 +89,7 @@ pub(in crate::compose) struct Plan {
 
 impl Plan {
     /// `project` has only the services that `up` starts, and `named` those that the user names.
-    pub(in crate::compose) fn new(
-        flags: &AttachFlags,
-        project: &Project,
-        named: &[String],
-    ) -> Result<Self, ClientError> {
+    pub(in crate::compose) fn new(flags: &AttachFlags, project: &Project, named: &[String]) -> Result<Self> {
         let is_unknown = |name: &&String| !project.services.contains_key(*name);
         if let Some(name) = flags.exit_code_from.iter().find(is_unknown) {
             return Err(ClientError::new(format!("no such service: {name}")));

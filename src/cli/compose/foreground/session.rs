@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesita_client::cluster::target::running_at;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::containers::{
     Activity, Monitor, ProjectContainers, ServiceContainer, Subjects, cluster_view,
 };
@@ -61,7 +61,7 @@ impl Foreground {
         containers: ProjectContainers,
         cluster: ProjectClient,
         plan: Plan,
-    ) -> Result<Self, ClientError> {
+    ) -> Result<Self> {
         let (services, silent) = (Some(&plan.attached | &plan.watched), &plan.watched - &plan.attached);
         Ok(Self {
             monitor: Monitor::follow(&containers, Subjects { services, number: None, silent }, None).await?,
@@ -81,9 +81,9 @@ impl Foreground {
     /// cluster has accepted. `stop` stops the services that it gets, and waits for that.
     pub(in crate::compose) async fn run(
         mut self,
-        release: impl Future<Output = Result<(), ClientError>>,
-        stop: impl AsyncFnOnce(BTreeSet<String>) -> Result<(), ClientError>,
-    ) -> Result<Exit, ClientError> {
+        release: impl Future<Output = Result<()>>,
+        stop: impl AsyncFnOnce(BTreeSet<String>) -> Result<()>,
+    ) -> Result<Exit> {
         let mut signals = EndSignals::install()?;
         if !self.plan.attached_names.is_empty() {
             self.printer.data(&[format!("Attaching to {}", self.plan.attached_names.join(", "))])?;
@@ -124,11 +124,7 @@ impl Foreground {
     }
 
     /// Prints until the command is over.
-    async fn print(
-        &mut self,
-        mut phases: watch::Receiver<Phase>,
-        stop_request: &Notify,
-    ) -> Result<(), ClientError> {
+    async fn print(&mut self, mut phases: watch::Receiver<Phase>, stop_request: &Notify) -> Result<()> {
         let mut pause = CHECK_INTERVALS.0;
         let mut check = pin!(tokio::time::sleep(pause));
         loop {
@@ -170,7 +166,7 @@ impl Foreground {
         container: ServiceContainer,
         activity: Activity,
         phase: Phase,
-    ) -> Result<(), ClientError> {
+    ) -> Result<()> {
         match activity {
             Activity::Wrote(lines) => self.lines.lines(&container, &lines).await?,
             Activity::Exited(_) if !self.plan.watched.contains(&container.service) => {}
@@ -184,12 +180,7 @@ impl Foreground {
         Ok(())
     }
 
-    async fn on_exit(
-        &mut self,
-        container: &ServiceContainer,
-        code: u8,
-        phase: Phase,
-    ) -> Result<(), ClientError> {
+    async fn on_exit(&mut self, container: &ServiceContainer, code: u8, phase: Phase) -> Result<()> {
         self.plan.outcome.on_exit(&container.service, code);
         let restarts = !self.plan.outcome.stops()
             && phase != Phase::Stopping
@@ -198,7 +189,7 @@ impl Foreground {
     }
 
     /// A container that the release has replaced or removed no longer exists once the release has its verdict.
-    async fn count_early_exits(&mut self) -> Result<(), ClientError> {
+    async fn count_early_exits(&mut self) -> Result<()> {
         for (container, code) in std::mem::take(&mut self.early_exits) {
             if self.containers.state_of(&container).await?.is_some() {
                 self.on_exit(&container, code, Phase::Started).await?;
@@ -208,7 +199,7 @@ impl Foreground {
     }
 
     /// Whether nothing will start any more, and everything is printed.
-    async fn is_over(&mut self, phase: Phase) -> Result<bool, ClientError> {
+    async fn is_over(&mut self, phase: Phase) -> Result<bool> {
         if phase == Phase::Started {
             match self.cluster.status().await {
                 Ok(Some(status)) if cluster_view::is_any_active(&status, &self.plan.watched) => {
@@ -244,11 +235,11 @@ impl Foreground {
 
 /// Waits for the release, and stops the services on request. Returns when the release has failed, or the stop has ended.
 async fn start_and_stop(
-    release: impl Future<Output = Result<(), ClientError>>,
-    stop: impl Future<Output = Result<(), ClientError>>,
+    release: impl Future<Output = Result<()>>,
+    stop: impl Future<Output = Result<()>>,
     stop_request: &Notify,
     phase: &watch::Sender<Phase>,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     tokio::select! {
         biased;
         () = stop_request.notified() => {}

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use mesita_api::docker::parse_bytes;
-use mesita_client::ClientError;
 use mesita_client::local::folder::DiskFiles;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::first_variables;
 use mesita_docker::engine::RegistryLogins;
 use mesita_images::{BuildOverrides, BuildPurpose, ImageOptions, ImageRequest, bake_file, provide};
@@ -69,7 +69,7 @@ pub(in crate::compose) struct BuildArgs {
     _obsolete: u8,
 }
 
-pub(super) async fn run(args: BuildArgs, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(args: BuildArgs, context: &Context) -> Result<()> {
     let mut project = selection::load(context, &args.services, args.with_dependencies)?;
     project.services.retain(|_, service| service.build.is_some());
     let purpose = match (args.check, args.push) {
@@ -104,7 +104,7 @@ pub(super) async fn run(args: BuildArgs, context: &Context) -> Result<(), Client
     display.finish(provide(&request, &options, &|event| display.show(event)).await)
 }
 
-fn overrides(args: &BuildArgs, context: &Context) -> Result<BuildOverrides, ClientError> {
+fn overrides(args: &BuildArgs, context: &Context) -> Result<BuildOverrides> {
     let request = context.request(&[])?;
     let variables = first_variables(&request, &DiskFiles);
     let argument = |text: &String| match text.split_once('=') {
@@ -123,7 +123,7 @@ fn overrides(args: &BuildArgs, context: &Context) -> Result<BuildOverrides, Clie
 }
 
 /// Reads the value of `--ssh`.
-fn ssh(text: &str, folder: &Path) -> Result<(String, Option<PathBuf>), ClientError> {
+fn ssh(text: &str, folder: &Path) -> Result<(String, Option<PathBuf>)> {
     match text.split_once('=') {
         Some((id, path)) => Ok((id.to_owned(), (!path.is_empty()).then(|| folder.join(path)))),
         None if ["", "default"].contains(&text) => Ok(("default".to_owned(), None)),

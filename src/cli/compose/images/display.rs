@@ -5,7 +5,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_docker::engine::PullProgress;
 use mesita_images::{ImageEvent, PrepareError};
 use serde_json::json;
@@ -65,7 +65,7 @@ impl ImageDisplay {
     }
 
     /// The result of the command. If the output of a failed build was hidden, the error has its last lines.
-    pub(super) fn finish(&self, result: Result<(), PrepareError>) -> Result<(), ClientError> {
+    pub(super) fn finish(&self, result: Result<(), PrepareError>) -> Result<()> {
         result.map_err(|error| error.for_client(!self.shows_builds))?;
         // A reader that has closed the pipe does not keep the containers from starting.
         self.failure.get().filter(|failure| !failure.is_quiet()).cloned().map_or(Ok(()), Err)

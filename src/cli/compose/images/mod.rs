@@ -8,7 +8,7 @@ mod registry;
 mod selection;
 
 use clap::Subcommand;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 
 pub(super) use self::preparation::{ImageFlags, PullFlag, prepare};
 use super::context::Context;
@@ -29,7 +29,7 @@ pub(super) enum Command {
 }
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit> {
     let mut interrupt = Interrupt::install()?;
     let work = async {
         match command {

@@ -1,7 +1,7 @@
 //! The images for the commands that create containers: `up`, `create`, `run` and `scale`.
 
 use clap::ValueEnum;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::PullPolicy;
 use mesita_docker::engine::RegistryLogins;
@@ -54,7 +54,7 @@ pub(in crate::compose) async fn prepare(
     context: &Context,
     project: &mut Project,
     flags: ImageFlags,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     mesita_compose::apps::check_services(project)
         .map_err(|found| mesita_client::local::folder::problems(&found))?;
     let mut services = project.services.clone();

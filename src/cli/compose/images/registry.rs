@@ -1,7 +1,7 @@
 //! `mesita compose pull` and `push`.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_docker::engine::{Engine, RegistryLogins};
 use mesita_images::{PullRules, Transfers};
 
@@ -53,7 +53,7 @@ pub(in crate::compose) struct PushArgs {
     _quiet: bool,
 }
 
-pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<()> {
     if args.parallel {
         context.printer.warning(
             "`--parallel` and `--no-parallel` have no effect after `pull`; use `--parallel N` before it",
@@ -76,7 +76,7 @@ pub(super) async fn pull(args: PullArgs, context: &Context) -> Result<(), Client
     display.finish(transfers.pull_services(&project.services, rules).await)
 }
 
-pub(super) async fn push(args: PushArgs, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn push(args: PushArgs, context: &Context) -> Result<()> {
     let project = selection::load(context, &args.services, args.include_deps)?;
     let (engine, display) =
         (Engine::default(), ImageDisplay::new(context.printer, context.progress, false, false));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_compose::reader::{Project, needed_services, summaries};
 use mesita_images::{BuilderChoice, ImageOptions};
 
@@ -13,11 +13,7 @@ use crate::compose::usage::truth;
 const DEFAULT_BUILDER: &str = "default";
 
 /// Reads the project with only the named services, or with all if none is named.
-pub(super) fn load(
-    context: &Context,
-    names: &[String],
-    has_dependencies: bool,
-) -> Result<Project, ClientError> {
+pub(super) fn load(context: &Context, names: &[String], has_dependencies: bool) -> Result<Project> {
     let loaded = context.load(names)?;
     // Keys of containers do not matter here.
     let warnings = loaded.warnings.iter().filter(|warning| warning.path.contains(".build."));

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use jiff::tz::TimeZone;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::ContainerEvent;
 use serde_json::json;
 
@@ -33,7 +33,7 @@ pub(in crate::compose) struct Events {
 }
 
 /// Prints events.
-pub(super) async fn run(arguments: Events, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Events, context: &Context) -> Result<()> {
     let (since, until) = (time(arguments.since.as_deref())?, time(arguments.until.as_deref())?);
     let mut events = context.project_or_name(&[])?.containers().await?.events(since, until);
     while let Some(ContainerEvent { time, action, container }) = events.try_next().await? {

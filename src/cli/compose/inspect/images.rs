@@ -6,7 +6,7 @@ use bollard::models::ImageInspect;
 use clap::Args;
 use futures_util::future::try_join_all;
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_docker::engine::{find_image, platform_of};
 use mesita_project::containers::{ServiceContainer, split_tag};
 use serde_json::{Value, json};
@@ -30,7 +30,7 @@ pub(in crate::compose) struct Images {
 }
 
 /// Lists images.
-pub(super) async fn run(arguments: Images, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Images, context: &Context) -> Result<()> {
     let is_json = is_json(&arguments.format)?;
     let scope = Scope::open(context, &[]).await?;
     let containers = scope.of(&arguments.services);

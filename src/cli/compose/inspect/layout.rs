@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 
 use super::template::{Row, Template};
 use crate::output::{Columns, now};
@@ -26,7 +26,7 @@ pub(super) struct RowFormat {
 
 impl RowFormat {
     /// Reads `table`, `json`, `table TEMPLATE` or a template. `table` stands for the template `columns`.
-    pub(super) fn parse(text: &str, columns: &str) -> Result<Self, ClientError> {
+    pub(super) fn parse(text: &str, columns: &str) -> Result<Self> {
         let (template, is_table) = match text {
             "" | "table" => (columns, true),
             "json" => ("{{json .}}", false),
@@ -37,7 +37,7 @@ impl RowFormat {
     }
 
     /// Formats rows. `headings` has the fields whose heading is not their name in capitals.
-    pub(super) fn render(&self, rows: &[Row], headings: &[(&str, &str)]) -> Result<Vec<u8>, ClientError> {
+    pub(super) fn render(&self, rows: &[Row], headings: &[(&str, &str)]) -> Result<Vec<u8>> {
         let lines: Result<Vec<String>, String> = rows.iter().map(|row| self.template.render(row)).collect();
         let mut lines = lines.map_err(refused)?;
         if self.is_table {
@@ -58,7 +58,7 @@ fn refused(problem: String) -> ClientError {
 }
 
 /// Reads the value of a `--format` that takes no templates, and says whether it asks for JSON.
-pub(super) fn is_json(format: &str) -> Result<bool, ClientError> {
+pub(super) fn is_json(format: &str) -> Result<bool> {
     match format.to_lowercase().as_str() {
         "json" => Ok(true),
         "" | "table" | "pretty" => Ok(false),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::{Activity, LogRange, Monitor, Subjects, choose, cluster_view};
 
 use super::scope::{Scope, time};
@@ -43,7 +43,7 @@ pub(in crate::compose) struct Logs {
 }
 
 /// Prints the logs. With `--follow`, the command ends as Compose's does: when it has seen each container exit for good.
-pub(super) async fn run(arguments: Logs, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Logs, context: &Context) -> Result<()> {
     if arguments.index > 0 && arguments.services.len() != 1 {
         return Err(ClientError::new("--index requires one service to be selected"));
     }
@@ -94,7 +94,7 @@ pub(super) async fn run(arguments: Logs, context: &Context) -> Result<(), Client
 }
 
 /// Reads the value of `--tail`. As for Docker, a negative number means all lines.
-fn tail(text: &str) -> Result<Option<usize>, ClientError> {
+fn tail(text: &str) -> Result<Option<usize>> {
     match text.parse::<i64>() {
         Ok(count) => Ok(usize::try_from(count).ok()),
         Err(_) if text == "all" => Ok(None),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use mesita_api::kept_container::compose_labels;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::{ProjectContainers, ServiceContainer};
 use regex::Regex;
 use serde_json::json;
@@ -30,7 +30,7 @@ pub(in crate::compose) struct Ls {
 }
 
 /// Lists projects.
-pub(super) async fn run(arguments: Ls, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Ls, context: &Context) -> Result<()> {
     let is_json = is_json(&arguments.format)?;
     let patterns: Vec<Regex> = arguments.filter.iter().map(|text| pattern(text)).collect::<Result<_, _>>()?;
     let listed = ProjectContainers::connect("").await?.of_all_projects(arguments.all).await?;
@@ -53,7 +53,7 @@ pub(super) async fn run(arguments: Ls, context: &Context) -> Result<(), ClientEr
     context.printer.data(&WIDE_COLUMNS.align(&lines))
 }
 
-fn pattern(filter: &str) -> Result<Regex, ClientError> {
+fn pattern(filter: &str) -> Result<Regex> {
     match filter.split_once('=') {
         Some(("name", pattern)) => Regex::new(pattern).map_err(|error| {
             ClientError::new(format!("the filter {filter:?} is not a regular expression: {error}"))

@@ -18,7 +18,7 @@ mod volumes;
 mod wait;
 
 use clap::Subcommand;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 
 use super::context::Context;
 use crate::interaction::signals::EndSignals;
@@ -49,7 +49,7 @@ pub(super) enum Command {
 }
 
 /// Runs a command of this group, until it ends or a signal interrupts it.
-pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit> {
     let mut signals = EndSignals::install()?;
     tokio::select! {
         // Compose exits with this code after every signal.
@@ -58,7 +58,7 @@ pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, Cli
     }
 }
 
-async fn dispatch(command: Command, context: &Context) -> Result<Exit, ClientError> {
+async fn dispatch(command: Command, context: &Context) -> Result<Exit> {
     match command {
         Command::Ps(arguments) => Box::pin(ps::run(arguments, context)).await?,
         Command::Ls(arguments) => Box::pin(ls::run(arguments, context)).await?,

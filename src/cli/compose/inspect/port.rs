@@ -1,7 +1,7 @@
 //! `mesita compose port`: prints where a port of a service is published.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::{ServiceContainer, choose};
 
 use super::ps::ports;
@@ -24,7 +24,7 @@ pub(in crate::compose) struct Port {
 }
 
 /// Prints the address and the port on the host.
-pub(super) async fn run(arguments: Port, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Port, context: &Context) -> Result<()> {
     let Port { service, private_port, index, protocol } = arguments;
     let (mut scope, protocol) = (Scope::open(context, &[]).await?, protocol.to_lowercase());
     scope.listed.retain(ServiceContainer::is_running);

@@ -5,7 +5,7 @@ use clap::{ArgAction, Args};
 use futures_util::future::try_join_all;
 use jiff::tz::TimeZone;
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::ServiceContainer;
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ pub(in crate::compose) struct Ps {
 }
 
 /// Lists containers.
-pub(super) async fn run(mut arguments: Ps, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(mut arguments: Ps, context: &Context) -> Result<()> {
     match arguments.filter.as_deref().filter(|text| !text.is_empty()).map(|text| text.split_once('=')) {
         None => {}
         Some(Some(("status", state))) => arguments.status.push(state.to_owned()),

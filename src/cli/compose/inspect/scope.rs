@@ -1,11 +1,11 @@
 //! What the commands of this group share: the project's containers on this engine, and the way to its cluster.
 
 use mesita_base::time::Timestamp;
-use mesita_client::ClientError;
 use mesita_client::local::project::Project;
 use mesita_client::local::{clusters, folder};
 use mesita_client::logs::since;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use mesita_project::cluster_search::{self, ProjectCluster, Search};
 use mesita_project::containers::{ProjectContainers, ServiceContainer, cluster_view};
 
@@ -22,7 +22,7 @@ pub(super) struct Scope {
 
 impl Scope {
     /// Finds the project and lists its containers. The profiles of `services` are enabled.
-    pub(super) async fn open(context: &Context, services: &[String]) -> Result<Self, ClientError> {
+    pub(super) async fn open(context: &Context, services: &[String]) -> Result<Self> {
         let project = context.project_or_name(services)?;
         let containers = project.containers().await?;
         Ok(Self { listed: containers.list().await?, project, containers })
@@ -37,13 +37,13 @@ impl Scope {
     }
 
     /// Refuses services that the files do not have.
-    pub(super) fn check(&self, services: &[String]) -> Result<(), ClientError> {
+    pub(super) fn check(&self, services: &[String]) -> Result<()> {
         let Some(loaded) = &self.project.loaded else { return Ok(()) };
         let unknown = services.iter().find(|name| !loaded.project.services.contains_key(*name));
         unknown.map_or(Ok(()), |name| Err(ClientError::new(format!("no such service: {name}"))))
     }
 
-    fn place(&self) -> Result<Project, ClientError> {
+    fn place(&self) -> Result<Project> {
         let folder = match &self.project.loaded {
             Some(loaded) => loaded.project.folder.clone(),
             None => folder::current_directory()?,
@@ -52,7 +52,7 @@ impl Scope {
     }
 
     /// The cluster that runs the project, if there is one.
-    pub(super) async fn cluster(&self, context: &Context) -> Result<Option<ProjectClient>, ClientError> {
+    pub(super) async fn cluster(&self, context: &Context) -> Result<Option<ProjectClient>> {
         let (place, options) = (self.place()?, &context.global.cluster);
         let cluster = match &options.addr {
             Some(address) => ProjectCluster::named(address, &place, options)?,
@@ -97,7 +97,7 @@ impl Scope {
 }
 
 /// Reads the value of `--since` or `--until`.
-pub(super) fn time(text: Option<&str>) -> Result<Option<Timestamp>, ClientError> {
+pub(super) fn time(text: Option<&str>) -> Result<Option<Timestamp>> {
     let now = now();
     text.filter(|text| !text.is_empty()).map(|text| since::parse(text, now)).transpose()
 }

@@ -8,7 +8,7 @@ use bollard::query_parameters::StatsOptions;
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::future::try_join_all;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_docker::engine::{is_absent, is_conflict};
 use mesita_project::containers::{ProjectContainers, ServiceContainer, engine_error};
 use serde_json::json;
@@ -52,7 +52,7 @@ pub(in crate::compose) struct Stats {
 }
 
 /// Prints the figures, once or again and again.
-pub(super) async fn run(arguments: Stats, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Stats, context: &Context) -> Result<()> {
     let format = RowFormat::parse(&arguments.format, COLUMNS)?;
     let mut scope = Scope::open(context, &[]).await?;
     let mut earlier: Option<BTreeMap<String, ContainerStatsResponse>> = None;
@@ -83,7 +83,7 @@ pub(super) async fn run(arguments: Stats, context: &Context) -> Result<(), Clien
 async fn sample(
     containers: &ProjectContainers,
     container: &ServiceContainer,
-) -> Result<ContainerStatsResponse, ClientError> {
+) -> Result<ContainerStatsResponse> {
     if !container.is_running() {
         return Ok(ContainerStatsResponse::default());
     }

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use futures_util::future::join_all;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_docker::engine::{is_absent, is_conflict};
 use mesita_project::containers::engine_error;
 
@@ -21,7 +21,7 @@ pub(in crate::compose) struct Top {
 }
 
 /// Lists processes.
-pub(super) async fn run(arguments: Top, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Top, context: &Context) -> Result<()> {
     let scope = Scope::open(context, &[]).await?;
     let mut running = scope.of(&arguments.services);
     running.retain(|container| container.is_running());

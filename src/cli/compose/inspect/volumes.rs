@@ -7,7 +7,7 @@ use bollard::query_parameters::ListVolumesOptions;
 use clap::Args;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::task_labels;
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_project::containers::engine_error;
 use serde_json::json;
 
@@ -31,7 +31,7 @@ pub(in crate::compose) struct Volumes {
 }
 
 /// Lists volumes.
-pub(super) async fn run(arguments: Volumes, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Volumes, context: &Context) -> Result<()> {
     let format = RowFormat::parse(&arguments.format, "{{.Driver}}\t{{.Name}}")?;
     let scope = Scope::open(context, &arguments.services).await?;
     scope.check(&arguments.services)?;

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 
 use super::scope::Scope;
 use crate::compose::context::Context;
@@ -21,7 +21,7 @@ pub(in crate::compose) struct Wait {
 }
 
 /// Waits for the containers that run now, and returns the exit code of the last one to exit.
-pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Wait, context: &Context) -> Result<Exit> {
     let scope = Scope::open(context, &[]).await?;
     let running = scope.of(&arguments.services).into_iter().filter(|container| container.is_running());
     let mut exits: FuturesUnordered<_> =

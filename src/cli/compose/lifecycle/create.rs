@@ -2,7 +2,7 @@
 
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Loaded;
 use mesita_project::operations::ApplyOptions;
 use mesita_project::release::ReleaseOptions;
@@ -48,14 +48,14 @@ pub(in crate::compose) struct Create {
 
 impl Create {
     /// Reads the files, and changes them as the flags say.
-    pub(super) fn load(&self, context: &Context) -> Result<Loaded, ClientError> {
+    pub(super) fn load(&self, context: &Context) -> Result<Loaded> {
         let mut loaded = context.load(&self.services)?;
         scale::set(&mut loaded.project, &scale::parse(&self.scale)?)?;
         Ok(loaded)
     }
 
     /// What the flags and Compose's variables ask for.
-    pub(super) fn options(&self, goal: Goal) -> Result<ApplyOptions, ClientError> {
+    pub(super) fn options(&self, goal: Goal) -> Result<ApplyOptions> {
         let removes_orphans =
             self.remove_orphans.unwrap_or_else(|| terminal::is_set("COMPOSE_REMOVE_ORPHANS"));
         let ignores_orphans = terminal::is_set("COMPOSE_IGNORE_ORPHANS");
@@ -81,7 +81,7 @@ impl Create {
     }
 }
 
-pub(super) async fn run(arguments: Create, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Create, context: &Context) -> Result<()> {
     let (loaded, options) = (arguments.load(context)?, arguments.options(Goal::Created)?);
     Box::pin(context.prepare(loaded, options, arguments.images())).await?.run().await
 }

@@ -1,7 +1,7 @@
 //! `mesita compose down`.
 
 use clap::{Args, ValueEnum};
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_project::operations::{self, RemoveOptions, RemovedImages};
 
 use super::stop::StopTimeout;
@@ -36,11 +36,11 @@ enum Images {
 }
 
 /// Removes the whole project with its orphans, for `wait --down-project`.
-pub(in crate::compose) async fn remove_project(context: &Context) -> Result<(), ClientError> {
+pub(in crate::compose) async fn remove_project(context: &Context) -> Result<()> {
     run(Down { remove_orphans: true, ..Down::default() }, context).await
 }
 
-pub(super) async fn run(arguments: Down, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Down, context: &Context) -> Result<()> {
     let NamedProject { name, loaded } = context.project_or_name(&arguments.services)?;
     let options = RemoveOptions {
         services: arguments.services,

@@ -1,7 +1,7 @@
 //! `mesita compose kill`.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::Result;
 
 use super::terminal;
 use crate::compose::context::Context;
@@ -20,7 +20,7 @@ pub(in crate::compose) struct Kill {
     remove_orphans: bool,
 }
 
-pub(super) async fn run(arguments: Kill, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Kill, context: &Context) -> Result<()> {
     let existing = context.existing(&arguments.services).await?;
     let has_orphans = arguments.remove_orphans || terminal::is_set("COMPOSE_REMOVE_ORPHANS");
     existing.kill(&arguments.services, &arguments.signal, has_orphans).await

@@ -15,7 +15,7 @@ mod up;
 mod watch;
 
 use clap::Subcommand;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 
 use super::context::Context;
 
@@ -45,7 +45,7 @@ pub(super) enum Command {
 }
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit> {
     let done = match command {
         Command::Up(arguments) => return Box::pin(up::run(arguments, context)).await,
         Command::Watch(arguments) => return Box::pin(watch::run(arguments, context)).await,

@@ -1,7 +1,7 @@
 //! `mesita compose restart`.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::ContainerChange;
 
 use super::stop::StopTimeout;
@@ -20,7 +20,7 @@ pub(in crate::compose) struct Restart {
     timeout: StopTimeout,
 }
 
-pub(super) async fn run(arguments: Restart, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Restart, context: &Context) -> Result<()> {
     let existing = context.existing(&arguments.services).await?;
     let mut services = existing.selected(&arguments.services);
     if let Some(unknown) = services.difference(&existing.graph.services()).next() {

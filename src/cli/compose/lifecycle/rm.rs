@@ -1,7 +1,7 @@
 //! `mesita compose rm`.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::Result;
 
 use crate::compose::context::Context;
 use crate::interaction::data_loss;
@@ -26,7 +26,7 @@ pub(in crate::compose) struct Rm {
     _all: bool,
 }
 
-pub(super) async fn run(arguments: Rm, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Rm, context: &Context) -> Result<()> {
     let existing = context.existing(&arguments.services).await?;
     let agrees = |names: &[&str]| {
         let announcement = format!("Going to remove {}", names.join(", "));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_compose::reader::Project;
 use mesita_project::operations::ApplyOptions;
 use mesita_project::release::ReleaseOptions;
@@ -23,7 +23,7 @@ pub(in crate::compose) struct Scale {
     no_deps: bool,
 }
 
-pub(super) async fn run(arguments: Scale, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Scale, context: &Context) -> Result<()> {
     let scales = parse(&arguments.scales)?;
     let named: Vec<String> = scales.keys().cloned().collect();
     let mut loaded = context.load(&named)?;
@@ -38,7 +38,7 @@ pub(super) async fn run(arguments: Scale, context: &Context) -> Result<(), Clien
 }
 
 /// Reads arguments of the form `SERVICE=NUM`.
-pub(super) fn parse(texts: &[String]) -> Result<BTreeMap<String, u32>, ClientError> {
+pub(super) fn parse(texts: &[String]) -> Result<BTreeMap<String, u32>> {
     let scales = texts.iter().map(|text| {
         let parts = text.split_once('=').filter(|(name, _)| !name.is_empty());
         let scale = parts.and_then(|(name, number)| Some((name.to_owned(), number.parse().ok()?)));
@@ -51,7 +51,7 @@ pub(super) fn parse(texts: &[String]) -> Result<BTreeMap<String, u32>, ClientErr
 }
 
 /// Gives services other numbers of containers than their files do.
-pub(super) fn set(project: &mut Project, scales: &BTreeMap<String, u32>) -> Result<(), ClientError> {
+pub(super) fn set(project: &mut Project, scales: &BTreeMap<String, u32>) -> Result<()> {
     for (name, scale) in scales {
         let service = project.services.get_mut(name);
         service.ok_or_else(|| ClientError::new(format!("no such service: {name}")))?.replicas = *scale;

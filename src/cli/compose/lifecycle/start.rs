@@ -1,7 +1,7 @@
 //! `mesita compose start`.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::{ClientError, Result};
 use mesita_project::containers::ContainerChange;
 use mesita_project::operations::within;
 
@@ -21,7 +21,7 @@ pub(in crate::compose) struct Start {
     wait_timeout: u32,
 }
 
-pub(super) async fn run(mut arguments: Start, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(mut arguments: Start, context: &Context) -> Result<()> {
     // This undoes `mesita stop`, which takes one name for all replicas. A pipe can be read only once.
     if !arguments.services.is_empty() && context.flags.files.iter().all(|file| file.is_file()) {
         arguments.services = context.with_replicas(&arguments.services);

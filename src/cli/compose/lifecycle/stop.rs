@@ -1,7 +1,7 @@
 //! `mesita compose stop`.
 
 use clap::Args;
-use mesita_client::ClientError;
+use mesita_client::Result;
 
 use crate::compose::context::Context;
 
@@ -32,7 +32,7 @@ impl StopTimeout {
     }
 }
 
-pub(super) async fn run(arguments: Stop, context: &Context) -> Result<(), ClientError> {
+pub(super) async fn run(arguments: Stop, context: &Context) -> Result<()> {
     let existing = context.existing(&arguments.services).await?;
     existing.stop(&existing.selected(&arguments.services), arguments.timeout.seconds()).await
 }

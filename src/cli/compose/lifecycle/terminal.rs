@@ -1,6 +1,6 @@
 //! Connects the operations of `mesita_project` to the user: flags and variables go in, and events and questions come out.
 
-use mesita_client::ClientError;
+use mesita_client::Result;
 use mesita_compose::reader::Loaded;
 use mesita_project::containers::ResourceKind;
 use mesita_project::operations::{ApplyOptions, Event, ExistingProject, Observer, PreparedApply, Session};
@@ -24,7 +24,7 @@ impl Context {
     }
 
     /// Finds the project that the flags mean. The profiles of the `named` services are enabled.
-    pub(super) async fn existing(&self, named: &[String]) -> Result<ExistingProject<'_>, ClientError> {
+    pub(super) async fn existing(&self, named: &[String]) -> Result<ExistingProject<'_>> {
         let NamedProject { name, loaded } = self.project_or_name(named)?;
         let existing =
             ExistingProject::find(self.session(), name, loaded.map(|loaded| loaded.project)).await?;
@@ -38,7 +38,7 @@ impl Context {
         loaded: Loaded,
         mut options: ApplyOptions,
         flags: ImageFlags,
-    ) -> Result<PreparedApply<'_>, ClientError> {
+    ) -> Result<PreparedApply<'_>> {
         (options.env_files, options.release.has_v1_names) =
             (self.flags.env_files.clone(), self.flags.compatibility);
         PreparedApply::new(self.session(), loaded, options, async |project| {

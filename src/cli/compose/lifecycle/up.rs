@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use mesita_api::projects::{Goal, Recreate};
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::operations::ApplyOptions;
 use mesita_project::watch::Watcher;
 use tokio::sync::Notify;
@@ -58,7 +58,7 @@ pub(in crate::compose) struct Up {
 }
 
 impl Up {
-    fn options(&self) -> Result<ApplyOptions, ClientError> {
+    fn options(&self) -> Result<ApplyOptions> {
         let goal = match (self.no_start, self.wait) {
             (true, _) => Goal::Created,
             (false, true) => Goal::Healthy,
@@ -78,7 +78,7 @@ impl Up {
     }
 }
 
-pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Up, context: &Context) -> Result<Exit> {
     arguments
         .foreground
         .check(arguments.wait.then_some("--wait").or_else(|| arguments.detach.then_some("--detach")))?;

@@ -3,7 +3,7 @@
 use clap::Args;
 use futures_util::future::LocalBoxFuture;
 use mesita_agent::containerizer::OutputStream;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader::Loaded;
 use mesita_project::operations::{ApplyOptions, PreparedApply};
 use mesita_project::watch::{WatchDisplay, Watcher};
@@ -37,7 +37,7 @@ pub(super) struct WatchOutput<'a> {
 }
 
 /// Starts the services, and follows their files until a signal arrives. The services keep running.
-pub(super) async fn run(arguments: Watch, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Watch, context: &Context) -> Result<Exit> {
     if context.flags.dry_run {
         return Err(ClientError::new("watch has no dry run").hint("`up --dry-run` shows what it would start"));
     }
@@ -56,11 +56,11 @@ pub(super) async fn run(arguments: Watch, context: &Context) -> Result<Exit, Cli
 }
 
 impl WatchDisplay for WatchOutput<'_> {
-    fn say(&self, line: String) -> Result<(), ClientError> {
+    fn say(&self, line: String) -> Result<()> {
         self.context.printer.data(&[line])
     }
 
-    fn print(&self, output: OutputStream) -> LocalBoxFuture<'_, Result<(), ClientError>> {
+    fn print(&self, output: OutputStream) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(print(output, self.context.printer))
     }
 
@@ -68,7 +68,7 @@ impl WatchDisplay for WatchOutput<'_> {
         &self,
         loaded: Loaded,
         options: ApplyOptions,
-    ) -> LocalBoxFuture<'_, Result<PreparedApply<'_>, ClientError>> {
+    ) -> LocalBoxFuture<'_, Result<PreparedApply<'_>>> {
         let is_quiet = self.hides_builds;
         let images = ImageFlags { quiet_build: is_quiet, quiet_pull: is_quiet, ..ImageFlags::default() };
         Box::pin(self.context.prepare(loaded, options, images))

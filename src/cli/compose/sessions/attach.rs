@@ -1,7 +1,7 @@
 //! `mesita compose attach`: connects this terminal to the program of a running container.
 
 use clap::Args;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_docker::containerizer::AttachRequest;
 use mesita_project::containers::engine_error;
 
@@ -29,7 +29,7 @@ pub(in crate::compose) struct Attach {
 }
 
 /// Stays connected until the container ends, and returns its exit code.
-pub(super) async fn run(arguments: Attach, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Attach, context: &Context) -> Result<Exit> {
     if context.flags.dry_run {
         return Err(ClientError::new("attach has no dry run").hint("leave out --dry-run"));
     }

@@ -1,7 +1,7 @@
 //! `mesita compose commit`: makes an image of a container.
 
 use clap::Args;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 use mesita_project::containers;
 
 use super::target::Index;
@@ -32,7 +32,7 @@ pub(in crate::compose) struct Commit {
 }
 
 /// Makes the image, and reports its id.
-pub(super) async fn run(arguments: Commit, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Commit, context: &Context) -> Result<Exit> {
     let Commit { service, reference, index, author, changes, message, pause } = arguments;
     let (engine, container) = index.running(&service, context).await?;
     context.progress.step(&container.name, "Committing", "");

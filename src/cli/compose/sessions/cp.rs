@@ -3,7 +3,7 @@
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use futures_util::future::try_join_all;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_project::containers::copy::{copy_in, copy_out};
 use mesita_project::containers::{ServiceContainer, choose};
 
@@ -33,7 +33,7 @@ pub(in crate::compose) struct Cp {
 }
 
 /// Copies from the first container of the service, or to all of them.
-pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit> {
     let ((from, source), (to, destination)) = (split(&arguments.source), split(&arguments.destination));
     let service = match (from, to) {
         (Some(service), None) | (None, Some(service)) => service,
@@ -84,11 +84,7 @@ pub(super) async fn run(arguments: Cp, context: &Context) -> Result<Exit, Client
 }
 
 /// The containers of the service that the flags choose.
-fn chosen(
-    mut listed: Vec<ServiceContainer>,
-    service: &str,
-    arguments: &Cp,
-) -> Result<Vec<ServiceContainer>, ClientError> {
+fn chosen(mut listed: Vec<ServiceContainer>, service: &str, arguments: &Cp) -> Result<Vec<ServiceContainer>> {
     if let Some(number) = arguments.index.index.filter(|number| *number > 0) {
         return Ok(vec![choose(listed, service, Some(number))?]);
     }

@@ -5,7 +5,7 @@ use mesita_agent::containerizer::ExecCommand;
 use mesita_client::escape::shell_command;
 use mesita_client::local::folder::DiskFiles;
 use mesita_client::services::instances::start_error;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader;
 
 use super::target::{EnteredContainer, Index, Streams};
@@ -49,7 +49,7 @@ pub(in crate::compose) struct Exec {
 }
 
 /// Runs the command, and returns its exit code.
-pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit> {
     let mut argv = arguments.words;
     let service = argv.remove(0);
     let here = async {
@@ -89,7 +89,7 @@ pub(super) async fn run(arguments: Exec, context: &Context) -> Result<Exit, Clie
 }
 
 /// Reads the values of `--env`. A name without a value is left out if neither the shell nor `.env` has it.
-fn variables(texts: &[String], context: &Context) -> Result<Vec<(String, String)>, ClientError> {
+fn variables(texts: &[String], context: &Context) -> Result<Vec<(String, String)>> {
     let mut variables = Vec::new();
     for text in texts {
         if text.contains('=') {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use mesita_agent::containerizer::Archive;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use tokio::io::AsyncWriteExt as _;
 
 use super::target::Index;
@@ -25,7 +25,7 @@ pub(in crate::compose) struct Export {
 }
 
 /// Writes the archive.
-pub(super) async fn run(arguments: Export, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Export, context: &Context) -> Result<Exit> {
     let (containers, container) = arguments.index.running(&arguments.service, context).await?;
     if arguments.output.is_none() && io::stdout().is_terminal() {
         return Err(ClientError::new("output option is required when exporting to terminal"));

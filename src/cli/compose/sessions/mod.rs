@@ -10,7 +10,7 @@ mod run;
 mod target;
 
 use clap::Subcommand;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 
 use super::context::Context;
 
@@ -43,7 +43,7 @@ impl Command {
 }
 
 /// Runs a command of this group.
-pub(super) async fn run(command: Command, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(command: Command, context: &Context) -> Result<Exit> {
     match command {
         Command::Run(arguments) => Box::pin(run::run(*arguments, context)).await,
         Command::Exec(arguments) => Box::pin(exec::run(arguments, context)).await,

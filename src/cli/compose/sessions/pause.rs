@@ -2,7 +2,7 @@
 
 use clap::Args;
 use futures_util::future::join_all;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{Exit, Result};
 
 use crate::compose::context::Context;
 
@@ -15,7 +15,7 @@ pub(in crate::compose) struct Pause {
 }
 
 /// Changes the state of all running containers of the services, even if the engine refuses that for one of them.
-pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) -> Result<Exit> {
     let services = &arguments.services;
     let project = context.project_or_name(services)?;
     let containers = project.containers().await?;
@@ -35,5 +35,5 @@ pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) ->
         context.progress.event("Container", &container.name, if is_paused { "Paused" } else { "Unpaused" });
         Ok(())
     });
-    join_all(changes).await.into_iter().collect::<Result<(), ClientError>>().map(|()| Exit::Ok)
+    join_all(changes).await.into_iter().collect::<Result<()>>().map(|()| Exit::Ok)
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use mesita_api::projects::OneOff;
-use mesita_client::{ClientError, Exit};
+use mesita_client::{ClientError, Exit, Result};
 use mesita_compose::reader::OneOffChanges;
 use mesita_docker::containerizer::AttachRequest;
 use mesita_project::one_off::{OneOffTask, change_service};
@@ -79,7 +79,7 @@ pub(in crate::compose) struct Run {
 }
 
 /// Runs the task, and returns its exit code.
-pub(super) async fn run(arguments: Run, context: &Context) -> Result<Exit, ClientError> {
+pub(super) async fn run(arguments: Run, context: &Context) -> Result<Exit> {
     if arguments.tty.is_some() && arguments.no_tty.is_some() {
         return Err(ClientError::new("--tty and --no-tty can't be used together"));
     }
@@ -99,11 +99,7 @@ pub(super) async fn run(arguments: Run, context: &Context) -> Result<Exit, Clien
 }
 
 /// Gets the images, and writes the request for the task and its dependencies.
-async fn prepare<'a>(
-    arguments: &Run,
-    streams: Streams,
-    context: &'a Context,
-) -> Result<PreparedRun<'a>, ClientError> {
+async fn prepare<'a>(arguments: &Run, streams: Streams, context: &'a Context) -> Result<PreparedRun<'a>> {
     let (named, command) = arguments.words.split_at(1);
     let mut loaded = context.load(named)?;
     let one_off = OneOff {

@@ -4,10 +4,10 @@ use std::io::IsTerminal as _;
 
 use clap::Args;
 use mesita_agent::containerizer::RunningTask;
-use mesita_client::ClientError;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::instances;
 use mesita_client::services::projects::ProjectClient;
+use mesita_client::{ClientError, Result};
 use mesita_project::cluster_search;
 use mesita_project::containers::{ProjectContainers, ServiceContainer};
 
@@ -34,7 +34,7 @@ impl Index {
         self,
         service: &str,
         context: &Context,
-    ) -> Result<(ProjectContainers, ServiceContainer), ClientError> {
+    ) -> Result<(ProjectContainers, ServiceContainer)> {
         let containers = containers(context).await?;
         let container = containers.running_one(service, self.index).await?;
         Ok((containers, container))
@@ -46,8 +46,8 @@ impl Index {
         self,
         service: &str,
         context: &Context,
-        here: impl Future<Output = Result<Vec<EnteredContainer>, ClientError>>,
-    ) -> Result<Vec<EnteredContainer>, ClientError> {
+        here: impl Future<Output = Result<Vec<EnteredContainer>>>,
+    ) -> Result<Vec<EnteredContainer>> {
         let named =
             context.global.cluster.addr.as_deref().map(|address| Target::find(Some(address))).transpose()?;
         if named.is_some_and(|target| cluster_search::is_remote(&target)) {
@@ -60,11 +60,7 @@ impl Index {
         }
     }
 
-    async fn enter_through_nodes(
-        self,
-        service: &str,
-        context: &Context,
-    ) -> Result<Vec<EnteredContainer>, ClientError> {
+    async fn enter_through_nodes(self, service: &str, context: &Context) -> Result<Vec<EnteredContainer>> {
         let target = cluster_search::of_current_folder(&context.global.cluster, &context.printer).await?;
         let status =
             ProjectClient::new(&target, &project_name(context)?)?.status().await?.unwrap_or_default();
@@ -89,7 +85,7 @@ impl Index {
 }
 
 /// The name of the project. Its files are read only if they have to give it.
-fn project_name(context: &Context) -> Result<String, ClientError> {
+fn project_name(context: &Context) -> Result<String> {
     match &context.flags.project_name {
         Some(name) => Ok(name.to_lowercase()),
         None => Ok(context.project_or_name(&[])?.name),
@@ -97,7 +93,7 @@ fn project_name(context: &Context) -> Result<String, ClientError> {
 }
 
 /// The containers of the project in the engine of this command.
-pub(super) async fn containers(context: &Context) -> Result<ProjectContainers, ClientError> {
+pub(super) async fn containers(context: &Context) -> Result<ProjectContainers> {
     ProjectContainers::connect(&project_name(context)?).await
 }
 
@@ -120,7 +116,7 @@ impl Streams {
     ///
     /// # Errors
     /// The program reads a terminal, and this one has none.
-    pub(super) fn input(self) -> Result<InputKind, ClientError> {
+    pub(super) fn input(self) -> Result<InputKind> {
         match (self.has_input, self.has_terminal) {
             (false, _) => Ok(InputKind::Nothing),
             (true, false) => Ok(InputKind::detect(true)),

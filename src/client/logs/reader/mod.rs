@@ -17,7 +17,7 @@ use crate::cluster::target::Target;
 use crate::services::instances;
 use crate::services::names::{container_of, service_of};
 use crate::services::state::Instance;
-use crate::{ClientError, HttpAgent};
+use crate::{HttpAgent, Result};
 
 mod cursor;
 mod stored;
@@ -229,12 +229,7 @@ impl LogReader {
     /// Returns what the task wrote since the previous call, up to `MAX_READ_BYTES`. A missing file or agent counts
     /// as empty. Any other error is logged once per file. If the caller drops the call, the next one returns the same
     /// bytes.
-    pub async fn read(
-        &mut self,
-        task_id: &str,
-        agent_id: &str,
-        stream: Stream,
-    ) -> Result<Vec<u8>, ClientError> {
+    pub async fn read(&mut self, task_id: &str, agent_id: &str, stream: Stream) -> Result<Vec<u8>> {
         let sandbox = self.sandbox_of(task_id).await?;
         let other_offset = self
             .cursor(task_id, stream.other())
@@ -267,12 +262,7 @@ impl LogReader {
     ///
     /// # Errors
     /// The cluster does not answer. The next call returns the same lines.
-    pub async fn lines(
-        &mut self,
-        source: &Source,
-        stream: Stream,
-        all: bool,
-    ) -> Result<NewOutput, ClientError> {
+    pub async fn lines(&mut self, source: &Source, stream: Stream, all: bool) -> Result<NewOutput> {
         let bytes = self.read(&source.task_id, &source.agent_id, stream).await?;
         let reading = self.readings.entry((source.task_id.clone(), stream)).or_default();
         // The requests go through a master, which reports an agent that is away as unavailable.
@@ -289,12 +279,7 @@ impl LogReader {
     }
 
     /// Skips to the last `count` lines of an output that was not read yet. Returns how many there are, at most `count`.
-    pub async fn skip_to_tail(
-        &mut self,
-        source: &Source,
-        stream: Stream,
-        count: usize,
-    ) -> Result<usize, ClientError> {
+    pub async fn skip_to_tail(&mut self, source: &Source, stream: Stream, count: usize) -> Result<usize> {
         let sandbox = self.sandbox_of(&source.task_id).await?;
         let path = format!("{sandbox}/{}", stream.name());
         let agent = self.agent(&source.agent_id)?;
@@ -322,7 +307,7 @@ impl LogReader {
     pub async fn find_stored(
         &mut self,
         is_wanted: &(dyn Fn(&str) -> bool + Sync),
-    ) -> Result<Vec<(String, ApiError)>, ClientError> {
+    ) -> Result<Vec<(String, ApiError)>> {
         if self.framework_id.is_empty() {
             return Ok(Vec::new());
         }
@@ -336,7 +321,7 @@ impl LogReader {
 
     /// The ended tasks of the framework, the oldest first: those that [`LogReader::find_stored`] has found, and those that
     /// the master remembers.
-    pub async fn ended(&self) -> Result<Vec<EndedTask>, ClientError> {
+    pub async fn ended(&self) -> Result<Vec<EndedTask>> {
         let tasks = instances::all_tasks(&self.target).await?.completed_tasks;
         let known: BTreeSet<&String> = tasks.iter().map(|task| &task.task_id.value).collect();
         let forgotten = self.stored.iter().filter(|(task_id, _)| !known.contains(task_id));
@@ -367,7 +352,7 @@ impl LogReader {
     }
 
     /// The path of a task's sandbox on its agent. For a container of a pod, only the master knows it.
-    async fn sandbox_of(&mut self, task_id: &str) -> Result<String, ClientError> {
+    async fn sandbox_of(&mut self, task_id: &str) -> Result<String> {
         if !self.sandboxes.contains_key(task_id) && container_of(task_id).is_some() {
             let all = instances::all_tasks(&self.target).await?;
             let mut tasks = all.tasks.iter().chain(&all.completed_tasks).chain(&all.unreachable_tasks);
@@ -380,7 +365,7 @@ impl LogReader {
 
     /// A client for the API of an agent. The requests go through a master, because the agent may listen on loopback
     /// only.
-    fn agent(&mut self, agent_id: &str) -> Result<HttpAgent, ClientError> {
+    fn agent(&mut self, agent_id: &str) -> Result<HttpAgent> {
         if let Some(agent) = self.agents.get(agent_id) {
             return Ok(agent.clone());
         }

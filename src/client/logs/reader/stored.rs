@@ -14,7 +14,7 @@ use super::{EndedTask, Source};
 use crate::cluster::target::Target;
 use crate::services::instances;
 use crate::services::names::service_of;
-use crate::{ClientError, HttpAgent};
+use crate::{ClientError, HttpAgent, Result};
 
 /// The beginning of the executor IDs of pods. The rest is `<pod>.<instance>`.
 const POD_EXECUTOR_PREFIX: &str = "instance-";
@@ -43,7 +43,7 @@ pub(super) async fn find(
     target: &Target,
     framework_id: &str,
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
-) -> Result<Stored, ClientError> {
+) -> Result<Stored> {
     let agents = target.ask(master::call::Type::GetAgents).await?.get_agents.unwrap_or_default();
     let infos = agents.agents.into_iter().map(|agent| agent.agent_info).chain(agents.recovered_agents);
     let searches = infos.map(|info| async move {

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{MarathonClient, if_found};
 use crate::services::names::short_service;
 use crate::services::state::Service;
-use crate::{ClientError, Exit};
+use crate::{Exit, Result};
 
 /// Label of an app on its way through the command line: when the content of the secrets and configs that it mounts
 /// from this machine last changed (RFC 3339). The cluster never gets this label.
@@ -32,11 +32,7 @@ pub(super) fn without_change_time(app: &Value) -> Value {
 
 impl MarathonClient {
     /// The apps with an instance that was launched before one of its files changed.
-    pub async fn apps_with_changed_files(
-        &self,
-        apps: &[Value],
-        list: &[Service],
-    ) -> Result<Vec<String>, ClientError> {
+    pub async fn apps_with_changed_files(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let time = |text: Option<&str>| Timestamp::parse_rfc3339(text?).ok();
         let mut ids = Vec::new();
         for (app, service) in started(apps, list) {
@@ -54,11 +50,7 @@ impl MarathonClient {
     }
 
     /// The apps with an instance that has an earlier value of a secret that their project puts into the cluster.
-    pub async fn apps_with_changed_secrets(
-        &self,
-        apps: &[Value],
-        list: &[Service],
-    ) -> Result<Vec<String>, ClientError> {
+    pub async fn apps_with_changed_secrets(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let mut ids = Vec::new();
         for (app, service) in started(apps, list) {
             if self.changed_secrets(app, service).await?.iter().any(|name| is_of_project(name, app)) {
@@ -69,7 +61,7 @@ impl MarathonClient {
     }
 
     /// Whether the cluster has a secret with another value than this one. False if it has none, or does not show it.
-    pub async fn has_other_secret(&self, name: &str, content: FileContent) -> Result<bool, ClientError> {
+    pub async fn has_other_secret(&self, name: &str, content: FileContent) -> Result<bool> {
         use base64::Engine as _;
         // The deployment explains a file that cannot be read.
         let Ok(Some(value)) = crate::services::secret_value::value_of(content) else { return Ok(false) };
@@ -84,11 +76,7 @@ impl MarathonClient {
     }
 
     /// Warnings about the changes that a deployment of these apps may not apply.
-    pub(crate) async fn unapplied_changes(
-        &self,
-        apps: &[Value],
-        list: &[Service],
-    ) -> Result<Vec<String>, ClientError> {
+    pub(crate) async fn unapplied_changes(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         for (app, service) in started(apps, list) {
             let name = short_service(&service.id, self.project());
@@ -115,7 +103,7 @@ impl MarathonClient {
     }
 
     /// The secrets of the cluster of which an instance of a service has an earlier value.
-    async fn changed_secrets(&self, app: &Value, service: &Service) -> Result<Vec<String>, ClientError> {
+    async fn changed_secrets(&self, app: &Value, service: &Service) -> Result<Vec<String>> {
         if app["secrets"].as_object().is_none_or(serde_json::Map::is_empty) {
             return Ok(Vec::new());
         }

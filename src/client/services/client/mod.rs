@@ -16,7 +16,7 @@ use super::names::{container_of, with_short_names};
 use super::state::{Deployment, Instance, Service};
 use crate::cluster::target::Target;
 use crate::http::{HttpClient, Reply};
-use crate::{ClientError, Exit, Reporter};
+use crate::{ClientError, Exit, Reporter, Result};
 
 pub mod changed_inputs;
 
@@ -56,7 +56,7 @@ pub enum Wanted {
 }
 
 impl Change {
-    fn new(body: &Value, ids: Vec<(String, Option<String>)>) -> Result<Self, ClientError> {
+    fn new(body: &Value, ids: Vec<(String, Option<String>)>) -> Result<Self> {
         let missing = || {
             ClientError::new("the reply of the cluster contains no deployment ID")
                 .hint("check that this is the address of a mesita cluster or of Marathon")
@@ -81,7 +81,7 @@ impl MarathonClient {
     ///
     /// # Errors
     /// The address is not valid.
-    pub fn new(target: &Target) -> Result<Self, ClientError> {
+    pub fn new(target: &Target) -> Result<Self> {
         Ok(Self { client: target.client()?, target: target.clone() })
     }
 
@@ -96,7 +96,7 @@ impl MarathonClient {
     }
 
     /// Lists all services.
-    pub async fn list(&self) -> Result<Vec<Service>, ClientError> {
+    pub async fn list(&self) -> Result<Vec<Service>> {
         let body = self.get("/v2/apps?embed=apps.counts&embed=apps.deployments&embed=podsAsApps").await?;
         let apps = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default();
         let mut list: Vec<Service> = apps.iter().map(Service::from_json).collect();
@@ -107,7 +107,7 @@ impl MarathonClient {
     }
 
     /// Adds the tasks that ended and are not started again, and the launches of instances that were no restarts.
-    async fn add_details(&self, service: &mut Service) -> Result<(), ClientError> {
+    async fn add_details(&self, service: &mut Service) -> Result<()> {
         let may_have_ended = service.may_end && service.running < service.instances;
         if !may_have_ended && !service.has_persistent_volumes {
             return Ok(());
@@ -119,7 +119,7 @@ impl MarathonClient {
     }
 
     /// Finds a service by its ID.
-    pub async fn find(&self, id: &str) -> Result<Option<Service>, ClientError> {
+    pub async fn find(&self, id: &str) -> Result<Option<Service>> {
         let Some(body) = if_found(self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await)? else {
             return Ok(None);
         };
@@ -129,19 +129,19 @@ impl MarathonClient {
     }
 
     /// The definition of a service, in Marathon's JSON.
-    pub async fn definition(&self, id: &str) -> Result<Value, ClientError> {
+    pub async fn definition(&self, id: &str) -> Result<Value> {
         let mut app = self.get(&format!("/v2/apps{id}")).await?["app"].take();
         drop_container_state(&mut app);
         Ok(app)
     }
 
     /// The definition of a pod. `None` if there is none with this ID.
-    pub async fn pod(&self, id: &str) -> Result<Option<Value>, ClientError> {
+    pub async fn pod(&self, id: &str) -> Result<Option<Value>> {
         if_found(self.get(&format!("/v2/pods{id}")).await)
     }
 
     /// Lists all services with their instances.
-    pub async fn with_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+    pub async fn with_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>> {
         let mut list = self.with_live_instances().await?;
         for (service, _) in &mut list {
             self.add_details(service).await?;
@@ -151,7 +151,7 @@ impl MarathonClient {
 
     /// Like [`Self::with_instances`], but without the ended tasks of the services. This always takes one request, so
     /// commands that follow a cluster use it.
-    pub async fn with_live_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>, ClientError> {
+    pub async fn with_live_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>> {
         let embed =
             ["tasks", "counts", "deployments", "lastTaskFailure"].map(|part| format!("embed=apps.{part}"));
         let body = self.get(&format!("/v2/apps?{}&embed=podsAsApps", embed.join("&"))).await?;
@@ -159,13 +159,13 @@ impl MarathonClient {
     }
 
     /// Lists the instances of a service. A service that does not exist has none.
-    pub async fn instances(&self, id: &str) -> Result<Vec<Instance>, ClientError> {
+    pub async fn instances(&self, id: &str) -> Result<Vec<Instance>> {
         let body = if_found(self.get(&format!("/v2/apps{id}?embed=podsAsApps")).await)?;
         Ok(body.map(|body| Instance::of_app(&body["app"]).1).unwrap_or_default())
     }
 
     /// Stops single instances as one deployment, and lowers the numbers of instances of their services.
-    pub async fn end_instances(&self, ended: &[(Service, Instance)]) -> Result<Change, ClientError> {
+    pub async fn end_instances(&self, ended: &[(Service, Instance)]) -> Result<Change> {
         let ids: Vec<&str> = ended.iter().map(|(_, instance)| instance.task_id.as_str()).collect();
         let reply =
             self.client.post("/v2/tasks/delete?scale=true&force=true", &json!({ "ids": ids })).await?;
@@ -177,12 +177,7 @@ impl MarathonClient {
     }
 
     /// Creates or replaces services as one deployment.
-    pub async fn deploy(
-        &self,
-        apps: &[Value],
-        force: bool,
-        reporter: &dyn Reporter,
-    ) -> Result<Change, ClientError> {
+    pub async fn deploy(&self, apps: &[Value], force: bool, reporter: &dyn Reporter) -> Result<Change> {
         let list = self.list().await?;
         let body = apps.iter().map(changed_inputs::without_change_time).collect();
         let mut path = format!("/v2/apps?partialUpdate=false&force={force}");
@@ -205,7 +200,7 @@ impl MarathonClient {
         apply: &Apply,
         list: &[Service],
         reporter: &dyn Reporter,
-    ) -> Result<(Change, Receipt), ClientError> {
+    ) -> Result<(Change, Receipt)> {
         let apps: Vec<Value> = apply.services.iter().map(|service| service.app.clone()).collect();
         let (change, receipt) = self.put_apps(path, &json!(apply), &apps, list, reporter).await?;
         Ok((change, typed(receipt)?))
@@ -219,7 +214,7 @@ impl MarathonClient {
         apps: &[Value],
         list: &[Service],
         reporter: &dyn Reporter,
-    ) -> Result<(Change, Value), ClientError> {
+    ) -> Result<(Change, Value)> {
         let before =
             |id: &str| list.iter().find(|service| service.id == id).map(|service| service.version.clone());
         let ids = apps.iter().filter_map(|app| app["id"].as_str());
@@ -236,7 +231,7 @@ impl MarathonClient {
     }
 
     /// The services of a change that have kept their version: the deployment does nothing with them.
-    pub async fn unchanged(&self, change: &Change) -> Result<Vec<String>, ClientError> {
+    pub async fn unchanged(&self, change: &Change) -> Result<Vec<String>> {
         let list = self.list().await?;
         let is_unchanged = |(id, wanted): &&(String, Wanted)| {
             let Wanted::Versions(versions) = wanted else { return false };
@@ -248,7 +243,7 @@ impl MarathonClient {
 
     /// Lets apps whose tasks failed start again at once. The user may have removed the cause without changing a
     /// definition, for example in a mounted file.
-    pub async fn end_launch_delays(&self, apps: &[Value]) -> Result<(), ClientError> {
+    pub async fn end_launch_delays(&self, apps: &[Value]) -> Result<()> {
         let body = self.get("/v2/queue").await?;
         for item in body["queue"].as_array().into_iter().flatten() {
             let id = &item["app"]["id"];
@@ -268,11 +263,7 @@ impl MarathonClient {
 
     /// The apps with a task that ended and is not started again by itself. The next deployment starts it again, as
     /// `docker compose up` does, even if the definition of the app is unchanged.
-    pub async fn apps_with_ended_tasks(
-        &self,
-        apps: &[Value],
-        list: &[Service],
-    ) -> Result<Vec<String>, ClientError> {
+    pub async fn apps_with_ended_tasks(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let is_wanted = |id: &String| apps.iter().any(|app| app["id"] == *id);
         if !list.iter().any(|service| service.may_end && is_wanted(&service.id)) {
             return Ok(Vec::new());
@@ -288,7 +279,7 @@ impl MarathonClient {
         reply: Reply,
         changed: Vec<(String, Option<String>)>,
         command: &str,
-    ) -> Result<Change, ClientError> {
+    ) -> Result<Change> {
         let body = reply.json();
         let Some(holders) = body["deployments"].as_array().filter(|_| reply.status() == 409) else {
             return Change::new(&self.check(reply)?, changed);
@@ -303,11 +294,7 @@ impl MarathonClient {
 
     /// The apps that must restart although their definition is unchanged: their containers run on this machine, and
     /// their image was rebuilt under the same name.
-    pub async fn apps_with_rebuilt_images(
-        &self,
-        apps: &[Value],
-        list: &[Service],
-    ) -> Result<Vec<String>, ClientError> {
+    pub async fn apps_with_rebuilt_images(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let (mut images, mut owners) = (BTreeMap::new(), BTreeMap::new());
         for app in apps {
             let has_image = AppSpec::of_document(app).is_ok_and(|app| app.images().next().is_some());
@@ -329,7 +316,7 @@ impl MarathonClient {
     }
 
     /// Sets the number of instances.
-    pub async fn scale(&self, service: &Service, instances: u32, force: bool) -> Result<Change, ClientError> {
+    pub async fn scale(&self, service: &Service, instances: u32, force: bool) -> Result<Change> {
         let path = format!("/v2/apps{}?force={force}", service.id);
         let reply = self.client.put(&path, &json!({ "instances": instances })).await?;
         let changed = vec![(service.id.clone(), Some(service.version.clone()))];
@@ -337,7 +324,7 @@ impl MarathonClient {
     }
 
     /// Ends all instances of several services as one deployment. Each service ends before those that it depends on.
-    pub async fn suspend(&self, list: &[Service]) -> Result<Change, ClientError> {
+    pub async fn suspend(&self, list: &[Service]) -> Result<Change> {
         let apps = list.iter().map(|service| json!({ "id": service.id, "instances": 0 })).collect();
         let body = self.check(self.client.put("/v2/apps?force=true", &Value::Array(apps)).await?)?;
         let versions = list.iter().map(|service| (service.id.clone(), Some(service.version.clone())));
@@ -345,7 +332,7 @@ impl MarathonClient {
     }
 
     /// Replaces all instances of one or more services as one deployment, as an upgrade does.
-    pub async fn restart(&self, ids: &[String], force: bool) -> Result<Change, ClientError> {
+    pub async fn restart(&self, ids: &[String], force: bool) -> Result<Change> {
         let reply = match ids {
             [id] => self.client.post(&format!("/v2/apps{id}/restart?force={force}"), &json!({})).await?,
             _ => {
@@ -358,7 +345,7 @@ impl MarathonClient {
     }
 
     /// Removes a service: an app or a pod.
-    pub async fn remove(&self, id: &str) -> Result<Change, ClientError> {
+    pub async fn remove(&self, id: &str) -> Result<Change> {
         let wanted = vec![(id.to_owned(), Wanted::Absent)];
         let reply = self.client.delete(&format!("/v2/apps{id}?force=true")).await?;
         let of_pod = format!("/v2/pods{id}?force=true");
@@ -371,7 +358,7 @@ impl MarathonClient {
     }
 
     /// Creates or replaces a pod.
-    pub async fn put_pod(&self, pod: &Value) -> Result<Change, ClientError> {
+    pub async fn put_pod(&self, pod: &Value) -> Result<Change> {
         let id = pod["id"].as_str().unwrap_or_default().to_owned();
         let before = self.find(&id).await?.map(|service| service.version);
         let changed = self.check(self.client.put(&format!("/v2/pods{id}"), pod).await?)?;
@@ -382,14 +369,14 @@ impl MarathonClient {
     }
 
     /// The ID of the deployment that changes a pod: only a header of the reply names it. Empty if it has ended already.
-    async fn deployment_of(&self, pod: &str) -> Result<String, ClientError> {
+    async fn deployment_of(&self, pod: &str) -> Result<String> {
         let mut running = self.deployments().await?.into_iter();
         let found = running.find(|deployment| deployment.services.iter().any(|service| service == pod));
         Ok(found.map(|deployment| deployment.id).unwrap_or_default())
     }
 
     /// Returns all groups with the definitions of their apps and pods, and the tasks of the apps if `has_tasks`.
-    pub async fn groups(&self, has_tasks: bool) -> Result<Value, ClientError> {
+    pub async fn groups(&self, has_tasks: bool) -> Result<Value> {
         let tasks = if has_tasks { "&embed=group.apps.tasks" } else { "" };
         let mut root = self
             .get(&format!("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods{tasks}"))
@@ -399,47 +386,47 @@ impl MarathonClient {
     }
 
     /// Creates a group, or changes its settings. Its apps and groups stay the same.
-    pub async fn put_group(&self, path: &str, settings: &Value) -> Result<(), ClientError> {
+    pub async fn put_group(&self, path: &str, settings: &Value) -> Result<()> {
         let reply = self.client.put(&format!("/v2/groups{path}"), settings).await?;
         self.check(reply).map(drop)
     }
 
     /// Lists the secrets by name.
-    pub async fn secret_names(&self) -> Result<Vec<String>, ClientError> {
+    pub async fn secret_names(&self) -> Result<Vec<String>> {
         let names = self.get(&format!("{SECRETS_PATH}?list=true")).await?;
         let names = names["array"].as_array().into_iter().flatten().filter_map(Value::as_str);
         Ok(names.map(str::to_owned).collect())
     }
 
     /// Returns the version and the settings of the server.
-    pub async fn info(&self) -> Result<Value, ClientError> {
+    pub async fn info(&self) -> Result<Value> {
         self.get("/v2/info").await
     }
 
     /// Lists the running deployments.
-    pub async fn deployments(&self) -> Result<Vec<Deployment>, ClientError> {
+    pub async fn deployments(&self) -> Result<Vec<Deployment>> {
         let body = self.get("/v2/deployments").await?;
         Ok(body.as_array().map(Vec::as_slice).unwrap_or_default().iter().map(Deployment::from_json).collect())
     }
 
     /// Asks the cluster why a service is not running as it should.
-    pub async fn explain(&self, id: &str) -> Result<Value, ClientError> {
+    pub async fn explain(&self, id: &str) -> Result<Value> {
         self.get(&format!("/v2/explain{id}")).await
     }
 
     /// The same as a type.
-    pub async fn explanation(&self, id: &str) -> Result<Explanation, ClientError> {
+    pub async fn explanation(&self, id: &str) -> Result<Explanation> {
         typed(self.explain(id).await?)
     }
 
     /// The explanations of all services. Marathon has none.
-    async fn explanations(&self) -> Result<Vec<Explanation>, ClientError> {
+    async fn explanations(&self) -> Result<Vec<Explanation>> {
         let body = if_found(self.get("/v2/explain").await)?;
         body.and_then(|mut body| body.get_mut("apps").map(Value::take)).map_or_else(|| Ok(Vec::new()), typed)
     }
 
     /// The services that cannot start a new instance until the user acts: their IDs, with the reason and the remedy.
-    pub async fn remedies(&self) -> Result<Vec<(String, String)>, ClientError> {
+    pub async fn remedies(&self) -> Result<Vec<(String, String)>> {
         let remedy = |app: Explanation| {
             Some((app.id, with_short_names(&format!("{}: {}", app.blocked?, app.remedy?), self.project())))
         };
@@ -447,7 +434,7 @@ impl MarathonClient {
     }
 
     /// ID of the framework that runs the services, once it has registered.
-    pub async fn framework_id(&self) -> Result<Option<String>, ClientError> {
+    pub async fn framework_id(&self) -> Result<Option<String>> {
         Ok(self.info().await?["frameworkId"].as_str().map(str::to_owned))
     }
 
@@ -455,12 +442,12 @@ impl MarathonClient {
     ///
     /// # Errors
     /// The cluster does not answer, or refuses.
-    pub async fn get(&self, path: &str) -> Result<Value, ClientError> {
+    pub async fn get(&self, path: &str) -> Result<Value> {
         self.check(self.client.get(path).await?)
     }
 
     /// Returns the body of a successful reply. Turns any other reply into an error with the message of the API.
-    pub fn check(&self, reply: Reply) -> Result<Value, ClientError> {
+    pub fn check(&self, reply: Reply) -> Result<Value> {
         if reply.is_success() {
             return Ok(reply.json());
         }
@@ -488,13 +475,13 @@ impl MarathonClient {
 }
 
 /// Reads an answer of the cluster.
-pub fn typed<T: DeserializeOwned>(answer: Value) -> Result<T, ClientError> {
+pub fn typed<T: DeserializeOwned>(answer: Value) -> Result<T> {
     serde_json::from_value(answer)
         .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
 }
 
 /// `None` if the cluster does not have the thing, or does not know the request.
-pub fn if_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+pub fn if_found<T>(answer: Result<T>) -> Result<Option<T>> {
     match answer {
         Err(error) if error.exit == Exit::NotFound => Ok(None),
         answer => answer.map(Some),

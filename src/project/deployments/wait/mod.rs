@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesita_api::projects::Receipt;
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient, Wanted};
-use mesita_client::{ClientError, Reporter};
+use mesita_client::{Reporter, Result};
 
 pub use self::failure::DeploymentFailure;
 use self::progress::{Progress, ProgressStyle};
@@ -30,7 +30,7 @@ pub async fn settled(
     change: &Change,
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     if let Some(release) = change.release.as_ref().filter(|release| release.monitor.is_some()) {
         return Box::pin(verdict::follow_monitored(services, change, release, reporter)).await;
     }
@@ -47,7 +47,7 @@ pub async fn rolled_back(
     project: &str,
     receipt: &Receipt,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let ids = receipt.monitoring.iter().flat_map(|monitoring| monitoring.periods_ms.keys());
     let wanted = ids.map(|id| (id.clone(), Wanted::Versions(vec![receipt.version.clone()]))).collect();
     let change = Change { deployment: receipt.deployment_id.clone(), wanted, ..Change::default() };
@@ -64,7 +64,7 @@ pub(crate) async fn settled_silently(
     change: &Change,
     timeout: Duration,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     until_error(Progress::new(services, change, ProgressStyle::Hidden, reporter), timeout).await
 }
 
@@ -114,7 +114,7 @@ pub async fn with_reasons(
     }
 }
 
-async fn until_error(progress: Progress<'_>, timeout: Duration) -> Result<(), ClientError> {
+async fn until_error(progress: Progress<'_>, timeout: Duration) -> Result<()> {
     let (services, change) = (progress.services, progress.change);
     let Err(failure) = wait(progress, timeout, false).await else { return Ok(()) };
     Err(Box::pin(failure.in_running_cluster(services, change, timeout)).await)

@@ -8,7 +8,7 @@ use mesita_api::marathon::Explanation;
 use mesita_client::services::client::{Change, MarathonClient, Wanted};
 use mesita_client::services::names::{short_service, with_short_names};
 use mesita_client::services::state::Service;
-use mesita_client::{ClientError, ProgressDisplay, Reporter};
+use mesita_client::{ProgressDisplay, Reporter, Result};
 
 use super::failure::{DeploymentFailure, text_of};
 use super::reruns::Reruns;
@@ -78,7 +78,7 @@ impl<'a> Progress<'a> {
     }
 
     /// Asks for the state, and shows it. If the change `has_failed`, the end of its deployment brings explanations at once.
-    pub(super) async fn update(&mut self, has_failed: bool) -> Result<ChangeState, ClientError> {
+    pub(super) async fn update(&mut self, has_failed: bool) -> Result<ChangeState> {
         let (services, change, project) = (self.services, self.change, self.services.project());
         self.round += 1;
         let is_deploying = services.deployments().await?.iter().any(|one| one.id == change.deployment);

@@ -4,7 +4,7 @@ use mesita_api::projects::{FailureCause, Release, ReleaseFailure, Verdict};
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::outage::through_outage;
 use mesita_client::services::projects::ProjectClient;
-use mesita_client::{ClientError, Exit, Reporter};
+use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
 
 use super::failure::DeploymentFailure;
@@ -71,7 +71,7 @@ pub(super) async fn follow_monitored(
     change: &Change,
     release: &AwaitedRelease,
     reporter: &dyn Reporter,
-) -> Result<(), ClientError> {
+) -> Result<()> {
     let client = ProjectClient::new(services.target(), &release.project)?;
     let mut ending = Box::pin(ended_release(&client, release.number));
     let mut progress = Progress::new(services, change, ProgressStyle::Lines(reporter.progress()), reporter);
@@ -103,7 +103,7 @@ pub(super) async fn follow_monitored(
 }
 
 /// Waits for the verdict on a release, also through a change of leader.
-async fn ended_release(client: &ProjectClient, number: u64) -> Result<Release, ClientError> {
+async fn ended_release(client: &ProjectClient, number: u64) -> Result<Release> {
     loop {
         let release = through_outage(|| client.release(number)).await?;
         if release.verdict.is_some() {
