@@ -79,16 +79,7 @@ impl Collector {
         let (work_dir, retention, removals) =
             (config.work_dir.clone(), config.retention, Arc::clone(removals));
         let directory = work_dir.clone();
-        let recorded = tokio::task::spawn_blocking(move || {
-            // As in Mesos, a restart is the way to get newer files under the same URLs.
-            if let Err(error) =
-                mesita_os::files::remove(&directory.join(crate::core::sandbox_paths::FETCH_CACHE))
-            {
-                tracing::warn!(%error, "cannot empty the cache of downloads");
-            }
-            record_missing_ends(&directory, &in_use)
-        });
-        let recorded = recorded.await;
+        let recorded = tokio::task::spawn_blocking(move || end_previous_run(&directory, &in_use)).await;
         if let Err(error) = recorded.map_err(io::Error::other).and_then(|recorded| recorded) {
             tracing::warn!(%error, "cannot find all sandboxes of the previous run");
         }
@@ -280,9 +271,29 @@ fn remove(work_dir: &Path, sandbox: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Empties the cache of downloads, and records the end of the sandboxes that are not in use.
+fn end_previous_run(work_dir: &Path, in_use: &BTreeSet<PathBuf>) -> io::Result<()> {
+    // As in Mesos, a restart is the way to get newer files under the same URLs.
+    let cache = work_dir.join(crate::core::sandbox_paths::FETCH_CACHE);
+    if let Err(error) = mesita_os::files::ignore_missing(fs::remove_dir_all(cache)) {
+        tracing::warn!(%error, "cannot empty the cache of downloads");
+    }
+    record_missing_ends(work_dir, in_use)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_restart_empties_the_cache_of_downloads() {
+        let folder = tempfile::tempdir().expect("a directory");
+        let cache = folder.path().join(crate::core::sandbox_paths::FETCH_CACHE);
+        fs::create_dir(&cache).expect("made");
+        fs::write(cache.join("file"), "old").expect("written");
+        end_previous_run(folder.path(), &BTreeSet::new()).expect("ended");
+        assert!(!cache.exists());
+    }
 
     #[tokio::test]
     async fn a_crash_loop_does_not_wait_for_the_next_round() {
