@@ -180,14 +180,8 @@ impl SchedulerApi for Handle {
         stream_id: Option<String>,
         principal: Principal,
     ) -> Result<(), ApiError> {
-        use scheduler::call::Type;
-
-        match validate::scheduler_call(&call)? {
-            Type::Subscribe => return Err(ApiError::Invalid("SUBSCRIBE opens a stream".to_owned())),
-            kind @ (Type::AcceptInverseOffers | Type::DeclineInverseOffers) => {
-                tracing::info!("ignored {}: this master has sent no inverse offers", kind.as_str_name());
-            }
-            _ => {}
+        if validate::scheduler_call(&call)? == scheduler::call::Type::Subscribe {
+            return Err(ApiError::Invalid("SUBSCRIBE opens a stream".to_owned()));
         }
         let call = Box::new(call);
         self.ask(|answer| Request::Call { call, stream_id, principal, answer }).await?
