@@ -8,7 +8,7 @@ use mesita_api::replicas::{Replica, SECONDARIES_SUFFIX};
 use super::model::{MountSource, NetworkMode, Project, Service, SharedNamespace, Volume};
 use super::node::Node;
 use super::problem::{Definition, Diagnostics, ProblemKind};
-use super::templates::Values;
+use super::templates::TemplateValues;
 
 /// The name that a service has in the files, for a name that may be that of a replica.
 pub(super) fn declared_name(document: &Node, typed: &str) -> String {
@@ -163,7 +163,7 @@ fn fill_service(
     labels.extend(service.rollout.labels.clone());
     labels.insert("com.docker.stack.namespace".to_owned(), project.to_owned());
     labels.extend(service.image.clone().map(|image| ("com.docker.stack.image".to_owned(), image)));
-    let values = Values { name, id: &id, slot: slot.as_deref(), labels: &labels };
+    let values = TemplateValues { name, id: &id, slot: slot.as_deref(), labels: &labels };
     for text in service.process.environment.values_mut().chain([&mut service.networking.hostname]).flatten() {
         *text = values.fill(text)?;
     }
@@ -177,7 +177,7 @@ fn fill_service(
         let MountSource::Volume { name: Some(key), .. } = &mut mount.source else { continue };
         let Some(volume) = volumes.get(key).cloned() else { continue };
         // As in a stack of Swarm, two projects from one file must not share a volume.
-        let own = Values { name: &id, ..values }.fill(&volume.name)?;
+        let own = TemplateValues { name: &id, ..values }.fill(&volume.name)?;
         if own.contains("{{") {
             return Err(format!(
                 "the volume {key} must keep its name on every machine; use only .Task.Slot and .Service in it"

@@ -6,14 +6,14 @@ use mesita_api::replicas::LAUNCH_TEMPLATES;
 
 /// What a file knows of a replica.
 #[derive(Clone, Copy)]
-pub(super) struct Values<'a> {
+pub(super) struct TemplateValues<'a> {
     pub(super) name: &'a str,
     pub(super) id: &'a str,
     pub(super) slot: Option<&'a str>,
     pub(super) labels: &'a BTreeMap<String, String>,
 }
 
-impl Values<'_> {
+impl TemplateValues<'_> {
     /// Replaces the templates in a text. Those that only a launch knows stay, in their usual spelling.
     pub(super) fn fill(self, mut text: &str) -> Result<String, String> {
         let mut filled = String::new();
@@ -79,7 +79,7 @@ mod tests {
         let labels = [("a b", "{{.Task.Slot}}"), ("tier", "gold")]
             .map(|(key, value)| (key.into(), value.into()))
             .into();
-        Values { name: "db", id: "shop_db", slot, labels: &labels }.fill(text)
+        TemplateValues { name: "db", id: "shop_db", slot, labels: &labels }.fill(text)
     }
 
     #[test]
