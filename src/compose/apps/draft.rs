@@ -37,10 +37,8 @@ pub(super) struct Findings {
 
 impl Findings {
     pub(super) fn refuse(&mut self, place: Place, kind: ProblemKind) {
-        let Place { position, path } = place;
-        let unset_variables = Vec::new();
         // The replicas of a service have the same findings.
-        let problem = Problem { position: Some(position), path, kind, unset_variables };
+        let problem = Problem::new(Some(place.position), &place.path, kind);
         self.problems.extend(Some(problem).filter(|new| !self.problems.contains(new)));
     }
 
@@ -230,20 +228,10 @@ impl<'a> Draft<'a> {
 
     /// Turns the definition into an app. None if the master would refuse it; the problems are reported.
     pub(super) fn finish(mut self, definition: &Value) -> Option<App> {
-        let app = match read(definition, UnknownKeys::Refuse) {
-            Ok(app) => app,
-            Err(error) => {
-                self.refuse_parts(error.details());
-                return None;
-            }
-        };
-        match check(&app) {
-            Ok(()) => Some(app),
-            Err(details) => {
-                self.refuse_parts(&details);
-                None
-            }
-        }
+        let app =
+            read(definition, UnknownKeys::Refuse).map_err(|error| self.refuse_parts(error.details())).ok()?;
+        check(&app).map_err(|details| self.refuse_parts(&details)).ok()?;
+        Some(app)
     }
 
     /// Reports invalid parts of the app at the keys that they come from.

@@ -62,8 +62,8 @@ pub(super) fn check(draft: &mut Draft<'_>) -> Option<Value> {
         None | Some("false") => false,
         Some("" | "true") => true,
         Some(other) => {
-            let (found, expected) = (format!("{KILL_UNHEALTHY}={other}"), "true or false".to_owned());
-            draft.refuse(draft.key("labels"), ProblemKind::Invalid { found, expected });
+            let problem = ProblemKind::invalid(format!("{KILL_UNHEALTHY}={other}"), "true or false");
+            draft.refuse(draft.key("labels"), problem);
             false
         }
     };

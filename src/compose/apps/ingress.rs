@@ -25,10 +25,7 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         let place = draft.entry("x-mesita.ingress", &rule.position);
         let Some(port) = rule.port.or_else(|| only_port(service)) else {
             let (found, expected) = ("a rule without `port`", "`port`, because the service has several");
-            draft.refuse(
-                place,
-                ProblemKind::Invalid { found: found.to_owned(), expected: expected.to_owned() },
-            );
+            draft.refuse(place, ProblemKind::invalid(found, expected));
             continue;
         };
         let hosts = match (&rule.hosts[..], rule.proxy_protocol) {
@@ -54,8 +51,7 @@ pub(super) fn add(draft: &mut Draft<'_>) {
             .collect();
         let read = labels::read(own.iter().map(|(label, value)| (label.as_str(), value.as_str())));
         if let Some(Err(error)) = read.first() {
-            let (found, expected) = ("this rule".to_owned(), format!("another one: {}", error.problem));
-            draft.refuse(place, ProblemKind::Invalid { found, expected });
+            draft.refuse(place, ProblemKind::invalid("this rule", format!("another one: {}", error.problem)));
         }
         draft.labels.extend(own);
     }

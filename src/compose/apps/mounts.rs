@@ -63,13 +63,8 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     for path in declared.iter().map(|path| path.trim_end_matches('/')) {
         let is_mounted = service.mounts.iter().any(|mount| mount.target == path);
         if !is_mounted && !shared.contains(path) {
-            let place = draft.key("image");
-            add_unnamed_volume(
-                draft,
-                place,
-                VolumeUse { target: path, ..VolumeUse::default() },
-                BTreeMap::new(),
-            );
+            let used = VolumeUse { target: path, ..VolumeUse::default() };
+            add_unnamed_volume(draft, draft.key("image"), used, BTreeMap::new());
         }
     }
     for mount in &service.secrets {
@@ -129,11 +124,7 @@ fn unnamed_paths<'a>(context: &Context<'a>, name: &'a str) -> BTreeSet<&'a str> 
 /// The path of a mount in the container, if the engine must label its files, and the label.
 fn selinux_label(mount: &Mount) -> Option<(String, SelinuxLabel)> {
     let MountSource::Bind(bind) = &mount.source else { return None };
-    let label = match bind.selinux? {
-        model::SelinuxLabel::Shared => SelinuxLabel::Shared,
-        model::SelinuxLabel::Private => SelinuxLabel::Private,
-    };
-    Some((mount.target.clone(), label))
+    Some((mount.target.clone(), bind.selinux?))
 }
 
 fn add_mount(draft: &mut Draft<'_>, mount: &Mount) {
@@ -257,9 +248,9 @@ fn written_file(draft: &mut Draft<'_>, section: &'static str, mount: &FileMount,
         let value = value?;
         let id = value.parse::<u32>().ok();
         if id.is_none() {
-            let (found, expected) = (format!("the {key} {value:?}"), "a number such as 1000".to_owned());
             let place = draft.entry(&format!("{section}.{key}"), &mount.position);
-            draft.refuse(place, ProblemKind::Invalid { found, expected });
+            let problem = ProblemKind::invalid(format!("the {key} {value:?}"), "a number such as 1000");
+            draft.refuse(place, problem);
         }
         id
     };

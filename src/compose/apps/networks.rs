@@ -44,7 +44,7 @@ impl<'a> LinkNames<'a> {
         let mut links = Self::default();
         let mut owners: BTreeMap<(&str, &str), &str> = BTreeMap::new();
         for (name, service) in &project.services {
-            for network in joined(service) {
+            for network in service.networks() {
                 for own in own_names(name, service, &network.aliases) {
                     owners.entry((network.name.as_str(), own)).or_insert(name);
                 }
@@ -67,9 +67,9 @@ impl<'a> LinkNames<'a> {
     ) {
         let place = || Place::of_key(name, service, "links");
         for Link { service: other, alias } in &service.networking.links {
-            let others = project.services.get(other).map(joined).unwrap_or_default();
+            let others = project.services.get(other).map(Service::networks).unwrap_or_default();
             let is_shared = |own: &&ServiceNetwork| others.iter().any(|network| network.name == own.name);
-            let shared: Vec<&ServiceNetwork> = joined(service).iter().filter(is_shared).collect();
+            let shared: Vec<&ServiceNetwork> = service.networks().iter().filter(is_shared).collect();
             if shared.is_empty() && !are_in_bridge(project, service, other) {
                 let reason = "a link needs a network that both services join";
                 findings.warn(place(), WarningKind::NotHonoured { reason });
@@ -110,14 +110,6 @@ pub(super) fn add_links(draft: &mut Draft<'_>) {
             "external_links",
             [Parameter::Link(OtherContainer::Named(container.clone()), alias.clone())],
         );
-    }
-}
-
-/// The networks of the project that a service joins.
-fn joined(service: &Service) -> &[ServiceNetwork] {
-    match &service.networking.mode {
-        NetworkMode::Networks(networks) => networks,
-        _ => &[],
     }
 }
 
@@ -246,8 +238,5 @@ fn with_settings(
 }
 
 fn address<T: std::str::FromStr>(text: &str) -> Result<T, ProblemKind> {
-    text.parse().map_err(|_| ProblemKind::Invalid {
-        found: format!("{text:?}"),
-        expected: "an IP address".to_owned(),
-    })
+    text.parse().map_err(|_| ProblemKind::invalid(format!("{text:?}"), "an IP address"))
 }

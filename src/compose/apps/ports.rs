@@ -21,21 +21,16 @@ pub(super) fn mappings(draft: &mut Draft<'_>, connection: Connection) -> Vec<Por
     let mut names = BTreeSet::new();
     for port in &service.networking.ports {
         let place = draft.entry("ports", &port.position);
-        match connection {
+        let ignored_because = match connection {
             Connection::Own if service.replica.is_some() && port.host_port != HostPort::Any => continue,
-            Connection::Own => {}
-            Connection::Host => {
-                draft.has_no_effect(place, "in the network of the host, all ports of the container are open");
-                continue;
-            }
-            Connection::OfOther => {
-                draft.has_no_effect(place, "publish the port of the service whose network this one uses");
-                continue;
-            }
-            Connection::None => {
-                draft.has_no_effect(place, "the service has no network");
-                continue;
-            }
+            Connection::Own => None,
+            Connection::Host => Some("in the network of the host, all ports of the container are open"),
+            Connection::OfOther => Some("publish the port of the service whose network this one uses"),
+            Connection::None => Some("the service has no network"),
+        };
+        if let Some(reason) = ignored_because {
+            draft.has_no_effect(place, reason);
+            continue;
         }
         let has_choice = matches!(port.host_port, HostPort::OneOf(..)) && service.replicas > 1;
         if port.protocol == Protocol::Sctp || has_choice {

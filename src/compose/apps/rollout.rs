@@ -25,8 +25,7 @@ pub(super) fn add(draft: &mut Draft<'_>) {
     draft.labels.extend(rollout.failure_action.map(|action| (FAILURE_ACTION.to_owned(), action.to_owned())));
     draft.labels.extend(rollout.monitor_ms.map(|millis| (MONITOR.to_owned(), millis.to_string())));
     if policy.global && service.schedule.is_some() {
-        let (one, other) = ("mode: global".to_owned(), "x-mesita.schedule".to_owned());
-        draft.refuse(draft.key("deploy.mode"), ProblemKind::Conflict { one, other });
+        draft.refuse(draft.key("deploy.mode"), ProblemKind::conflict("mode: global", "x-mesita.schedule"));
     }
     let fixed = [
         (policy.global, "mode: global"),
@@ -34,8 +33,7 @@ pub(super) fn add(draft: &mut Draft<'_>) {
         (service.container_name.is_some(), "container_name"),
     ];
     for (_, other) in fixed.into_iter().filter(|(applies, _)| *applies && policy.autoscale.is_some()) {
-        let (one, other) = ("x-mesita.autoscale".to_owned(), other.to_owned());
-        draft.refuse(draft.key("x-mesita"), ProblemKind::Conflict { one, other });
+        draft.refuse(draft.key("x-mesita"), ProblemKind::conflict("x-mesita.autoscale", other));
     }
     let writes_to_volume = service.mounts.iter().any(|mount| {
         !mount.is_read_only && matches!(mount.source, MountSource::Volume { name: Some(_), .. })
@@ -50,17 +48,11 @@ fn add_backups(draft: &mut Draft<'_>) {
         MountSource::Volume { name, .. } => name.as_ref(),
         _ => None,
     });
-    let mut policies = Vec::new();
-    for volume in
-        keys.collect::<BTreeSet<_>>().into_iter().filter_map(|key| draft.context.project.volumes.get(key))
-    {
-        policies.extend(
-            volume
-                .backups
-                .iter()
-                .map(|policy| BackupPolicy { volume: volume.name.clone(), ..policy.clone() }),
-        );
-    }
+    let volumes =
+        BTreeSet::from_iter(keys).into_iter().filter_map(|key| draft.context.project.volumes.get(key));
+    let policies = Vec::from_iter(volumes.flat_map(|volume| {
+        volume.backups.iter().map(|policy| BackupPolicy { volume: volume.name.clone(), ..policy.clone() })
+    }));
     draft.labels.extend((!policies.is_empty()).then(|| (BACKUPS.to_owned(), json!(policies).to_string())));
 }
 

@@ -93,13 +93,8 @@ fn add_replica(draft: &mut Draft<'_>, connection: Connection, has_health_check: 
             "without a healthcheck, an update stops the next replica as soon as the last one has started";
         draft.warn(draft.key("x-mesita"), WarningKind::PartlyHonoured { limit });
     }
-    if replica.slot == 2
-        && draft
-            .service
-            .mounts
-            .iter()
-            .any(|mount| !mount.is_read_only && matches!(mount.source, MountSource::Bind(_)))
-    {
+    let mut written = draft.service.mounts.iter().filter(|mount| !mount.is_read_only);
+    if replica.slot == 2 && written.any(|mount| matches!(mount.source, MountSource::Bind(_))) {
         let limit = "replicas on one machine write to the same folder; mount it with :ro, or use a volume with a template";
         draft.warn(draft.key("volumes"), WarningKind::PartlyHonoured { limit });
     }
@@ -150,8 +145,8 @@ fn add_names(draft: &mut Draft<'_>, connection: Connection) {
     if let Some(name) = &service.container_name {
         // The command line can raise the number after the reader has checked it.
         if service.replicas > 1 {
-            let (one, other) = ("container_name".to_owned(), "more than one container".to_owned());
-            draft.refuse(draft.key("container_name"), ProblemKind::Conflict { one, other });
+            let problem = ProblemKind::conflict("container_name", "more than one container");
+            draft.refuse(draft.key("container_name"), problem);
         }
         draft.labels.insert(CONTAINER_NAME.to_owned(), name.clone());
     }

@@ -89,7 +89,7 @@ impl<'a> Assembler<'a> {
         })
     }
 
-    fn source(&self, file: &Path, folder: &Path, variables: &Arc<Variables>) -> Arc<Source> {
+    pub(super) fn source(&self, file: &Path, folder: &Path, variables: &Arc<Variables>) -> Arc<Source> {
         let name = self.texts.name(file);
         Arc::new(Source { name, folder: folder.to_owned(), variables: Arc::clone(variables) })
     }
@@ -107,13 +107,8 @@ impl<'a> Assembler<'a> {
     }
 
     fn parse(&self, file: &Path, folder: &Path, variables: &Arc<Variables>) -> Option<Vec<Node>> {
-        let text = match self.texts.read(file) {
-            Ok(text) => text,
-            Err(error) => {
-                self.diagnostics.problem_outside(self.texts.unreadable(file, &error));
-                return None;
-            }
-        };
+        let unreadable = |error| self.diagnostics.problem_outside(self.texts.unreadable(file, &error));
+        let text = self.texts.read(file).map_err(unreadable).ok()?;
         let source = self.source(file, folder, variables);
         let position = || super::Position { file: Arc::clone(&source.name), line: 1, column: 1 };
         if !self.diagnostics.charge(text.len() + FILE_BYTES, position) {
@@ -276,13 +271,9 @@ impl Extender<'_> {
             cursor.problem(ProblemKind::TooLarge { limit: "more than 50 services extend each other" });
             return service;
         }
-        let siblings = match file {
-            None => Rc::clone(siblings),
-            Some(file) => match self.services_in(&file, &cursor) {
-                Some(services) => services,
-                None => return service,
-            },
-        };
+        let siblings =
+            file.map_or_else(|| Some(Rc::clone(siblings)), |file| self.services_in(&file, &cursor));
+        let Some(siblings) = siblings else { return service };
         let Some(base) = siblings.get(&base_name) else {
             let nearest = similar(&base_name, siblings.keys().map(String::as_str)).map(str::to_owned);
             let kind = super::Definition::Service;
@@ -306,10 +297,7 @@ impl Extender<'_> {
             return Some(Rc::clone(services));
         }
         let texts = self.assembler.texts;
-        if let Err(error) = texts.read(file) {
-            cursor.problem(texts.unreadable(file, &error));
-            return None;
-        }
+        texts.read(file).map_err(|error| cursor.problem(texts.unreadable(file, &error))).ok()?;
         let folder = file.parent().unwrap_or(file);
         let mut merged = Node::new(Content::Map(Vec::new()), cursor.node.at.clone());
         for mut document in self.assembler.documents(file, folder, &cursor.node.at.source.variables)? {

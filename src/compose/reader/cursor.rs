@@ -175,18 +175,14 @@ impl<'a> Cursor<'a> {
 
     /// A mapping, or a list of `name=value`. Where only the name is given, `missing` gets it with its place, and
     /// returns the value.
-    fn pairs<T>(
-        &self,
-        missing: impl Fn(&str, &Location) -> T,
-        given: impl Fn(String) -> T,
-    ) -> BTreeMap<String, T> {
+    fn pairs(&self, missing: fn(&str, &Location) -> Option<String>) -> BTreeMap<String, Option<String>> {
         let mut pairs = BTreeMap::new();
         if self.is_mapping() {
             for (name, entry) in self.entries() {
                 let value = if entry.node.is_null() {
                     Some(missing(name, &entry.node.at))
                 } else {
-                    entry.text().map(&given)
+                    entry.text().map(Some)
                 };
                 pairs.extend(value.map(|value| (name.to_owned(), value)));
             }
@@ -203,7 +199,7 @@ impl<'a> Cursor<'a> {
                 continue;
             };
             match text.split_once('=') {
-                Some((name, value)) => pairs.insert(name.to_owned(), given(value.to_owned())),
+                Some((name, value)) => pairs.insert(name.to_owned(), Some(value.to_owned())),
                 None => pairs.insert(text.clone(), missing(text, &entry.node.at)),
             };
         }
@@ -212,13 +208,13 @@ impl<'a> Cursor<'a> {
 
     /// A mapping, or a list of `name=value`. The value is empty where only the name is given.
     pub(super) fn text_pairs(&self) -> BTreeMap<String, String> {
-        self.pairs(|_, _| String::new(), |value| value)
+        self.pairs(|_, _| None).into_iter().map(|(name, value)| (name, value.unwrap_or_default())).collect()
     }
 
     /// A mapping, or a list of `name=value`. Where only the name is given, the value is that of the variable with this
     /// name, or None if it is not set.
     pub(super) fn variables(&self) -> BTreeMap<String, Option<String>> {
-        self.pairs(|name, at| at.source.variables.get(name).map(str::to_owned), Some)
+        self.pairs(|name, at| at.source.variables.get(name).map(str::to_owned))
     }
 
     /// Reads a mapping with known keys; an empty value has none of them. Reports the keys that `read` does not ask for,
@@ -279,6 +275,16 @@ impl<'a> Fields<'a> {
         self.get(key).and_then(|cursor| read(&cursor))
     }
 
+    /// Reads a collection, which is empty without the key.
+    pub(super) fn or_empty<T: Default>(&mut self, key: &'static str, read: impl Fn(&Cursor<'a>) -> T) -> T {
+        self.get(key).map(|cursor| read(&cursor)).unwrap_or_default()
+    }
+
+    /// Reads the mapping below a key, like [`Cursor::fields`].
+    pub(super) fn mapping<T>(&mut self, key: &'static str, read: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        self.get(key)?.fields(read)
+    }
+
     /// The text of a key. None if it is missing or empty.
     pub(super) fn text(&mut self, key: &'static str) -> Option<String> {
         self.non_empty(key).and_then(|cursor| cursor.text())
@@ -290,12 +296,12 @@ impl<'a> Fields<'a> {
 
     /// A list of texts or a single text; empty if the key is missing.
     pub(super) fn texts(&mut self, key: &'static str) -> Vec<String> {
-        self.get(key).map(|cursor| cursor.texts()).unwrap_or_default()
+        self.or_empty(key, Cursor::texts)
     }
 
     /// A mapping or a list of `name=value`; empty if the key is missing.
     pub(super) fn text_pairs(&mut self, key: &'static str) -> BTreeMap<String, String> {
-        self.get(key).map(|cursor| cursor.text_pairs()).unwrap_or_default()
+        self.or_empty(key, Cursor::text_pairs)
     }
 
     /// Reports the keys that were not asked for.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::assemble::{Assembler, Part};
-use super::node::{Node, ScalarKind, Source};
+use super::node::{Node, ScalarKind};
 use super::problem::{Diagnostics, ProblemKind, WarningKind};
 use super::substitute::substitute;
 use super::variables::Variables;
@@ -167,8 +167,7 @@ fn name_in_files(part: &Part, assembler: &Assembler<'_>) -> Option<Result<String
 fn line_with_name(file: &Path, part: &Part, reader: &Assembler<'_>) -> Option<Vec<Node>> {
     let text = reader.texts.read(file).ok()?;
     let line = text.lines().find(|line| line.starts_with("name:"))?;
-    let (name, variables) = (reader.texts.name(file), Arc::clone(&part.variables));
-    yaml::parse(line, &Arc::new(Source { name, folder: part.folder.clone(), variables }), reader.diagnostics)
+    yaml::parse(line, &reader.source(file, &part.folder, &part.variables), reader.diagnostics)
 }
 
 /// The name in lower case, without characters that a project's name cannot have.

@@ -34,12 +34,7 @@ fn json_problem(name: &Path, error: &serde_json::Error) -> Problem {
     let position = Position { file: name.into(), line: number(error.line()), column: number(error.column()) };
     let message = error.to_string();
     let message = message.split(" at line ").next().unwrap_or_default();
-    Problem {
-        position: Some(position),
-        path: String::new(),
-        kind: ProblemKind::Syntax { message: format!("not valid JSON: {message}") },
-        unset_variables: Vec::new(),
-    }
+    Problem::new(Some(position), "", ProblemKind::Syntax { message: format!("not valid JSON: {message}") })
 }
 
 fn read_yaml(name: &Path, text: &str) -> Result<Value, Vec<Problem>> {

@@ -51,6 +51,12 @@ pub struct Problem {
     pub unset_variables: Vec<String>,
 }
 
+impl Problem {
+    pub(crate) fn new(position: Option<Position>, path: &str, kind: ProblemKind) -> Self {
+        Self { position, path: path.to_owned(), kind, unset_variables: Vec::new() }
+    }
+}
+
 impl fmt::Display for Problem {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_place(formatter, self.position.as_ref(), &self.path)?;
@@ -191,6 +197,16 @@ pub enum ProblemKind {
     },
 }
 
+impl ProblemKind {
+    pub(crate) fn invalid(found: impl Into<String>, expected: impl Into<String>) -> Self {
+        Self::Invalid { found: found.into(), expected: expected.into() }
+    }
+
+    pub(crate) fn conflict(one: impl Into<String>, other: &str) -> Self {
+        Self::Conflict { one: one.into(), other: other.to_owned() }
+    }
+}
+
 /// What services refer to by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Definition {
@@ -317,27 +333,17 @@ pub(super) struct Diagnostics {
 
 impl Diagnostics {
     pub(super) fn problem(&self, at: &Location, path: &str, kind: ProblemKind) {
-        self.add(Problem {
-            position: Some(at.position()),
-            path: path.to_owned(),
-            kind,
-            unset_variables: Vec::new(),
-        });
+        self.add(Problem::new(Some(at.position()), path, kind));
     }
 
     /// Adds a problem that is in no document.
     pub(super) fn problem_outside(&self, kind: ProblemKind) {
-        self.add(Problem { position: None, path: String::new(), kind, unset_variables: Vec::new() });
+        self.add(Problem::new(None, "", kind));
     }
 
     /// Adds a problem in a file that is no YAML document.
     pub(super) fn problem_in_line(&self, position: Position, kind: ProblemKind) {
-        self.add(Problem {
-            position: Some(position),
-            path: String::new(),
-            kind,
-            unset_variables: Vec::new(),
-        });
+        self.add(Problem::new(Some(position), "", kind));
     }
 
     /// Drops the problems that do not matter to the caller.
@@ -414,17 +420,12 @@ fn sorted<T, K: PartialEq>(mut all: Vec<T>, parts: impl Fn(&T) -> (&Option<Posit
 
 /// The unset variables in the value at `position`.
 fn unset_at(position: Option<&Position>, warnings: &[Warning]) -> Vec<String> {
-    let mut names: Vec<String> = warnings
-        .iter()
-        .filter(|warning| position.is_some() && warning.position.as_ref() == position)
-        .filter_map(|warning| match &warning.kind {
-            WarningKind::UnsetVariable { name } => Some(name.clone()),
-            _ => None,
-        })
-        .collect();
-    names.sort();
-    names.dedup();
-    names
+    let here = warnings.iter().filter(|warning| position.is_some() && warning.position.as_ref() == position);
+    let names = here.filter_map(|warning| match &warning.kind {
+        WarningKind::UnsetVariable { name } => Some(name.clone()),
+        _ => None,
+    });
+    BTreeSet::from_iter(names).into_iter().collect()
 }
 
 fn write_place(formatter: &mut fmt::Formatter<'_>, position: Option<&Position>, path: &str) -> fmt::Result {

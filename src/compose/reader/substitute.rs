@@ -19,17 +19,6 @@ pub(super) enum SubstitutionError {
     TooLarge,
 }
 
-/// What a substitution does if the variable has no value, or has one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Operator {
-    /// `-`: the text replaces a missing value.
-    Default,
-    /// `?`: a missing value is an error.
-    Required,
-    /// `+`: the text replaces an existing value.
-    Alternative,
-}
-
 /// How a file uses a variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VariableUse {
@@ -74,91 +63,78 @@ pub(super) fn substitute<'a>(
     lookup: &dyn Fn(&str) -> Option<&'a str>,
     unset: &mut dyn FnMut(&str),
 ) -> Result<String, SubstitutionError> {
-    substitute_at(text, lookup, unset, 0)
+    Substitution { lookup, unset }.text(text, 0)
 }
 
-fn substitute_at<'a>(
-    text: &str,
-    lookup: &dyn Fn(&str) -> Option<&'a str>,
-    unset: &mut dyn FnMut(&str),
-    depth: usize,
-) -> Result<String, SubstitutionError> {
-    if depth > MAX_DEPTH {
-        return Err(SubstitutionError::TooLarge);
-    }
-    let mut result = String::new();
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('$') {
-        result.push_str(before);
-        if let Some(after) = after.strip_prefix('$') {
-            result.push('$');
-            rest = after;
-        } else if let Some(braced) = after.strip_prefix('{') {
-            let end = closing_brace(braced).ok_or_else(|| malformed(after))?;
-            result.push_str(&braced_value(&braced[..end], lookup, unset, depth)?);
-            rest = &braced[end + 1..];
-        } else {
-            let (name, after) = split_name(after);
-            if name.is_empty() {
-                result.push('$');
-            } else {
-                result.push_str(value_or_empty(name, lookup, unset));
-            }
-            rest = after;
-        }
-        if result.len() > MAX_VALUE_BYTES {
+/// The arguments of [`substitute`] that stay the same in nested texts.
+struct Substitution<'a, 'v> {
+    lookup: &'a dyn Fn(&str) -> Option<&'v str>,
+    unset: &'a mut dyn FnMut(&str),
+}
+
+impl<'v> Substitution<'_, 'v> {
+    fn text(&mut self, text: &str, depth: usize) -> Result<String, SubstitutionError> {
+        if depth > MAX_DEPTH {
             return Err(SubstitutionError::TooLarge);
         }
-    }
-    result.push_str(rest);
-    Ok(result)
-}
-
-/// The value of `${inside}`.
-fn braced_value<'a>(
-    inside: &str,
-    lookup: &dyn Fn(&str) -> Option<&'a str>,
-    unset: &mut dyn FnMut(&str),
-    depth: usize,
-) -> Result<String, SubstitutionError> {
-    let (name, rest) = split_name(inside);
-    if name.is_empty() {
-        return Err(malformed(&format!("{{{inside}}}")));
-    }
-    if rest.is_empty() {
-        return Ok(value_or_empty(name, lookup, unset).to_owned());
-    }
-    let (empty_counts, rest) = rest.strip_prefix(':').map_or((true, rest), |rest| (false, rest));
-    let operator = match rest.chars().next() {
-        Some('-') => Operator::Default,
-        Some('?') => Operator::Required,
-        Some('+') => Operator::Alternative,
-        _ => return Err(malformed(&format!("{{{inside}}}"))),
-    };
-    let text = &rest[1..];
-    let value = lookup(name).filter(|value| empty_counts || !value.is_empty());
-    match (operator, value) {
-        (Operator::Default | Operator::Required, Some(value)) => Ok(value.to_owned()),
-        (Operator::Default, None) | (Operator::Alternative, Some(_)) => {
-            substitute_at(text, lookup, unset, depth + 1)
+        let mut result = String::new();
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('$') {
+            result.push_str(before);
+            if let Some(after) = after.strip_prefix('$') {
+                result.push('$');
+                rest = after;
+            } else if let Some(braced) = after.strip_prefix('{') {
+                let end = closing_brace(braced).ok_or_else(|| malformed(after))?;
+                result.push_str(&self.braced_value(&braced[..end], depth)?);
+                rest = &braced[end + 1..];
+            } else {
+                let (name, after) = split_name(after);
+                if name.is_empty() {
+                    result.push('$');
+                } else {
+                    result.push_str(self.value_or_empty(name));
+                }
+                rest = after;
+            }
+            if result.len() > MAX_VALUE_BYTES {
+                return Err(SubstitutionError::TooLarge);
+            }
         }
-        (Operator::Alternative, None) => Ok(String::new()),
-        (Operator::Required, None) => {
-            let message = substitute_at(text, lookup, unset, depth + 1)?;
-            Err(SubstitutionError::Missing { name: name.to_owned(), message })
+        result.push_str(rest);
+        Ok(result)
+    }
+
+    /// The value of `${inside}`.
+    fn braced_value(&mut self, inside: &str, depth: usize) -> Result<String, SubstitutionError> {
+        let (name, rest) = split_name(inside);
+        if name.is_empty() {
+            return Err(malformed(&format!("{{{inside}}}")));
+        }
+        if rest.is_empty() {
+            return Ok(self.value_or_empty(name).to_owned());
+        }
+        let (empty_counts, rest) = rest.strip_prefix(':').map_or((true, rest), |rest| (false, rest));
+        let value = (self.lookup)(name).filter(|value| empty_counts || !value.is_empty());
+        // `-` replaces a missing value, `?` refuses one, and `+` replaces an existing value.
+        match (rest.split_at_checked(1), value) {
+            (Some(("-" | "?", _)), Some(value)) => Ok(value.to_owned()),
+            (Some(("-", text)), None) | (Some(("+", text)), Some(_)) => self.text(text, depth + 1),
+            (Some(("+", _)), None) => Ok(String::new()),
+            (Some(("?", text)), None) => Err(SubstitutionError::Missing {
+                name: name.to_owned(),
+                message: self.text(text, depth + 1)?,
+            }),
+            _ => Err(malformed(&format!("{{{inside}}}"))),
         }
     }
-}
 
-fn value_or_empty<'a>(
-    name: &str,
-    lookup: &dyn Fn(&str) -> Option<&'a str>,
-    unset: &mut dyn FnMut(&str),
-) -> &'a str {
-    lookup(name).unwrap_or_else(|| {
-        unset(name);
-        ""
-    })
+    fn value_or_empty(&mut self, name: &str) -> &'v str {
+        (self.lookup)(name).unwrap_or_else(|| {
+            (self.unset)(name);
+            ""
+        })
+    }
 }
 
 /// Splits a variable's name from the text after it. The name is empty if there is none.

@@ -66,21 +66,12 @@ pub(super) fn words(text: &str) -> Option<(Vec<String>, &str)> {
     let mut letters = text.char_indices();
     while let Some((at, letter)) = letters.next() {
         match letter {
-            '\'' => {
+            '\'' | '"' => {
                 let word = word.get_or_insert_default();
                 loop {
                     match letters.next()?.1 {
-                        '\'' => break,
-                        other => word.push(other),
-                    }
-                }
-            }
-            '"' => {
-                let word = word.get_or_insert_default();
-                loop {
-                    match letters.next()?.1 {
-                        '"' => break,
-                        '\\' => word.extend(escaped(letters.next()?.1)),
+                        quote if quote == letter => break,
+                        '\\' if letter == '"' => word.extend(escaped(letters.next()?.1)),
                         other => word.push(other),
                     }
                 }

@@ -185,10 +185,7 @@ impl Builder<'_> {
                         entries.push(Entry { key: text, at: key.at, value: node });
                     }
                     _ => {
-                        let kind = ProblemKind::Invalid {
-                            found: "this key".to_owned(),
-                            expected: "text".to_owned(),
-                        };
+                        let kind = ProblemKind::invalid("this key", "text");
                         self.diagnostics.problem(&key.at, "", kind);
                     }
                 },
@@ -203,10 +200,7 @@ impl Builder<'_> {
             Some(("!", "reset")) => node.tag = MergeTag::Reset,
             Some(("!", "override")) => node.tag = MergeTag::Override,
             Some((handle, suffix)) if handle.starts_with('!') && !suffix.is_empty() => {
-                let kind = ProblemKind::Invalid {
-                    found: format!("the tag {handle}{suffix}"),
-                    expected: "!reset or !override".to_owned(),
-                };
+                let kind = ProblemKind::invalid(format!("the tag {handle}{suffix}"), "!reset or !override");
                 self.diagnostics.problem(&node.at, "", kind);
             }
             _ => {}

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::Ulimit;
 
 /// How the image of a service is built.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Build {
     /// Files that the build can use.
     pub context: BuildContext,
@@ -64,31 +64,7 @@ impl Build {
     /// A build of the file `Dockerfile` in a context, without options.
     #[must_use]
     pub fn new(context: BuildContext) -> Self {
-        Self {
-            context,
-            dockerfile: Dockerfile::Path("Dockerfile".to_owned()),
-            args: BTreeMap::new(),
-            target: None,
-            labels: BTreeMap::new(),
-            tags: Vec::new(),
-            cache_from: Vec::new(),
-            no_cache: false,
-            pull: false,
-            network: None,
-            extra_hosts: BTreeMap::new(),
-            shm_size_bytes: None,
-            secrets: BTreeMap::new(),
-            ssh: BTreeMap::new(),
-            named_contexts: BTreeMap::new(),
-            base_services: BTreeMap::new(),
-            platforms: Vec::new(),
-            cache_to: Vec::new(),
-            no_cache_filter: Vec::new(),
-            entitlements: Vec::new(),
-            ulimits: BTreeMap::new(),
-            provenance: None,
-            sbom: None,
-        }
+        Self { context, ..Self::default() }
     }
 
     /// The services whose images this build names as contexts.
@@ -155,6 +131,12 @@ pub enum BuildContext {
     Remote(String),
 }
 
+impl Default for BuildContext {
+    fn default() -> Self {
+        Self::Folder(".".into())
+    }
+}
+
 /// Instructions for a build.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dockerfile {
@@ -162,4 +144,10 @@ pub enum Dockerfile {
     Path(String),
     /// Text in the compose file.
     Inline(String),
+}
+
+impl Default for Dockerfile {
+    fn default() -> Self {
+        Self::Path("Dockerfile".to_owned())
+    }
 }

@@ -16,7 +16,8 @@ pub use deploy::Rollout;
 pub use ingress::IngressRule;
 pub use mesita_api::docker::{Propagation, Recursion};
 use mesita_api::task_labels::AddressRange;
-pub use mount::{BindMount, FileMount, Mount, MountSource, SelinuxLabel, VolumesFrom};
+pub use mesita_api::task_labels::SelinuxLabel;
+pub use mount::{BindMount, FileMount, Mount, MountSource, VolumesFrom};
 pub use network::{ExposedPort, HostPort, Link, NetworkMode, Networking, Port, Protocol, ServiceNetwork};
 pub use resources::{Device, DeviceCount, DeviceRequest, Resources, Security, SharedNamespace, Ulimit};
 pub(in crate::reader) use service::KeyPositions;
@@ -28,7 +29,7 @@ pub use service::{
 use super::problem::Position;
 
 /// A project: what one or more compose files describe together.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Project {
     /// Name: lower-case letters, digits, `-` and `_`.
     pub name: String,

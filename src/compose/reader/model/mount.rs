@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mesita_api::docker::{OtherContainer, Propagation, Recursion};
+use mesita_api::task_labels::SelinuxLabel;
 
 use crate::reader::problem::Position;
 
@@ -74,15 +75,6 @@ pub struct VolumesFrom {
     pub source: OtherContainer,
     /// Whether the container cannot write to them.
     pub is_read_only: bool,
-}
-
-/// How SELinux labels the files of a bind mount.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SelinuxLabel {
-    /// `z`: other containers can use them.
-    Shared,
-    /// `Z`: only this container can use them.
-    Private,
 }
 
 /// A secret or config that a service mounts as a file.

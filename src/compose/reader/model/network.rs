@@ -54,7 +54,7 @@ pub enum NetworkMode {
 }
 
 /// A network that a service belongs to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceNetwork {
     /// Key in [`super::Project::networks`].
     pub name: String,

@@ -76,7 +76,7 @@ pub struct Device {
 }
 
 /// Devices that a driver provides.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeviceRequest {
     /// Driver, such as `nvidia`; None for any.
     pub driver: Option<String>,
@@ -89,9 +89,10 @@ pub struct DeviceRequest {
 }
 
 /// Which devices of a driver.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DeviceCount {
     /// All.
+    #[default]
     All,
     /// This many.
     Number(u32),

@@ -9,7 +9,10 @@ use mesita_api::kept_container::Hooks;
 use mesita_api::marathon::Check;
 use mesita_api::replicas::Replica;
 
-use super::{Build, FileMount, IngressRule, Mount, Networking, Resources, Rollout, Security, VolumesFrom};
+use super::{
+    Build, FileMount, IngressRule, Mount, NetworkMode, Networking, Resources, Rollout, Security,
+    ServiceNetwork, VolumesFrom,
+};
 use crate::reader::problem::Position;
 
 /// A service: containers that run the same program.
@@ -95,6 +98,14 @@ impl Service {
     #[must_use]
     pub fn position_of(&self, key: &str) -> Option<&Position> {
         self.keys.0.get(key)
+    }
+
+    /// The networks of the project that the service joins.
+    pub(crate) fn networks(&self) -> &[ServiceNetwork] {
+        match &self.networking.mode {
+            NetworkMode::Networks(networks) => networks,
+            _ => &[],
+        }
     }
 }
 

@@ -7,10 +7,8 @@ use crate::reader::cursor::{Cursor, Fields};
 
 pub(super) fn autoscale(cursor: &Cursor<'_>) -> Option<AutoscalePolicy> {
     let policy = cursor.fields(rules).flatten()?;
-    match policy.problem() {
-        Some(expected) => cursor.invalid(&expected),
-        None => return Some(policy),
-    }
+    let Some(expected) = policy.problem() else { return Some(policy) };
+    cursor.invalid(&expected);
     None
 }
 

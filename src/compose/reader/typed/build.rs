@@ -28,7 +28,7 @@ pub(super) fn build(cursor: &Cursor<'_>, references: &References<'_>) -> Option<
             None => context(".", &fields.cursor.node.at),
         },
         dockerfile: dockerfile(fields),
-        args: fields.get("args").map(|args| arguments(&args)).unwrap_or_default(),
+        args: fields.or_empty("args", arguments),
         target: fields.text("target"),
         labels: fields.text_pairs("labels"),
         tags: fields.texts("tags"),
@@ -36,14 +36,11 @@ pub(super) fn build(cursor: &Cursor<'_>, references: &References<'_>) -> Option<
         no_cache: fields.flag("no_cache"),
         pull: fields.flag("pull"),
         network: fields.text("network"),
-        extra_hosts: fields.get("extra_hosts").map(|cursor| hosts(&cursor)).unwrap_or_default(),
+        extra_hosts: fields.or_empty("extra_hosts", hosts),
         shm_size_bytes: fields.read("shm_size", Cursor::bytes),
-        secrets: fields.get("secrets").map(|list| secrets(&list, references)).unwrap_or_default(),
-        ssh: fields.get("ssh").map(|cursor| ssh(&cursor)).unwrap_or_default(),
-        named_contexts: fields
-            .get("additional_contexts")
-            .map(|cursor| named_contexts(&cursor))
-            .unwrap_or_default(),
+        secrets: fields.or_empty("secrets", |list| secrets(list, references)),
+        ssh: fields.or_empty("ssh", ssh),
+        named_contexts: fields.or_empty("additional_contexts", named_contexts),
         base_services: BTreeMap::new(),
         platforms: fields.texts("platforms"),
         cache_to: fields.texts("cache_to"),
@@ -173,12 +170,11 @@ fn dockerfile(fields: &mut Fields<'_>) -> Dockerfile {
     let path = fields.text("dockerfile");
     match (fields.text("dockerfile_inline"), path) {
         (Some(_), Some(_)) => {
-            let (one, other) = ("dockerfile".to_owned(), "dockerfile_inline".to_owned());
-            fields.cursor.problem(ProblemKind::Conflict { one, other });
+            fields.cursor.problem(ProblemKind::conflict("dockerfile", "dockerfile_inline"));
             Dockerfile::Path(String::new())
         }
         (Some(text), None) => Dockerfile::Inline(text),
-        (None, path) => Dockerfile::Path(path.unwrap_or_else(|| "Dockerfile".to_owned())),
+        (None, path) => path.map(Dockerfile::Path).unwrap_or_default(),
     }
 }
 

@@ -45,8 +45,7 @@ pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Netw
             ranges(fields),
         )
     };
-    let (ipam_driver, ipam_options, ranges) =
-        fields.get("ipam").and_then(|cursor| cursor.fields(ipam)).unwrap_or_default();
+    let (ipam_driver, ipam_options, ranges) = fields.mapping("ipam", ipam).unwrap_or_default();
     let network = Network {
         position: Some(fields.cursor.place.position()),
         name,
@@ -73,7 +72,7 @@ pub(super) fn network(key: &str, project: &str, fields: &mut Fields<'_>) -> Netw
 /// Reads the address ranges in `ipam`.
 fn ranges(fields: &mut Fields<'_>) -> Vec<AddressRange> {
     let mut ranges: Vec<AddressRange> = Vec::new();
-    for entry in fields.get("config").map(|cursor| cursor.items()).unwrap_or_default() {
+    for entry in fields.or_empty("config", Cursor::items) {
         let read = |fields: &mut Fields<'_>| {
             let given = fields.non_empty("subnet").and_then(|cursor| subnet(&cursor));
             (given, fields.text("gateway"), fields.text("ip_range"), fields.text_pairs("aux_addresses"))
@@ -111,22 +110,12 @@ pub(super) fn volume(key: &str, project: &str, fields: &mut Fields<'_>) -> Volum
         *device = fields.cursor.node.at.path(device).to_string_lossy().into_owned();
     }
     if is_external && let Some((other, _)) = other_keys(&fields.cursor).first() {
-        let kind = ProblemKind::Conflict { one: "external".to_owned(), other: (*other).to_owned() };
-        fields.cursor.problem(kind);
+        fields.cursor.problem(ProblemKind::conflict("external", other));
     }
     let position = fields.cursor.place.position();
-    let backups = fields
-        .read("x-mesita", |cursor| cursor.fields(|own| own.read("backup", super::backup::policies))?)
-        .unwrap_or_default();
-    Volume {
-        position,
-        name,
-        backups,
-        is_external,
-        driver,
-        driver_options,
-        labels: fields.text_pairs("labels"),
-    }
+    let backups = fields.mapping("x-mesita", |own| own.read("backup", super::backup::policies));
+    let (backups, labels) = (backups.flatten().unwrap_or_default(), fields.text_pairs("labels"));
+    Volume { position, name, backups, is_external, driver, driver_options, labels }
 }
 
 /// Reads an entry of `secrets` or `configs`. The result is the content, or why no service can use it. Only secrets can

@@ -19,19 +19,16 @@ const UNKNOWN_SPREAD: &str = "write a property of nodes, such as node.labels.zon
 pub(super) fn rollout(fields: &mut Fields<'_>) -> (Rollout, Option<Restart>) {
     let mut rollout = Rollout { labels: fields.text_pairs("labels"), ..Rollout::default() };
     rollout.policy.global = fields.non_empty("mode").is_some_and(|cursor| is_global(&cursor));
-    fields.read("placement", |cursor| cursor.fields(|fields| placement(fields, &mut rollout.policy)));
-    rollout.policy.rollback = fields.read("rollback_config", |cursor| cursor.fields(|fields| pace(fields)));
-    rollout.policy.update = fields.read("update_config", |cursor| {
-        cursor.fields(|fields| {
-            let actions = ["continue", "pause", "rollback"].map(|name| (name, name));
-            rollout.failure_action =
-                fields.non_empty("failure_action").and_then(|cursor| cursor.choice(&actions));
-            rollout.monitor_ms = duration(fields, "monitor");
-            pace(fields)
-        })
+    fields.mapping("placement", |fields| placement(fields, &mut rollout.policy));
+    rollout.policy.rollback = fields.mapping("rollback_config", pace);
+    rollout.policy.update = fields.mapping("update_config", |fields| {
+        let actions = ["continue", "pause", "rollback"].map(|name| (name, name));
+        rollout.failure_action =
+            fields.non_empty("failure_action").and_then(|cursor| cursor.choice(&actions));
+        rollout.monitor_ms = duration(fields, "monitor");
+        pace(fields)
     });
-    let restart = fields
-        .read("restart_policy", |cursor| cursor.fields(|fields| restart_policy(fields, &mut rollout.policy)));
+    let restart = fields.mapping("restart_policy", |fields| restart_policy(fields, &mut rollout.policy));
     (rollout, restart)
 }
 
@@ -45,14 +42,14 @@ fn is_global(cursor: &Cursor<'_>) -> bool {
 }
 
 fn placement(fields: &mut Fields<'_>, policy: &mut DeployPolicy) {
-    for entry in fields.get("constraints").map(|list| list.one_or_more()).unwrap_or_default() {
+    for entry in fields.or_empty("constraints", Cursor::one_or_more) {
         let Some(text) = entry.text() else { continue };
         if NodeConstraint::parse(&text).is_none() {
             entry.warning(WarningKind::PartlyHonoured { limit: UNKNOWN_CONSTRAINT });
         }
         policy.constraints.push(text.trim().to_owned());
     }
-    for entry in fields.get("preferences").map(|list| list.items()).unwrap_or_default() {
+    for entry in fields.or_empty("preferences", Cursor::items) {
         let Some(spread) = entry.fields(|fields| fields.non_empty("spread")).flatten() else { continue };
         match spread.text() {
             Some(text) if NodeProperty::parse(&text).is_some() => policy.spread.push(text),

@@ -51,8 +51,7 @@ fn rule(fields: &mut Fields<'_>) -> IngressRule {
     };
     let of_http = ["host", "path", "protocol", "redirect"].into_iter().find(|key| fields.get(key).is_some());
     if let Some(key) = of_http.filter(|_| rule.proxy_protocol.is_some()) {
-        let (one, other) = ("proxy_protocol".to_owned(), key.to_owned());
-        fields.cursor.problem(ProblemKind::Conflict { one, other });
+        fields.cursor.problem(ProblemKind::conflict("proxy_protocol", key));
     }
     rule
 }

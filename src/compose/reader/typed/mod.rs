@@ -28,7 +28,7 @@ pub(super) use order::start_order;
 
 use self::references::{Definitions, References, Target};
 use super::cursor::{Cursor, Fields};
-use super::model::{Config, FileContent, FileMount, Network, NetworkMode, Project, Secret, Service};
+use super::model::{Config, FileContent, FileMount, Network, Project, Secret, Service};
 use super::node::Node;
 use super::not_honoured;
 use super::problem::{Definition, Diagnostics, ProblemKind, WarningKind};
@@ -64,15 +64,10 @@ pub(super) fn project(
         let mut project = Project {
             name: choices.name.to_owned(),
             folder: choices.folder.to_owned(),
-            services: BTreeMap::new(),
-            disabled_services: BTreeMap::new(),
-            networks: BTreeMap::new(),
-            volumes: BTreeMap::new(),
-            secrets: BTreeMap::new(),
-            configs: BTreeMap::new(),
+            ..Project::default()
         };
         read_definitions(fields, &mut project, &mut definitions);
-        let services = fields.get("services").map(|cursor| cursor.entries()).unwrap_or_default();
+        let services = fields.or_empty("services", Cursor::entries);
         if services.is_empty() && !choices.needs_no_services {
             fields.cursor.missing("services");
         }
@@ -115,7 +110,7 @@ fn read_definitions(fields: &mut Fields<'_>, project: &mut Project, definitions:
 
 /// The entries of a top-level section whose keys are names. Reports names that the engine would refuse.
 fn named<'a>(fields: &mut Fields<'a>, section: &'static str) -> Vec<(&'a str, Cursor<'a>)> {
-    let entries = fields.get(section).map(|cursor| cursor.entries()).unwrap_or_default();
+    let entries = fields.or_empty(section, Cursor::entries);
     for (name, entry) in &entries {
         check_name(name, entry);
     }
@@ -163,11 +158,8 @@ fn read_services(
             service
         };
         let Some(service) = entry.fields(read) else { continue };
-        if are_checked {
-            project.services.insert((*name).to_owned(), service);
-        } else {
-            project.disabled_services.insert((*name).to_owned(), service);
-        }
+        let services = if are_checked { &mut project.services } else { &mut project.disabled_services };
+        services.insert((*name).to_owned(), service);
     }
     network::find_containers(&mut project.services);
     match order::start_order(&project.services) {
@@ -214,13 +206,8 @@ fn profiles(service: &Node) -> Vec<String> {
 
 /// Adds the network `default` if a service uses it and the file does not define it.
 fn add_default_network(project: &mut Project) {
-    let is_used = project.services.values().any(|service| match &service.networking.mode {
-        NetworkMode::Networks(networks) => {
-            networks.iter().any(|network| network.name == network::DEFAULT_NETWORK)
-        }
-        _ => false,
-    });
-    if is_used {
+    let mut joined = project.services.values().flat_map(Service::networks);
+    if joined.any(|network| network.name == network::DEFAULT_NETWORK) {
         let name = format!("{}_{}", project.name, network::DEFAULT_NETWORK);
         project
             .networks

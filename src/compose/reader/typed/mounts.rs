@@ -31,11 +31,7 @@ enum Kind {
 pub(super) fn mounts(list: &Cursor<'_>, references: &References<'_>) -> Vec<Mount> {
     let mut mounts: Vec<Mount> = Vec::new();
     for entry in list.items() {
-        let mount = if entry.node.scalar().is_some() {
-            short(&entry)
-        } else {
-            entry.fields(|fields| long(fields)).flatten()
-        };
+        let mount = if entry.node.scalar().is_some() { short(&entry) } else { entry.fields(long).flatten() };
         let Some(mount) = mount else { continue };
         if let MountSource::Volume { name: Some(name), .. } = &mount.source {
             references.check(&entry, Definition::Volume, name);
@@ -153,13 +149,12 @@ fn long(fields: &mut Fields<'_>) -> Option<Mount> {
     let target = fields.required("target").and_then(|cursor| container_path(&cursor, &cursor.text()?));
     let is_read_only = fields.flag("read_only");
     fields.read("consistency", |cursor| cursor.choice(&CONSISTENCIES));
-    let bind = fields.get("bind").and_then(|cursor| cursor.fields(|fields| bind_options(fields)));
-    let volume = fields.get("volume").and_then(|cursor| {
-        cursor.fields(|fields| (fields.flag("nocopy"), fields.text("subpath"), fields.text_pairs("labels")))
+    let bind = fields.mapping("bind", bind_options);
+    let volume = fields.mapping("volume", |fields| {
+        (fields.flag("nocopy"), fields.text("subpath"), fields.text_pairs("labels"))
     });
-    let tmpfs = fields.get("tmpfs").and_then(|cursor| cursor.fields(|fields| tmpfs_options(fields)));
-    let subpath =
-        fields.get("image").and_then(|cursor| cursor.fields(|fields| fields.text("subpath")).flatten());
+    let tmpfs = fields.mapping("tmpfs", tmpfs_options);
+    let subpath = fields.mapping("image", |fields| fields.text("subpath")).flatten();
     let name = match kind {
         Some(Kind::Bind | Kind::Image) => fields.required("source").and_then(|cursor| cursor.text()),
         _ => fields.text("source"),

@@ -1,6 +1,7 @@
 //! Reads the networks, names and ports of a service.
 
 use std::collections::BTreeMap;
+use std::str::FromStr;
 
 use super::ports;
 use super::references::References;
@@ -16,22 +17,21 @@ pub(super) fn networking(fields: &mut Fields<'_>, references: &References<'_>) -
     let networks = fields.get("networks");
     let mode = fields.non_empty("network_mode");
     if let (Some(_), Some(mode)) = (&networks, &mode) {
-        let kind = ProblemKind::Conflict { one: "networks".to_owned(), other: "network_mode".to_owned() };
-        mode.problem(kind);
+        mode.problem(ProblemKind::conflict("networks", "network_mode"));
     }
     Networking {
         mode: match mode {
             Some(mode) => network_mode(&mode, references),
             None => service_networks(networks.as_ref(), references),
         },
-        ports: fields.get("ports").map(|cursor| ports::ports(&cursor)).unwrap_or_default(),
-        exposed_ports: fields.get("expose").map(|cursor| ports::exposed_ports(&cursor)).unwrap_or_default(),
+        ports: fields.or_empty("ports", ports::ports),
+        exposed_ports: fields.or_empty("expose", ports::exposed_ports),
         hostname: fields.text("hostname"),
         domain: fields.text("domainname"),
         mac_address: fields.text("mac_address"),
-        links: fields.get("links").map(|cursor| links(&cursor, references)).unwrap_or_default(),
+        links: fields.or_empty("links", |cursor| links(cursor, references)),
         external_links: fields.texts("external_links").iter().map(|text| external_link(text)).collect(),
-        extra_hosts: fields.get("extra_hosts").map(|cursor| hosts(&cursor)).unwrap_or_default(),
+        extra_hosts: fields.or_empty("extra_hosts", hosts),
         dns_servers: fields.texts("dns"),
         dns_search: fields.texts("dns_search"),
         dns_options: fields.texts("dns_opt"),
@@ -104,17 +104,7 @@ fn service_networks(cursor: Option<&Cursor<'_>>, references: &References<'_>) ->
 }
 
 fn plain(name: &str) -> ServiceNetwork {
-    ServiceNetwork {
-        name: name.to_owned(),
-        aliases: Vec::new(),
-        ipv4_address: None,
-        ipv6_address: None,
-        mac_address: None,
-        link_local_ips: Vec::new(),
-        gateway_priority: None,
-        interface_name: None,
-        driver_options: BTreeMap::new(),
-    }
+    ServiceNetwork { name: name.to_owned(), ..ServiceNetwork::default() }
 }
 
 /// A network of a service, with its priority.
@@ -123,12 +113,8 @@ fn service_network(name: &str, fields: &mut Fields<'_>) -> (i64, ServiceNetwork)
     let network = ServiceNetwork {
         name: name.to_owned(),
         aliases: fields.texts("aliases"),
-        ipv4_address: fields
-            .non_empty("ipv4_address")
-            .and_then(|cursor| address::<std::net::Ipv4Addr>(&cursor, "an IPv4 address")),
-        ipv6_address: fields
-            .non_empty("ipv6_address")
-            .and_then(|cursor| address::<std::net::Ipv6Addr>(&cursor, "an IPv6 address")),
+        ipv4_address: address::<std::net::Ipv4Addr>(fields, "ipv4_address", "an IPv4 address"),
+        ipv6_address: address::<std::net::Ipv6Addr>(fields, "ipv6_address", "an IPv6 address"),
         mac_address: fields.text("mac_address"),
         link_local_ips: fields.texts("link_local_ips"),
         gateway_priority: fields.read("gw_priority", |cursor| cursor.integer("an integer")),
@@ -138,8 +124,8 @@ fn service_network(name: &str, fields: &mut Fields<'_>) -> (i64, ServiceNetwork)
     (priority, network)
 }
 
-fn address<T: std::str::FromStr>(cursor: &Cursor<'_>, expected: &str) -> Option<String> {
-    cursor.parsed(expected, |text| text.parse::<T>().ok().map(|_| text.to_owned()))
+fn address<T: FromStr>(fields: &mut Fields<'_>, key: &'static str, expected: &str) -> Option<String> {
+    fields.non_empty(key)?.parsed(expected, |text| text.parse::<T>().ok().map(|_| text.to_owned()))
 }
 
 fn links(list: &Cursor<'_>, references: &References<'_>) -> Vec<Link> {

@@ -29,7 +29,7 @@ pub(super) fn ports(list: &Cursor<'_>) -> Vec<Port> {
         let publication = if entry.node.scalar().is_some() {
             entry.parsed(EXPECTED, short)
         } else {
-            entry.fields(|fields| long(fields)).flatten()
+            entry.fields(long).flatten()
         };
         for port in publication.iter().flat_map(|publication| expand(publication, &entry)) {
             if seen.insert((port.host_ip, port.host_port, port.container_port, port.protocol)) {

@@ -34,7 +34,7 @@ pub(super) fn process(fields: &mut Fields<'_>, texts: Option<&Texts<'_>>) -> Pro
 /// Reads `pre_start`, `post_start` and `pre_stop`. None if the service has no hooks.
 pub(super) fn hooks(fields: &mut Fields<'_>) -> Option<Hooks> {
     let mut list = |key: &'static str, has_own_container: bool| -> Vec<Hook> {
-        let entries = fields.get(key).map(|list| list.items()).unwrap_or_default();
+        let entries = fields.or_empty(key, Cursor::items);
         entries.iter().filter_map(|entry| entry.fields(|fields| hook(fields, has_own_container))).collect()
     };
     let hooks = Hooks {
@@ -54,7 +54,7 @@ pub(super) fn hook(fields: &mut Fields<'_>, has_own_container: bool) -> Hook {
     }
     // A container of its own can run the command of its image.
     let words = if has_own_container { fields.get("command") } else { fields.required("command") };
-    let variables = fields.get("environment").map(|cursor| cursor.variables()).unwrap_or_default();
+    let variables = fields.or_empty("environment", Cursor::variables);
     Hook {
         command: words.and_then(|cursor| command(&cursor)).unwrap_or_default(),
         image,
@@ -83,7 +83,7 @@ pub(super) fn command(cursor: &Cursor<'_>) -> Option<Vec<String>> {
 
 /// Reads `env_file` and `environment`, which wins.
 fn environment(fields: &mut Fields<'_>, texts: Option<&Texts<'_>>) -> BTreeMap<String, Option<String>> {
-    let own = fields.get("environment").map(|cursor| cursor.variables()).unwrap_or_default();
+    let own = fields.or_empty("environment", Cursor::variables);
     let Some(files) = fields.get("env_file") else { return own };
     let mut values = BTreeMap::new();
     for entry in files.one_or_more() {
@@ -128,7 +128,7 @@ fn read_env_file(
 pub(super) fn labels(fields: &mut Fields<'_>, texts: Option<&Texts<'_>>) -> BTreeMap<String, String> {
     let own = fields.text_pairs("labels");
     let mut labels = BTreeMap::new();
-    for entry in fields.get("label_file").map(|cursor| cursor.one_or_more()).unwrap_or_default() {
+    for entry in fields.or_empty("label_file", Cursor::one_or_more) {
         read_env_file(&entry, &BTreeMap::new(), texts, &mut labels);
     }
     labels.extend(own);

@@ -26,9 +26,7 @@ pub(super) fn read(fields: &mut Fields<'_>, service: &mut Service) {
     let is_numbered = crate::reader::replicas::is_numbered(service);
     if is_numbered && !(1..=MAX_REPLICAS).contains(&service.replicas) {
         let expected = format!("from 1 to {MAX_REPLICAS} for a service with templates");
-        fields
-            .cursor
-            .problem(ProblemKind::Invalid { found: format!("replicas: {}", service.replicas), expected });
+        fields.cursor.problem(ProblemKind::invalid(format!("replicas: {}", service.replicas), expected));
     }
     let starts_first =
         policy.update.iter().chain(&policy.rollback).any(|one| one.order == Some(UpdateOrder::StartFirst));
@@ -44,7 +42,7 @@ pub(super) fn read(fields: &mut Fields<'_>, service: &mut Service) {
         ),
     ];
     for (_, one, other) in conflicts.into_iter().filter(|(applies, ..)| *applies) {
-        fields.cursor.problem(ProblemKind::Conflict { one: one.to_owned(), other: other.to_owned() });
+        fields.cursor.problem(ProblemKind::conflict(one, other));
     }
 }
 

@@ -35,25 +35,18 @@ pub(super) fn deploy(fields: &mut Fields<'_>) -> Deploy {
         ..Deploy::default()
     };
     (deploy.rollout, deploy.restart) = super::deploy::rollout(fields);
-    if let Some(resources) = fields.get("resources") {
-        resources.fields(|fields| {
-            if let Some(limits) = fields.get("limits") {
-                limits.fields(|fields| {
-                    deploy.cpus_limit = fields.read("cpus", |cursor| cursor.number(CPUS));
-                    deploy.memory_limit_bytes = fields.read("memory", Cursor::bytes);
-                    deploy.processes_limit = fields.read("pids", processes);
-                });
-            }
-            if let Some(reservations) = fields.get("reservations") {
-                reservations.fields(|fields| {
-                    deploy.cpus_reservation = fields.read("cpus", |cursor| cursor.number(CPUS));
-                    deploy.memory_reservation_bytes = fields.read("memory", Cursor::bytes);
-                    deploy.device_requests =
-                        fields.get("devices").map(|list| requests(&list)).unwrap_or_default();
-                });
-            }
+    fields.mapping("resources", |fields| {
+        fields.mapping("limits", |fields| {
+            deploy.cpus_limit = fields.read("cpus", |cursor| cursor.number(CPUS));
+            deploy.memory_limit_bytes = fields.read("memory", Cursor::bytes);
+            deploy.processes_limit = fields.read("pids", processes);
         });
-    }
+        fields.mapping("reservations", |fields| {
+            deploy.cpus_reservation = fields.read("cpus", |cursor| cursor.number(CPUS));
+            deploy.memory_reservation_bytes = fields.read("memory", Cursor::bytes);
+            deploy.device_requests = fields.or_empty("devices", requests);
+        });
+    });
     deploy
 }
 
@@ -72,7 +65,7 @@ pub(super) fn resources(fields: &mut Fields<'_>, deploy: Deploy) -> Resources {
         ("deploy.resources.limits.pids", deploy.processes_limit),
     );
     let mut device_requests = deploy.device_requests;
-    device_requests.extend(fields.get("gpus").map(|cursor| gpus(&cursor)).unwrap_or_default());
+    device_requests.extend(fields.or_empty("gpus", gpus));
     Resources {
         cpus_limit: same(fields, ("cpus", cpus), ("deploy.resources.limits.cpus", deploy.cpus_limit)),
         memory_limit_bytes: same(
@@ -106,7 +99,7 @@ pub(super) fn resources(fields: &mut Fields<'_>, deploy: Deploy) -> Resources {
         }),
         shm_size_bytes: fields.read("shm_size", Cursor::bytes),
         ulimits: ulimits(fields),
-        devices: fields.get("devices").map(|list| devices(&list)).unwrap_or_default(),
+        devices: fields.or_empty("devices", devices),
         device_rules: fields.texts("device_cgroup_rules"),
         device_requests,
         ..kernel_settings(fields)
@@ -115,8 +108,7 @@ pub(super) fn resources(fields: &mut Fields<'_>, deploy: Deploy) -> Resources {
 
 /// Reads the keys for real-time processes, swapping and disks.
 fn kernel_settings(fields: &mut Fields<'_>) -> Resources {
-    let blkio = fields.get("blkio_config");
-    let blkio = blkio.and_then(|cursor| cursor.fields(|fields| (blkio_weight(fields), disk_limits(fields))));
+    let blkio = fields.mapping("blkio_config", |fields| (blkio_weight(fields), disk_limits(fields)));
     let (blkio_weight, disk_limits) = blkio.unwrap_or_default();
     // As with docker compose, 0 means the default of the engine.
     let mut microseconds = |key: &'static str| {
@@ -162,7 +154,7 @@ fn disk_limits(fields: &mut Fields<'_>) -> Vec<(DiskLimit, String, i64)> {
             });
             Some((limit, path?, amount?))
         };
-        let entries = fields.get(key).map(|list| list.items()).unwrap_or_default();
+        let entries = fields.or_empty(key, Cursor::items);
         limits.extend(entries.iter().filter_map(|entry| entry.fields(read).flatten()));
     }
     limits
@@ -171,8 +163,7 @@ fn disk_limits(fields: &mut Fields<'_>) -> Vec<(DiskLimit, String, i64)> {
 /// The value of two keys that mean the same. They must not differ.
 fn same<T: PartialEq>(fields: &Fields<'_>, one: (&str, Option<T>), other: (&str, Option<T>)) -> Option<T> {
     if one.1.is_some() && other.1.is_some() && one.1 != other.1 {
-        let kind = ProblemKind::Conflict { one: one.0.to_owned(), other: other.0.to_owned() };
-        fields.cursor.problem(kind);
+        fields.cursor.problem(ProblemKind::conflict(one.0, other.0));
     }
     one.1.or(other.1)
 }
@@ -237,15 +228,7 @@ fn devices(list: &Cursor<'_>) -> Vec<Device> {
 /// Reads `gpus`: `all`, or a list of requests.
 fn gpus(cursor: &Cursor<'_>) -> Vec<DeviceRequest> {
     let mut requests = if cursor.node.scalar().is_some() {
-        let all = cursor.parsed("all, or a list", |text| Some(()).filter(|()| text == "all"));
-        all.map(|()| DeviceRequest {
-            driver: None,
-            count: DeviceCount::All,
-            capabilities: Vec::new(),
-            options: BTreeMap::new(),
-        })
-        .into_iter()
-        .collect()
+        Vec::from_iter(cursor.parsed("all, or a list", |text| (text == "all").then(DeviceRequest::default)))
     } else {
         requests(cursor)
     };
@@ -267,8 +250,7 @@ fn requests(list: &Cursor<'_>) -> Vec<DeviceRequest> {
             })
         });
         if count.is_some() && !ids.is_empty() {
-            let kind = ProblemKind::Conflict { one: "count".to_owned(), other: "device_ids".to_owned() };
-            fields.cursor.problem(kind);
+            fields.cursor.problem(ProblemKind::conflict("count", "device_ids"));
         }
         DeviceRequest {
             driver: fields.text("driver"),
@@ -286,7 +268,7 @@ pub(super) fn security(
     references: &References<'_>,
     texts: Option<&Texts<'_>>,
 ) -> Security {
-    let options = fields.get("security_opt").map(|list| list.one_or_more()).unwrap_or_default();
+    let options = fields.or_empty("security_opt", Cursor::one_or_more);
     let cgroup =
         fields.non_empty("cgroup").and_then(|cursor| cursor.choice(&[("host", true), ("private", false)]));
     Security {
@@ -317,13 +299,9 @@ fn security_option(entry: &Cursor<'_>, texts: Option<&Texts<'_>>) -> Option<Stri
     };
     let path = entry.node.at.path(path);
     let text = texts.read(&path).map_err(|error| entry.problem(texts.unreadable(&path, &error))).ok()?;
-    match serde_json::from_str::<serde_json::Value>(&text) {
-        Ok(profile) => Some(format!("seccomp={profile}")),
-        Err(error) => {
-            entry.invalid(&format!("the path of a profile in JSON ({error})"));
-            None
-        }
-    }
+    let invalid = |error| entry.invalid(&format!("the path of a profile in JSON ({error})"));
+    let profile: serde_json::Value = serde_json::from_str(&text).map_err(invalid).ok()?;
+    Some(format!("seccomp={profile}"))
 }
 
 fn namespace(cursor: &Cursor<'_>, references: &References<'_>) -> Option<SharedNamespace> {

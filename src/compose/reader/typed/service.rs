@@ -22,14 +22,12 @@ pub(super) fn service(
     references: &References<'_>,
     texts: Option<&Texts<'_>>,
 ) -> Service {
-    let deploy = fields.get("deploy").and_then(|cursor| cursor.fields(|fields| resources::deploy(fields)));
-    let deploy = deploy.unwrap_or_default();
+    let deploy = fields.mapping("deploy", resources::deploy).unwrap_or_default();
     let restart = fields.non_empty("restart").and_then(|cursor| restart(&cursor));
     let replicas = resources::replicas(fields, &deploy);
     let mounts = all_mounts(fields, references);
-    let mut files = |key, kind, folder| {
-        fields.get(key).map(|list| mounts::files(&list, kind, folder, references)).unwrap_or_default()
-    };
+    let mut files =
+        |key, kind, folder| fields.or_empty(key, |list| mounts::files(list, kind, folder, references));
     let secrets = files("secrets", Definition::Secret, "/run/secrets/");
     let configs = files("configs", Definition::Config, "/");
     let (log_driver, log_options) = logging(fields);
@@ -46,13 +44,8 @@ pub(super) fn service(
         replicas,
         restart: deploy.restart.or(restart).unwrap_or_default(),
         rollout: deploy.rollout.clone(),
-        depends_on: fields
-            .get("depends_on")
-            .map(|cursor| dependencies(&cursor, references))
-            .unwrap_or_default(),
-        healthcheck: fields
-            .get("healthcheck")
-            .and_then(|cursor| cursor.fields(|fields| process::healthcheck(fields))),
+        depends_on: fields.or_empty("depends_on", |cursor| dependencies(cursor, references)),
+        healthcheck: fields.mapping("healthcheck", process::healthcheck),
         labels: process::labels(fields, texts),
         process: process::process(fields, texts),
         hooks: process::hooks(fields),
@@ -78,7 +71,7 @@ pub(super) fn service(
         fields.get(key);
     }
     add_implied_dependencies(&mut service);
-    fields.read("x-mesita", |cursor| cursor.fields(|fields| read_extensions(fields, &mut service)));
+    fields.mapping("x-mesita", |fields| read_extensions(fields, &mut service));
     if references.are_checked {
         check(&service, fields);
     }
@@ -87,11 +80,10 @@ pub(super) fn service(
 
 /// Reads `volumes`, `tmpfs` and `use_api_socket`.
 fn all_mounts(fields: &mut Fields<'_>, references: &References<'_>) -> Vec<Mount> {
-    let mut mounts = fields.get("volumes").map(|list| mounts::mounts(&list, references)).unwrap_or_default();
-    for mount in fields.get("tmpfs").map(|list| mounts::tmpfs(&list)).unwrap_or_default() {
+    let mut mounts = fields.or_empty("volumes", |list| mounts::mounts(list, references));
+    for mount in fields.or_empty("tmpfs", mounts::tmpfs) {
         if mounts.iter().any(|other| other.target == mount.target) {
-            let (one, other) = (format!("volumes at {}", mount.target), "tmpfs".to_owned());
-            fields.cursor.problem(ProblemKind::Conflict { one, other });
+            fields.cursor.problem(ProblemKind::conflict(format!("volumes at {}", mount.target), "tmpfs"));
         }
         mounts.push(mount);
     }
@@ -101,7 +93,7 @@ fn all_mounts(fields: &mut Fields<'_>, references: &References<'_>) -> Vec<Mount
 
 /// Reads `x-mesita`, which has the keys that the Compose Specification lacks.
 fn read_extensions(fields: &mut Fields<'_>, service: &mut Service) {
-    service.ingress = fields.get("ingress").map(|cursor| ingress::rules(&cursor)).unwrap_or_default();
+    service.ingress = fields.or_empty("ingress", ingress::rules);
     service.schedule = fields.read("schedule", schedule::schedule);
     service.rollout.policy.autoscale = fields.read("autoscale", super::autoscale::autoscale);
     super::replicas::read(fields, service);
@@ -121,26 +113,19 @@ fn check(service: &Service, fields: &Fields<'_>) {
         fields.cursor.missing("image or build");
     }
     if service.replicas > 1 && service.container_name.is_some() {
-        let (one, other) = ("container_name".to_owned(), "more than one container".to_owned());
-        fields.cursor.problem(ProblemKind::Conflict { one, other });
+        fields.cursor.problem(ProblemKind::conflict("container_name", "more than one container"));
     }
 }
 
 fn restart(cursor: &Cursor<'_>) -> Option<Restart> {
     let expected = "no, always, unless-stopped, on-failure or on-failure:N";
-    cursor.parsed(expected, |text| match text.split_once(':') {
-        Some(("on-failure", attempts)) => {
-            Some(Restart::OnFailure { max_attempts: Some(attempts.parse().ok()?) })
-        }
-        Some(_) => None,
-        None => match text {
-            // `no` without quotes is false in YAML 1.1.
-            "no" | "false" => Some(Restart::No),
-            "always" => Some(Restart::Always),
-            "unless-stopped" => Some(Restart::UnlessStopped),
-            "on-failure" => Some(Restart::OnFailure { max_attempts: None }),
-            _ => None,
-        },
+    cursor.parsed(expected, |text| match text {
+        // `no` without quotes is false in YAML 1.1.
+        "no" | "false" => Some(Restart::No),
+        "always" => Some(Restart::Always),
+        "unless-stopped" => Some(Restart::UnlessStopped),
+        "on-failure" => Some(Restart::OnFailure { max_attempts: None }),
+        _ => Some(Restart::OnFailure { max_attempts: Some(text.strip_prefix("on-failure:")?.parse().ok()?) }),
     })
 }
 
@@ -247,26 +232,17 @@ fn logging(fields: &mut Fields<'_>) -> (Option<String>, BTreeMap<String, String>
         }
         (driver.filter(|driver| !ENGINE_LOG_DRIVERS.contains(&driver.as_str())), options)
     };
-    fields.get("logging").and_then(|cursor| cursor.fields(read)).unwrap_or_default()
+    fields.mapping("logging", read).unwrap_or_default()
 }
 
 /// Reads `develop.watch`.
 fn watch(fields: &mut Fields<'_>) -> Vec<WatchRule> {
-    let Some(develop) = fields.get("develop") else { return Vec::new() };
-    let rules = develop.fields(|fields| {
-        let list = fields.get("watch")?;
-        Some(
-            list.items()
-                .iter()
-                .filter_map(|entry| entry.fields(|fields| watch_rule(fields)).flatten())
-                .collect(),
-        )
-    });
-    rules.flatten().unwrap_or_default()
+    let rules = |list: &Cursor<'_>| list.items().iter().filter_map(|rule| rule.fields(watch_rule)?).collect();
+    fields.mapping("develop", |fields| fields.or_empty("watch", rules)).unwrap_or_default()
 }
 
 fn watch_rule(fields: &mut Fields<'_>) -> Option<WatchRule> {
-    let command = fields.get("exec").and_then(|cursor| cursor.fields(|fields| process::hook(fields, false)));
+    let command = fields.mapping("exec", |fields| process::hook(fields, false));
     let names = ["rebuild", "restart", "sync", "sync+restart", "sync+exec"].map(|name| (name, name));
     let action = fields.required("action").and_then(|cursor| cursor.choice(&names));
     let path = fields.required("path").and_then(|cursor| Some(cursor.node.at.path(&cursor.text()?)));
