@@ -18,6 +18,9 @@ use crate::{network, volumes, workload};
 /// The image for programs that ran without one.
 const FALLBACK_IMAGE: &str = "debian:stable-slim";
 
+/// Says that `fetch` or `artifacts` is not exported.
+const FETCHED_FILES: &str = "the files that it fetches; put them into its image";
+
 /// A number, rounded up.
 #[expect(clippy::cast_possible_truncation, reason = "the cast saturates, and amounts are far smaller")]
 pub(crate) fn whole(number: f64) -> i64 {
@@ -49,11 +52,8 @@ fn of_app(draft: &mut Draft<'_>) -> Value {
     let (spec, app) = (draft.spec, &draft.spec.definition);
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
     let mut container = json!({ "name": draft.output.name(spec.id(), &draft.name, &draft.name) });
-    set_image(
-        draft,
-        &mut container,
-        docker.map(|one| (one.image.as_str(), one.force_pull_image, one.pull_config.as_ref())),
-    );
+    let image = docker.map(|one| (one.image.as_str(), one.force_pull_image, one.pull_config.as_ref()));
+    set_image(draft, &mut container, image);
     match &app.cmd {
         Some(line) => container["command"] = shell(line),
         None => container[if docker.is_some() { "args" } else { "command" }] = words(&app.args),
@@ -87,22 +87,20 @@ fn of_app(draft: &mut Draft<'_>) -> Value {
     }
     set_hooks(draft, &mut container);
     let has_isolation = app.container.as_ref().is_some_and(|container| container.linux_info.is_some());
-    let others = [
+    draft.omit_used(&[
         (spec.health_checks.len() > 1, "health checks after the first one"),
         (app.check.is_some() && spec.replica.is_none(), "check"),
-    ];
-    omit_all(draft, others, has_isolation, !app.fetch.is_empty());
+        (has_isolation, "linuxInfo"),
+        (!app.fetch.is_empty(), FETCHED_FILES),
+    ]);
     container
 }
 
 fn of_pod(draft: &mut Draft<'_>, part: &PodContainer, parsed: &ContainerSpec) -> Value {
     let app = &draft.spec.definition;
     let mut container = json!({ "name": draft.output.name(draft.spec.id(), &part.name, &part.name) });
-    set_image(
-        draft,
-        &mut container,
-        part.image.as_ref().map(|one| (one.id.as_str(), one.force_pull, one.pull_config.as_ref())),
-    );
+    let image = part.image.as_ref().map(|one| (one.id.as_str(), one.force_pull, one.pull_config.as_ref()));
+    set_image(draft, &mut container, image);
     if let Some(exec) = &part.exec {
         let is_program = part.image.is_none() || exec.override_entrypoint == Some(true);
         match &exec.command.shell {
@@ -124,28 +122,12 @@ fn of_pod(draft: &mut Draft<'_>, part: &PodContainer, parsed: &ContainerSpec) ->
     }
     part.labels.iter().for_each(|(key, value)| workload::annotate(draft, key, value));
     let of_all = draft.spec.pod.as_ref().is_some_and(|pod| pod.definition.linux_info.is_some());
-    omit_all(
-        draft,
-        [(part.check.is_some(), "check")],
-        of_all || part.linux_info.is_some(),
-        !part.artifacts.is_empty(),
-    );
+    draft.omit_used(&[
+        (part.check.is_some(), "check"),
+        (of_all || part.linux_info.is_some(), "linuxInfo"),
+        (!part.artifacts.is_empty(), FETCHED_FILES),
+    ]);
     container
-}
-
-fn omit_all<const N: usize>(
-    draft: &mut Draft<'_>,
-    others: [(bool, &str); N],
-    has_isolation: bool,
-    fetches: bool,
-) {
-    let common =
-        [(has_isolation, "linuxInfo"), (fetches, "the files that it fetches; put them into its image")];
-    others
-        .into_iter()
-        .chain(common)
-        .filter(|(is_set, _)| *is_set)
-        .for_each(|(_, setting)| draft.omit(setting));
 }
 
 fn set_image(draft: &mut Draft<'_>, container: &mut Value, image: Option<(&str, bool, Option<&PullConfig>)>) {

@@ -160,6 +160,11 @@ impl<'a> Draft<'a> {
         self.note(format!("not exported: {}", setting.as_ref()));
     }
 
+    /// Calls [`Draft::omit`] for each of the settings that the service uses.
+    pub(crate) fn omit_used(&mut self, settings: &[(bool, &str)]) {
+        settings.iter().filter(|(is_used, _)| *is_used).for_each(|(_, setting)| self.omit(setting));
+    }
+
     /// Adds an object, unless another service has added it. `body` has its members besides kind and metadata.
     pub(crate) fn add(&mut self, version: &str, kind: &str, name: &str, body: Value) {
         let mut object = json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name, "labels": self.labels() } });
@@ -173,6 +178,11 @@ impl<'a> Draft<'a> {
         if self.output.objects.insert((kind.to_owned(), name.to_owned())) {
             self.output.export.objects.push(object);
         }
+    }
+
+    /// Adds a Kubernetes `Service`.
+    pub(crate) fn add_service(&mut self, name: &str, spec: &Value) {
+        self.add("v1", "Service", name, json!({ "spec": spec }));
     }
 }
 

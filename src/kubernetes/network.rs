@@ -63,12 +63,9 @@ fn listening(draft: &Draft<'_>, positions: Range<usize>) -> BTreeSet<(u32, Strin
     }
     let exposed = draft.input.exposed_ports.get(spec.id()).into_iter().flatten();
     ports.extend(exposed.map(|(number, protocol)| (u32::from(*number), protocol.to_uppercase())));
-    ports.extend(
-        published(spec)
-            .into_iter()
-            .map(|(_, target, protocol, _)| (target, protocol))
-            .filter(|_| spec.pod.is_none()),
-    );
+    if spec.pod.is_none() {
+        ports.extend(published(spec).into_iter().map(|(_, target, protocol, _)| (target, protocol)));
+    }
     ports
 }
 
@@ -178,7 +175,7 @@ fn add_name(draft: &mut Draft<'_>, name: &str, ports: &Value) {
             draft.note(format!("its health check asks for {name}, so this name also leads to pods that are not ready; ask for localhost instead"));
         }
     }
-    draft.add("v1", "Service", name, json!({ "spec": spec }));
+    draft.add_service(name, &spec);
 }
 
 pub(crate) fn add_port(ports: &mut Value, number: u32, target: u32, protocol: &str) {
@@ -230,12 +227,8 @@ fn add_published(draft: &mut Draft<'_>) {
         if address.is_some_and(|address| !address.is_unspecified()) {
             draft.note(format!("port {host} was open on one address only, so it is not published: `kubectl port-forward service/{name} {host}:{target}`"));
         } else {
-            add_port(
-                services.entry((format!("{name}-public"), "LoadBalancer")).or_default(),
-                host,
-                target,
-                &protocol,
-            );
+            let ports = services.entry((format!("{name}-public"), "LoadBalancer")).or_default();
+            add_port(ports, host, target, &protocol);
         }
     }
     for (index, port) in spec.ports.iter().enumerate() {
@@ -261,12 +254,7 @@ fn add_published(draft: &mut Draft<'_>) {
     }
     for ((wanted, kind), ports) in services {
         let name = draft.output.name("service", &wanted, &wanted);
-        draft.add(
-            "v1",
-            "Service",
-            &name,
-            json!({ "spec": { "type": kind, "selector": draft.selector(), "ports": ports } }),
-        );
+        draft.add_service(&name, &json!({ "type": kind, "selector": draft.selector(), "ports": ports }));
     }
 }
 

@@ -49,19 +49,14 @@ pub(crate) fn add(draft: &mut Draft<'_>, ports: &Value) {
         let role = Role::of_destination(&destination).map(Role::name);
         let selector = json!({ SET_LABEL: set, "role": role });
         for name in names.iter().map(|name| label(name)) {
-            draft.add(
-                "v1",
-                "Service",
-                &name,
-                json!({ "spec": { "clusterIP": "None", "selector": selector, "ports": ports } }),
-            );
+            draft.add_service(&name, &json!({ "clusterIP": "None", "selector": selector, "ports": ports }));
             role.into_iter().for_each(|role| {
                 draft.note(format!("{name} leads nowhere until the database labels its pods role={role}"))
             });
         }
         if !published.is_null() {
             let spec = json!({ "type": "LoadBalancer", "selector": selector, "ports": published.take() });
-            draft.add("v1", "Service", &format!("{set}-public"), json!({ "spec": spec }));
+            draft.add_service(&format!("{set}-public"), &spec);
         }
     }
 }

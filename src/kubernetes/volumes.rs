@@ -171,13 +171,8 @@ pub(crate) fn apply(draft: &mut Draft<'_>, container: &mut Value, parameter: &Pa
                     if driver.as_deref().is_some_and(|driver| driver != "local") || !options.is_empty() {
                         draft.omit(format!("the driver of the volume {name}; choose a storageClassName"));
                     }
-                    let source = claim(
-                        draft,
-                        name,
-                        None,
-                        labels.contains_key(SERVICE),
-                        &format!("the Docker volume {name}"),
-                    );
+                    let origin = format!("the Docker volume {name}");
+                    let source = claim(draft, name, None, labels.contains_key(SERVICE), &origin);
                     Source { sub_path: subpath.clone(), ..source }
                 }
             };

@@ -241,7 +241,7 @@ fn add_settings(draft: &mut Draft<'_>) {
         (app.backoff_seconds, app.backoff_factor, app.max_launch_delay_seconds) != (1.0, 1.15, 300.0);
     let has_limits =
         policy.restart_delay_ms.or(policy.restart_window_ms).is_some() || policy.max_restarts.is_some();
-    for (is_set, setting) in [
+    draft.omit_used(&[
         (has_backoff || has_limits, "the delay and the limits of restarts"),
         (policy.rollback.is_some(), "rollback_config"),
         (app.custom_executor().is_some(), "the executor"),
@@ -254,9 +254,5 @@ fn add_settings(draft: &mut Draft<'_>) {
             app.unreachable_strategy != Default::default() && spec.persistent_volumes.is_empty(),
             "unreachableStrategy",
         ),
-    ] {
-        if is_set {
-            draft.omit(setting);
-        }
-    }
+    ]);
 }
