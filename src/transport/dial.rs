@@ -67,16 +67,9 @@ pub(super) async fn open(
     message_bytes: usize,
     window_bytes: u32,
 ) -> Result<Connection, CallError> {
-    let after = CONNECT_TIMEOUT;
-    match tokio::time::timeout(
-        after,
-        Box::pin(connect(address, credentials, verifier, message_bytes, window_bytes)),
-    )
-    .await
-    {
-        Ok(connected) => connected,
-        Err(_) => Err(CallError::Timeout { address: address.to_owned(), after }),
-    }
+    let connecting = Box::pin(connect(address, credentials, verifier, message_bytes, window_bytes));
+    let late = |_| CallError::Timeout { address: address.to_owned(), after: CONNECT_TIMEOUT };
+    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(late)?
 }
 
 async fn connect(

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use mesita_api::agent_protocol::{FromAgent, ToAgent};
@@ -87,7 +86,7 @@ pub async fn join(
         hello: Some(request.hello.into()),
         wall_nanos: now.nanos(),
     };
-    let reply = with_timeout(address, CALL_TIMEOUT, connection.client.join(ask)).await?;
+    let reply = with_timeout(address, connection.client.join(ask)).await?;
     let nonsense = |reason: String| CallError::Broken { address: address.to_owned(), reason };
     let authority = find_authority(&connection.chain, token.authority())
         .ok_or_else(|| nonsense("it did not show the certificate of its authority".to_owned()))?;
@@ -138,7 +137,7 @@ impl Dialler {
         let (to_master, outgoing) = mpsc::channel(AGENT_QUEUE);
         let (incoming, from_master) = mpsc::channel(AGENT_QUEUE);
         let call = connection.client.agent(ReceiverStream::new(outgoing));
-        let messages = with_timeout(address, CALL_TIMEOUT, call).await?;
+        let messages = with_timeout(address, call).await?;
         tokio::spawn(forward_messages(messages, incoming));
         Ok(AgentCall { to_master, from_master })
     }
@@ -162,7 +161,7 @@ impl Dialler {
             let first = replies.next().await.transpose()?;
             Ok(tonic::Response::new((first, replies)))
         };
-        let (first, replies) = with_timeout(address, CALL_TIMEOUT, answered).await?;
+        let (first, replies) = with_timeout(address, answered).await?;
         let Some(proto::forward_reply::Reply::Head(head)) = first.and_then(|first| first.reply) else {
             let reason = "its reply does not begin with a head".to_owned();
             return Err(CallError::Broken { address: address.to_owned(), reason });
@@ -185,7 +184,7 @@ impl Dialler {
     ) -> Result<Identity, CallError> {
         let mut connection = self.open(address, SHORT_BYTES).await?;
         let ask = proto::RenewRequest { csr: key.csr().to_vec().into() };
-        let reply = with_timeout(address, CALL_TIMEOUT, connection.client.renew(ask)).await?;
+        let reply = with_timeout(address, connection.client.renew(ask)).await?;
         let own = self.credentials.identity();
         let check = |identity: Identity| match identity.name() == own.name() {
             true => Ok(identity),
@@ -235,7 +234,7 @@ impl Dialler {
 
     async fn ask_for_leader(&self, address: &str, ask: proto::LeaderRequest) -> Result<Leader, CallError> {
         let mut connection = self.open(address, SHORT_BYTES).await?;
-        let reply = with_timeout(address, CALL_TIMEOUT, connection.client.leader(ask)).await?;
+        let reply = with_timeout(address, connection.client.leader(ask)).await?;
         let node_id = reply.node_id.and_then(NodeId::new);
         Ok(Leader {
             node_id,
@@ -260,7 +259,7 @@ impl Dialler {
         let mut connection = self.open(address, SHORT_BYTES).await?;
         let key = given.map(|key| key.bytes().to_vec()).unwrap_or_default().into();
         let ask = proto::SecretKeyRequest { key_id: key_id.to_vec().into(), key };
-        let reply = with_timeout(address, CALL_TIMEOUT, connection.client.secret_key(ask)).await?;
+        let reply = with_timeout(address, connection.client.secret_key(ask)).await?;
         Ok(SecretKey::from_bytes(&reply.key).filter(|key| key.id() == key_id))
     }
 
@@ -275,7 +274,7 @@ impl Dialler {
     ) -> Result<BoxStream<'static, Vec<DirectoryChange>>, CallError> {
         let mut connection = self.open(address, DIRECTORY_BYTES + ENVELOPE_BYTES).await?;
         let call = connection.client.directory(proto::DirectoryRequest {});
-        let messages = with_timeout(address, CALL_TIMEOUT, call).await?;
+        let messages = with_timeout(address, call).await?;
         let (queue, changes) = mpsc::channel(DIRECTORY_QUEUE);
         tokio::spawn(forward_messages(messages, queue));
         Ok(Box::pin(ReceiverStream::new(changes).map(changes_from_proto)))
@@ -291,10 +290,11 @@ impl Dialler {
         archive: ArchiveId,
         offset_bytes: u64,
     ) -> Result<BoxStream<'static, bytes::Bytes>, CallError> {
-        let mut connection =
-            self.open_with(address, ARCHIVE_PART_BYTES + ENVELOPE_BYTES, ARCHIVE_WINDOW).await?;
+        let verifier = MasterVerifier::member(&self.credentials.identity(), None);
+        let bytes = ARCHIVE_PART_BYTES + ENVELOPE_BYTES;
+        let mut connection = open(address, Some(&self.credentials), verifier, bytes, ARCHIVE_WINDOW).await?;
         let ask = proto::ArchiveRequest { archive: archive.to_string(), offset_bytes };
-        let messages = with_timeout(address, CALL_TIMEOUT, connection.client.archive(ask)).await?;
+        let messages = with_timeout(address, connection.client.archive(ask)).await?;
         let (queue, chunks) = mpsc::channel(ARCHIVE_QUEUE);
         tokio::spawn(forward_messages(messages, queue));
         Ok(Box::pin(ReceiverStream::new(chunks).map(|chunk: proto::ArchiveChunk| chunk.data)))
@@ -308,7 +308,7 @@ impl Dialler {
     pub async fn image(&self, address: &str, name: &str) -> Result<Option<(String, ArchiveId)>, CallError> {
         let mut connection = self.open(address, SHORT_BYTES).await?;
         let ask = proto::ImageRequest { name: name.to_owned() };
-        let reply = with_timeout(address, CALL_TIMEOUT, connection.client.image(ask)).await?;
+        let reply = with_timeout(address, connection.client.image(ask)).await?;
         Ok(ArchiveId::parse(&reply.archive).map(|archive| (reply.name, archive)))
     }
 
@@ -328,18 +328,8 @@ impl Dialler {
     }
 
     async fn open(&self, address: &str, message_bytes: usize) -> Result<Connection, CallError> {
-        self.open_with(address, message_bytes, STREAM_WINDOW).await
-    }
-
-    async fn open_with(
-        &self,
-        address: &str,
-        message_bytes: usize,
-        window_bytes: u32,
-    ) -> Result<Connection, CallError> {
-        let verifier = MasterVerifier::member(&self.credentials.identity(), None)
-            .map_err(|error| CallError::Broken { address: address.to_owned(), reason: error.to_string() })?;
-        open(address, Some(&self.credentials), verifier, message_bytes, window_bytes).await
+        let verifier = MasterVerifier::member(&self.credentials.identity(), None);
+        open(address, Some(&self.credentials), verifier, message_bytes, STREAM_WINDOW).await
     }
 }
 
@@ -350,13 +340,12 @@ fn masters<M: IntoIterator<Item = (u64, String)>>(masters: M) -> BTreeMap<NodeId
 /// Waits for the reply to a call, with a timeout.
 async fn with_timeout<T>(
     address: &str,
-    after: Duration,
     call: impl Future<Output = Result<tonic::Response<T>, Status>>,
 ) -> Result<T, CallError> {
-    match tokio::time::timeout(after, call).await {
+    match tokio::time::timeout(CALL_TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => Err(call_error(address, &status)),
-        Err(_) => Err(CallError::Timeout { address: address.to_owned(), after }),
+        Err(_) => Err(CallError::Timeout { address: address.to_owned(), after: CALL_TIMEOUT }),
     }
 }
 
@@ -367,17 +356,10 @@ pub(super) async fn forward_messages<T>(mut messages: Streaming<T>, queue: mpsc:
             message = messages.message() => message,
             () = queue.closed() => return,
         };
-        match message {
-            Ok(Some(message)) => {
-                if queue.send(message).await.is_err() {
-                    return;
-                }
-            }
-            Ok(None) => return,
-            Err(error) => {
-                tracing::debug!(%error, "a stream between nodes ended");
-                return;
-            }
+        let ended = |error: &Status| tracing::debug!(%error, "a stream between nodes ended");
+        let Ok(Some(message)) = message.inspect_err(ended) else { return };
+        if queue.send(message).await.is_err() {
+            return;
         }
     }
 }

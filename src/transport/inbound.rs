@@ -127,7 +127,7 @@ impl Receiver<'_> {
     }
 
     async fn echo(&self, echo: consensus_echo::Echo) {
-        if let Delivery::After(delay) = self.shared.faults.delivery(self.shared.own(), self.from) {
+        if let Delivery::After(delay) = self.shared.faults.delivery(self.shared.own, self.from) {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }

@@ -74,14 +74,7 @@ impl PeerServer {
         server_config(&credentials, &[CALLS])?;
         let (own, network) = (credentials.clone(), network.shared().clone());
         let service = Some(Arc::new(Service { credentials: own, handler, network }));
-        Ok(Self {
-            credentials,
-            service,
-            tasks: None,
-            sessions: None,
-            worker: None,
-            unauthenticated: unauthenticated_connections(),
-        })
+        Ok(Self { service, ..Self::without_services(credentials) })
     }
 
     /// Creates the server of a node without a master, which only connects other nodes to its tasks.
@@ -93,9 +86,16 @@ impl PeerServer {
         tasks: Arc<dyn OwnTasks>,
     ) -> Result<Self, CertificateError> {
         server_config(&credentials, &[TASKS])?;
-        let unauthenticated = unauthenticated_connections();
-        Ok(Self { credentials, service: None, tasks: None, sessions: None, worker: None, unauthenticated }
-            .with_tasks(tasks))
+        Ok(Self::without_services(credentials).with_tasks(tasks))
+    }
+
+    fn without_services(credentials: Credentials) -> Self {
+        let total = (host::open_files() / DESCRIPTORS_PER_UNAUTHENTICATED_CONNECTION)
+            .clamp(64, MAX_UNAUTHENTICATED_CONNECTIONS);
+        // A single address cannot use all connections.
+        let limits = ConnectionLimits { total, per_client: total - total / 4 };
+        let unauthenticated = Connections::new("listener for other nodes", limits);
+        Self { credentials, service: None, tasks: None, sessions: None, worker: None, unauthenticated }
     }
 
     /// Also connects other nodes to the tasks of this one.
@@ -223,33 +223,18 @@ impl PeerServer {
             tracing::debug!(%error, "a peer has disconnected before the handshake");
             return None;
         }
-        let config = match server_config(&self.credentials, &self.protocols()) {
-            Ok(config) => Arc::new(config),
-            Err(error) => {
-                tracing::error!(%error, "the peer listener cannot use the certificates of this node");
-                return None;
-            }
-        };
-        let accepting = TlsAcceptor::from(config).accept(ReadAhead::new(stream));
-        let tls = match tokio::time::timeout(CONNECT_TIMEOUT, accepting).await {
-            Ok(Ok(tls)) => tls,
-            Ok(Err(error)) => {
-                tracing::info!(%error, "a handshake at the peer listener failed");
-                return None;
-            }
-            Err(_) => {
-                tracing::debug!("a handshake at the peer listener took too long");
-                return None;
-            }
-        };
+        let config = server_config(&self.credentials, &self.protocols()).inspect_err(|error| {
+            tracing::error!(%error, "the peer listener cannot use the certificates of this node");
+        });
+        let accepting = TlsAcceptor::from(Arc::new(config.ok()?)).accept(ReadAhead::new(stream));
+        let late = |_| tracing::debug!("a handshake at the peer listener took too long");
+        let failed = |error| tracing::info!(%error, "a handshake at the peer listener failed");
+        let accepted = tokio::time::timeout(CONNECT_TIMEOUT, accepting).await.map_err(late).ok()?;
+        let tls = accepted.map_err(failed).ok()?;
         let chain: Arc<[_]> = shown(tls.get_ref().1).into();
-        match chain.first().map(PeerName::of).transpose() {
-            Ok(name) => Some((tls, Caller { name, chain })),
-            Err(error) => {
-                tracing::warn!(%error, "a peer showed an unusable certificate");
-                None
-            }
-        }
+        let name = chain.first().map(PeerName::of).transpose();
+        let name = name.inspect_err(|error| tracing::warn!(%error, "a peer showed an unusable certificate"));
+        Some((tls, Caller { name: name.ok()?, chain }))
     }
 
     async fn http(&self, tls: TlsStream<ReadAhead>, caller: Caller) {
@@ -291,15 +276,6 @@ impl std::fmt::Debug for PeerServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("PeerServer")
     }
-}
-
-/// The connections whose clients have not shown a certificate.
-fn unauthenticated_connections() -> Arc<Connections> {
-    let total = (host::open_files() / DESCRIPTORS_PER_UNAUTHENTICATED_CONNECTION)
-        .clamp(64, MAX_UNAUTHENTICATED_CONNECTIONS);
-    // A single address cannot use all connections.
-    let limits = ConnectionLimits { total, per_client: total - total / 4 };
-    Connections::new("listener for other nodes", limits)
 }
 
 /// The maximum message size of a call.

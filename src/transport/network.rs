@@ -104,8 +104,8 @@ impl Drop for WireNetwork {
 /// The state that all connections of a network share.
 #[derive(Debug)]
 pub(super) struct Shared {
-    own: NodeId,
-    hello: Hello,
+    pub own: NodeId,
+    pub hello: Hello,
     pub credentials: Credentials,
     pub faults: Faults,
     events: mpsc::Sender<PeerEvent>,
@@ -116,14 +116,6 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) const fn own(&self) -> NodeId {
-        self.own
-    }
-
-    pub(super) fn hello(&self) -> Hello {
-        self.hello.clone()
-    }
-
     /// Sends an event to consensus, and waits while the channel is full. Returns false if the receiver was dropped.
     pub(super) async fn report(&self, event: PeerEvent) -> bool {
         self.events.send(event).await.is_ok()

@@ -99,16 +99,15 @@ type Greeted = (mpsc::Sender<ConsensusFrame>, Streaming<ConsensusEcho>, Duration
 /// Opens a connection, and exchanges hellos.
 async fn greet(shared: &Shared, peer: &Peer, address: &str) -> Result<Greeted, CallError> {
     let broken = |reason: String| CallError::Broken { address: address.to_owned(), reason };
-    if shared.faults.is_cut(shared.own(), peer.id) {
+    if shared.faults.is_cut(shared.own, peer.id) {
         return Err(broken("a test has cut the connection".to_owned()));
     }
-    let verifier = MasterVerifier::member(&shared.credentials.identity(), Some(peer.id))
-        .map_err(|error| broken(error.to_string()))?;
+    let verifier = MasterVerifier::member(&shared.credentials.identity(), Some(peer.id));
     let mut connection =
         open(address, Some(&shared.credentials), verifier, SHORT_BYTES, STREAM_WINDOW).await?;
     let (frames, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
     let answers = peer.is_unconfigured();
-    let opening = Opening { hello: Some(shared.hello().into()), to: peer.id.get(), answers };
+    let opening = Opening { hello: Some(shared.hello.clone().into()), to: peer.id.get(), answers };
     // This cannot fail, because the queue is empty.
     let _ = frames.try_send(ConsensusFrame { frame: Some(consensus_frame::Frame::Opening(opening)) });
     let asked = Instant::now();
@@ -125,7 +124,7 @@ async fn greet(shared: &Shared, peer: &Peer, address: &str) -> Result<Greeted, C
         return Err(broken("its first reply is not a hello".to_owned()));
     };
     let hello = hello_from_proto(Some(hello))?;
-    if hello.node_id != peer.id || hello.cluster_id != shared.hello().cluster_id {
+    if hello.node_id != peer.id || hello.cluster_id != shared.hello.cluster_id {
         return Err(broken("its hello does not match its certificate".to_owned()));
     }
     peer.advertise(&hello.peer_address);
@@ -185,7 +184,7 @@ impl Link<'_> {
         waiting: QueuedFrame,
         snapshot: &mut Option<OutgoingSnapshot>,
     ) -> Option<consensus_frame::Frame> {
-        let delivery = self.shared.faults.delivery(self.shared.own(), self.peer.id);
+        let delivery = self.shared.faults.delivery(self.shared.own, self.peer.id);
         if let Delivery::After(delay) = delivery
             && !delay.is_zero()
         {
@@ -212,7 +211,7 @@ impl Link<'_> {
         let piece = snapshot.as_mut().and_then(OutgoingSnapshot::next);
         if piece.is_none() {
             *snapshot = None;
-        } else if self.shared.faults.delivery(self.shared.own(), self.peer.id) == Delivery::Lost {
+        } else if self.shared.faults.delivery(self.shared.own, self.peer.id) == Delivery::Lost {
             *snapshot = None;
             self.end_snapshot(false).await;
             return None;
@@ -223,8 +222,7 @@ impl Link<'_> {
     /// The next ping. `None` while the reply to the previous one is missing.
     fn ping(&self) -> Option<consensus_frame::Frame> {
         let mut ping = self.ping.lock().unwrap_or_else(PoisonError::into_inner);
-        if ping.sent.is_some()
-            || self.shared.faults.delivery(self.shared.own(), self.peer.id) == Delivery::Lost
+        if ping.sent.is_some() || self.shared.faults.delivery(self.shared.own, self.peer.id) == Delivery::Lost
         {
             return None;
         }

@@ -46,13 +46,6 @@ pub(super) struct Caller {
     pub chain: Arc<[CertificateDer<'static>]>,
 }
 
-impl Caller {
-    /// The caller's own certificate in DER. Empty if there is none.
-    fn certificate(&self) -> &[u8] {
-        self.chain.first().map_or(&[], |certificate| certificate.as_ref())
-    }
-}
-
 /// The state that all connections of a listener share.
 pub(super) struct Service {
     pub credentials: Credentials,
@@ -61,6 +54,8 @@ pub(super) struct Service {
 }
 
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+
+type Answer<T> = Result<Response<T>, Status>;
 
 impl Service {
     /// Checks that the caller is a node of this cluster and was not removed. Returns its name.
@@ -102,10 +97,7 @@ impl Wire for Service {
     type DirectoryStream = Replies<DirectoryChanges>;
     type ArchiveStream = Replies<ArchiveChunk>;
 
-    async fn consensus(
-        &self,
-        request: Request<Streaming<ConsensusFrame>>,
-    ) -> Result<Response<Self::ConsensusStream>, Status> {
+    async fn consensus(&self, request: Request<Streaming<ConsensusFrame>>) -> Answer<Self::ConsensusStream> {
         let name = self.master(&request)?;
         let mut frames = request.into_inner();
         let late = || PeerRefusal::Refused("the hello did not arrive in time".to_owned());
@@ -115,7 +107,7 @@ impl Wire for Service {
         };
         let hello = hello_from_proto(opening.hello)?;
         hello.check(&name)?;
-        let own = self.network.own();
+        let own = self.network.own;
         if opening.to != own.get() {
             let meant = NodeId::new(opening.to).map_or_else(|| "nobody".to_owned(), |id| id.to_string());
             return Err(PeerRefusal::Refused(format!("this is the node {own}, not {meant}")).into());
@@ -128,7 +120,7 @@ impl Wire for Service {
         })?;
         self.handler.hello(hello);
         let (echoes, outgoing) = mpsc::channel(MAX_QUEUED_FRAMES);
-        let answer = consensus_echo::Echo::Hello(self.network.hello().into());
+        let answer = consensus_echo::Echo::Hello(self.network.hello.clone().into());
         // This cannot fail, because the channel is empty and its receiver exists.
         let _ = echoes.try_send(Ok(ConsensusEcho { echo: Some(answer) }));
         let (network, handler) = (self.network.clone(), self.handler.clone());
@@ -136,10 +128,7 @@ impl Wire for Service {
         Ok(Response::new(ReceiverStream::new(outgoing)))
     }
 
-    async fn agent(
-        &self,
-        request: Request<Streaming<FromAgent>>,
-    ) -> Result<Response<Self::AgentStream>, Status> {
+    async fn agent(&self, request: Request<Streaming<FromAgent>>) -> Answer<Self::AgentStream> {
         let name = self.member(&request)?;
         let (to_agent, outgoing) = mpsc::channel(AGENT_QUEUE);
         let (incoming, from_agent) = mpsc::channel(AGENT_QUEUE);
@@ -148,7 +137,7 @@ impl Wire for Service {
         Ok(Response::new(Box::pin(ReceiverStream::new(outgoing).map(Ok))))
     }
 
-    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinReply>, Status> {
+    async fn join(&self, request: Request<JoinRequest>) -> Answer<JoinReply> {
         let request = request.into_inner();
         let role = match NodeRole::try_from(request.role) {
             Ok(NodeRole::Master) => Role::Master,
@@ -170,7 +159,7 @@ impl Wire for Service {
         }))
     }
 
-    async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewReply>, Status> {
+    async fn renew(&self, request: Request<RenewRequest>) -> Answer<RenewReply> {
         let name = self.member(&request)?;
         let presented_certificate = presented_certificate(&request);
         let certificate =
@@ -178,10 +167,7 @@ impl Wire for Service {
         Ok(Response::new(RenewReply { certificate }))
     }
 
-    async fn forward(
-        &self,
-        request: Request<super::proto::ForwardRequest>,
-    ) -> Result<Response<Self::ForwardStream>, Status> {
+    async fn forward(&self, request: Request<super::proto::ForwardRequest>) -> Answer<Self::ForwardStream> {
         let name = self.master(&request)?;
         let request = request.into_inner();
         let ask = ForwardRequest {
@@ -195,10 +181,7 @@ impl Wire for Service {
         Ok(Response::new(Box::pin(replies(reply))))
     }
 
-    async fn secret_key(
-        &self,
-        request: Request<SecretKeyRequest>,
-    ) -> Result<Response<SecretKeyReply>, Status> {
+    async fn secret_key(&self, request: Request<SecretKeyRequest>) -> Answer<SecretKeyReply> {
         self.master(&request)?;
         let SecretKeyRequest { key_id, key } = request.into_inner();
         let found = self.handler.secret_key(key_id.into(), SecretKey::from_bytes(&key)).await?;
@@ -206,10 +189,7 @@ impl Wire for Service {
         Ok(Response::new(SecretKeyReply { key }))
     }
 
-    async fn archive(
-        &self,
-        request: Request<ArchiveRequest>,
-    ) -> Result<Response<Self::ArchiveStream>, Status> {
+    async fn archive(&self, request: Request<ArchiveRequest>) -> Answer<Self::ArchiveStream> {
         self.member(&request)?;
         let ArchiveRequest { archive, offset_bytes } = request.into_inner();
         let unknown = || PeerRefusal::Refused(format!("{archive:?} is no archive"));
@@ -219,28 +199,24 @@ impl Wire for Service {
         Ok(Response::new(Box::pin(chunks)))
     }
 
-    async fn image(&self, request: Request<ImageRequest>) -> Result<Response<ImageReply>, Status> {
+    async fn image(&self, request: Request<ImageRequest>) -> Answer<ImageReply> {
         self.member(&request)?;
         let found = self.handler.image(&request.into_inner().name);
         let reply = found.map(|(name, archive)| ImageReply { name, archive: archive.to_string() });
         Ok(Response::new(reply.unwrap_or_default()))
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderReply>, Status> {
+    async fn leader(&self, request: Request<LeaderRequest>) -> Answer<LeaderReply> {
         let name = self.member(&request)?;
         let certificate = presented_certificate(&request);
         let LeaderRequest { report, other_than } = request.into_inner();
         if let Some(report) = report {
             let disk = report.free_disk_bytes.zip(report.total_disk_bytes);
             let disk = disk.map(|(free, total)| DiskStatus::new(free, total));
-            let validity = validity(&CertificateDer::from(certificate.as_slice()));
+            let end = validity(&CertificateDer::from(certificate.as_slice())).ok().map(|(_, end)| end);
             let silent = report.silent_nodes.into_iter();
             let silent_nodes = silent.filter_map(|(id, address)| Some((NodeId::new(id)?, address))).collect();
-            self.handler.report(
-                name.node_id,
-                NodeReport { disk, silent_nodes },
-                validity.ok().map(|(_, end)| end),
-            );
+            self.handler.report(name.node_id, NodeReport { disk, silent_nodes }, end);
         }
         if !other_than.is_empty() {
             // After the timeout, the node learns that there is no other leader.
@@ -252,18 +228,11 @@ impl Wire for Service {
             peer_address: leader.peer_address,
             masters: leader.masters.into_iter().map(|(id, at)| (id.get(), at)).collect(),
             requires_api_tokens: leader.requires_api_tokens,
-            authorities_digest: leader
-                .authorities_digest
-                .map(|digest| digest.to_vec())
-                .unwrap_or_default()
-                .into(),
+            authorities_digest: leader.authorities_digest.map(Vec::from).unwrap_or_default().into(),
         }))
     }
 
-    async fn directory(
-        &self,
-        request: Request<DirectoryRequest>,
-    ) -> Result<Response<Self::DirectoryStream>, Status> {
+    async fn directory(&self, request: Request<DirectoryRequest>) -> Answer<Self::DirectoryStream> {
         let name = self.member(&request)?;
         let changes = self.handler.directory(name).await?;
         Ok(Response::new(Box::pin(ReceiverStream::new(changes).map(|changes| Ok(changes_to_proto(changes))))))
@@ -272,7 +241,8 @@ impl Wire for Service {
 
 /// The caller's certificate in DER.
 fn presented_certificate<T>(request: &Request<T>) -> Vec<u8> {
-    request.extensions().get::<Caller>().map(|caller| caller.certificate().to_vec()).unwrap_or_default()
+    let certificate = request.extensions().get::<Caller>().and_then(|caller| caller.chain.first());
+    certificate.map(|certificate| certificate.to_vec()).unwrap_or_default()
 }
 
 /// Converts a response to a stream of messages: the head, then the body in chunks of at most [`FORWARD_BYTES`].

@@ -174,7 +174,7 @@ pub(super) async fn connect_to_node(
     address: &str,
     protocol: &[u8],
 ) -> io::Result<TlsStream<ReadAhead>> {
-    let verifier = MasterVerifier::node(&credentials.identity(), node).map_err(io::Error::other)?;
+    let verifier = MasterVerifier::node(&credentials.identity(), node);
     let config = client_config(Some(credentials), verifier, protocol).map_err(io::Error::other)?;
     let connecting = async {
         let tcp = TcpStream::connect(address).await?;

@@ -12,7 +12,7 @@ use mesita_api::discovery::{ListeningPorts, Port, Protocol, TaskPort};
 use mesita_api::interfaces::tunnels::{DatagramQueues, MAX_QUEUED_DATAGRAMS, OwnTasks};
 use mesita_os::host;
 use mesita_os::keep_alive::keep_alive;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_rustls::server::TlsStream;
 
@@ -37,6 +37,8 @@ pub(super) struct TaskServer {
     /// Whether another process takes the new requests.
     is_retired: watch::Sender<bool>,
 }
+
+type Connection = TlsStream<ReadAhead>;
 
 impl TaskServer {
     pub(super) fn new(credentials: Credentials, tasks: Arc<dyn OwnTasks>) -> Self {
@@ -65,7 +67,7 @@ impl TaskServer {
     }
 
     /// Serves the connection of another node until its end.
-    pub(super) async fn serve(&self, mut connection: TlsStream<ReadAhead>, peer: &PeerName) {
+    pub(super) async fn serve(&self, mut connection: Connection, peer: &PeerName) {
         if peer.cluster_id != self.credentials.name().cluster_id {
             tracing::warn!(%peer, "refused a connection to tasks: the node belongs to another cluster");
             return;
@@ -85,11 +87,7 @@ impl TaskServer {
         }
     }
 
-    async fn answer(
-        &self,
-        connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        peer: &PeerName,
-    ) -> io::Result<()> {
+    async fn answer(&self, connection: &mut Connection, peer: &PeerName) -> io::Result<()> {
         let mut buffer = vec![0; SHORT_BYTES];
         let mut is_first = true;
         loop {
@@ -122,7 +120,7 @@ impl TaskServer {
     }
 
     /// Sends heartbeats until the other node disconnects.
-    async fn send_heartbeats(&self, connection: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+    async fn send_heartbeats(&self, connection: &mut Connection) -> io::Result<()> {
         loop {
             write_message(connection, &proto::Heartbeat { data_port: self.tasks.data_port().map(u32::from) })
                 .await?;
@@ -132,7 +130,7 @@ impl TaskServer {
 
     async fn connect(
         &self,
-        connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        connection: &mut Connection,
         peer: &PeerName,
         port: proto::TaskPort,
     ) -> io::Result<()> {
@@ -155,7 +153,7 @@ impl TaskServer {
 
     async fn carry_datagrams(
         &self,
-        connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        connection: &mut Connection,
         peer: &PeerName,
         port: proto::TaskPort,
     ) -> io::Result<()> {
@@ -179,7 +177,7 @@ fn task_port(port: proto::TaskPort) -> io::Result<TaskPort> {
 
 /// Sends the ports of the containers now and after each change, until the other node disconnects.
 async fn report_ports(
-    connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    connection: &mut Connection,
     mut ports: watch::Receiver<Arc<ListeningPorts>>,
 ) -> io::Result<()> {
     loop {

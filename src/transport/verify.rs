@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mesita_base::id::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{DigitallySignedStruct, Error, PeerIncompatible, RootCertStore, SignatureScheme};
 
@@ -31,26 +31,29 @@ pub(super) struct MasterVerifier {
     requirement: Requirement,
     /// Whether a node that has only an agent is as good.
     allows_agents: bool,
-    provider: Arc<CryptoProvider>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl MasterVerifier {
     /// Requires a master of this node's own cluster, and a specific one if `node_id` is given.
-    pub(super) fn member(own: &Identity, node_id: Option<NodeId>) -> Result<Self, CertificateError> {
+    pub(super) fn member(own: &Identity, node_id: Option<NodeId>) -> Self {
         let roots = Arc::clone(own.roots());
         let cluster_id = own.name().cluster_id.clone();
-        let requirement = Requirement::Member { roots, cluster_id, node_id };
-        Ok(Self { requirement, allows_agents: false, provider: provider() })
+        Self::new(Requirement::Member { roots, cluster_id, node_id })
     }
 
     /// Requires a specific node of this node's own cluster, with any role.
-    pub(super) fn node(own: &Identity, node_id: NodeId) -> Result<Self, CertificateError> {
-        Ok(Self { allows_agents: true, ..Self::member(own, Some(node_id))? })
+    pub(super) fn node(own: &Identity, node_id: NodeId) -> Self {
+        Self { allows_agents: true, ..Self::member(own, Some(node_id)) }
     }
 
     /// Requires a master of the cluster that a join token names.
     pub(super) fn authority(digest: Digest) -> Self {
-        Self { requirement: Requirement::Authority(digest), allows_agents: false, provider: provider() }
+        Self::new(Requirement::Authority(digest))
+    }
+
+    fn new(requirement: Requirement) -> Self {
+        Self { requirement, allows_agents: false, algorithms: provider().signature_verification_algorithms }
     }
 
     fn check(
@@ -133,15 +136,10 @@ impl ServerCertVerifier for MasterVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(
-            message,
-            certificate,
-            signature,
-            &self.provider.signature_verification_algorithms,
-        )
+        verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -121,8 +121,7 @@ async fn frames_are_not_sent_to_another_node_at_the_address() {
     one.send(id(2), message("for two")).await;
     assert_eq!(two.event().await, PeerEvent::Received { from: id(1), frame: message("for two") });
     assert_eq!(one.network.send(id(3), message("for three")), Err(SendError::NotConnected));
-    let verifier =
-        MasterVerifier::member(&one.credentials.identity(), Some(id(3))).expect("good certificates");
+    let verifier = MasterVerifier::member(&one.credentials.identity(), Some(id(3)));
     let error = open(&two.address, Some(&one.credentials), verifier, 1 << 20, crate::limits::STREAM_WINDOW)
         .await
         .expect_err("not three");

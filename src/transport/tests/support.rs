@@ -354,6 +354,6 @@ pub(super) async fn raw(
     shown: Option<&Credentials>,
     trusted: &Identity,
 ) -> Result<crate::dial::Connection, crate::CallError> {
-    let verifier = crate::verify::MasterVerifier::member(trusted, None).expect("a good authority");
+    let verifier = crate::verify::MasterVerifier::member(trusted, None);
     crate::dial::open(address, shown, verifier, 1 << 20, crate::limits::STREAM_WINDOW).await
 }
