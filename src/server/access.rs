@@ -42,9 +42,8 @@ use super::revocation::{end_input_with_access, end_with_access};
 pub enum Access {
     /// Every client that can connect.
     Open,
-    /// The user of this process and root. For a listener on loopback, to which every local user can connect.
-    OwnUser,
-    /// The same users, but in a container they need the cluster's token for power over the host.
+    /// The user of this process and root. For a listener on loopback, to which every local user can connect. In a
+    /// container they need the cluster's token for power over the host.
     OwnCluster(Arc<OwnCluster>),
     /// Callers with a token.
     Tokens(Arc<dyn TokenCheck>),
@@ -56,7 +55,7 @@ impl Access {
     #[must_use]
     pub fn at(self, listener: std::net::SocketAddr) -> Self {
         let knows_users = listener.ip().is_loopback();
-        if matches!(self, Self::OwnUser | Self::OwnCluster(_)) && !knows_users { Self::Open } else { self }
+        if matches!(self, Self::OwnCluster(_)) && !knows_users { Self::Open } else { self }
     }
 }
 
@@ -96,14 +95,15 @@ impl Caller {
         Self { principal: None, permissions: Permissions::Admin, service_framework: None, ownership: None }
     }
 
+    /// A caller without any permission.
+    #[must_use]
+    pub fn nobody() -> Self {
+        Self { permissions: Permissions::NONE, ..Self::anybody() }
+    }
+
     /// The caller of a request. If the request has none, a caller without permissions.
     pub(super) fn of(extensions: &Extensions) -> Self {
-        extensions.get::<Self>().cloned().unwrap_or(Self {
-            principal: None,
-            permissions: Permissions::NONE,
-            service_framework: None,
-            ownership: None,
-        })
+        extensions.get::<Self>().cloned().unwrap_or_else(Self::nobody)
     }
 
     /// Whether this caller may make a call of the scheduler API.
@@ -146,7 +146,7 @@ impl Connection {
         };
         let is_local = remote.ip().to_canonical().is_loopback() || remote.ip() == local.ip();
         let mut socket = None;
-        if matches!(access, Access::OwnUser | Access::OwnCluster(_)) {
+        if matches!(access, Access::OwnCluster(_)) {
             let found = admitted(connection_owner::find_async(remote, local).await, users::own().uid);
             socket = Some(found.map(|found| Arc::new(ClientSocket::new(found.inode))));
         }
@@ -188,16 +188,9 @@ pub(super) async fn check(State(access): State<Access>, mut request: Request, ne
     let connection = request.extensions().get::<Connection>();
     let found = match &access {
         Access::Open => Ok(Caller::anybody()),
-        Access::OwnUser | Access::OwnCluster(_) => match connection
-            .and_then(|connection| connection.socket.clone())
-        {
-            Some(Ok(socket)) => match &access {
-                Access::OwnCluster(cluster) => {
-                    return container_callers::serve(cluster, &socket, request, next).await;
-                }
-                _ => Ok(Caller::anybody()),
-            },
-            _ if needs_no_caller(path) => Ok(Caller::of(&Extensions::new())),
+        Access::OwnCluster(cluster) => match connection.and_then(|connection| connection.socket.clone()) {
+            Some(Ok(socket)) => return container_callers::serve(cluster, &socket, request, next).await,
+            _ if needs_no_caller(path) => Ok(Caller::nobody()),
             Some(Err(refusal)) => Err(refuse(path, StatusCode::FORBIDDEN, refusal)),
             None => {
                 Err(refuse(path, StatusCode::FORBIDDEN, "the user of this connection is unknown".to_owned()))
@@ -270,7 +263,7 @@ fn caller_with_token(
     match (found, shown) {
         (Some(caller), _) => Ok(caller),
         _ if !tokens.is_required() => Ok(Caller::anybody()),
-        _ if needs_no_caller(path) => Ok(Caller::of(&Extensions::new())),
+        _ if needs_no_caller(path) => Ok(Caller::nobody()),
         (None, None) => Err("this API requires a token"),
         (None, Some(None)) => {
             Err("the Authorization header is neither `Bearer TOKEN` nor `Basic` with a name and a token")

@@ -3,14 +3,14 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Body;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{Response, StatusCode, header};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
 use mesita_api::interfaces::{ContainerApi, ContainerOutput, LaunchOutcome};
 use mesita_api::negotiate::{self, AnswerForm, ContentTypeError, Encoding, RECORDIO};
-use mesita_api::recordio::{self, Decoder};
+use mesita_api::recordio::Decoder;
 use mesita_api::v1::agent::call::{LaunchContainer, Type, attach_container_input as attach};
 use mesita_api::v1::agent::process_io::{self, Control, control};
 use mesita_api::v1::agent::response::{self, Type as AnswerType, WaitContainer};
@@ -19,8 +19,8 @@ use mesita_api::{ApiError, binary, json, v1, validate};
 use tokio::time::{Instant, interval_at};
 
 use super::agent_operator::{MESSAGE_CONTENT_TYPE, check_permission, form_of, plain};
-use super::error::{Answer, Refusal, text};
-use super::messages::{encoded, text_of};
+use super::error::{Answer, Refusal, respond, text};
+use super::messages::{encoded, record, text_of};
 use super::serve::MAX_BODY_BYTES;
 
 /// Interval between the heartbeats in the output of a container (Mesos `http_heartbeat_interval`).
@@ -61,10 +61,8 @@ pub(super) async fn wait(api: &dyn ContainerApi, call: Call, encoding: Encoding)
         let id = call.wait_container.ok_or_else(incomplete)?.container_id;
         let wait_container = Some(api.wait(id).await?);
         let r#type = Some(AnswerType::WaitContainer.into());
-        return Ok(encoded(
-            encoding.encode(&AgentResponse { r#type, wait_container, ..AgentResponse::default() }),
-            encoding,
-        ));
+        let answer = AgentResponse { r#type, wait_container, ..AgentResponse::default() };
+        return Ok(encoded(encoding.encode(&answer), encoding));
     }
     let id = call.wait_nested_container.ok_or_else(incomplete)?.container_id;
     let WaitContainer { exit_status, state, reason, limitation, message: text } = api.wait(id).await?;
@@ -75,16 +73,11 @@ pub(super) async fn wait(api: &dyn ContainerApi, call: Call, encoding: Encoding)
 }
 
 pub(super) async fn kill(api: &dyn ContainerApi, call: Call) -> Answered {
-    let (id, signal) = match call.r#type() {
-        Type::KillNestedContainer => {
-            let kill = call.kill_nested_container.ok_or_else(incomplete)?;
-            (kill.container_id, kill.signal)
-        }
-        _ => {
-            let kill = call.kill_container.ok_or_else(incomplete)?;
-            (kill.container_id, kill.signal)
-        }
+    let kill = match call.r#type() {
+        Type::KillNestedContainer => call.kill_nested_container.map(|kill| (kill.container_id, kill.signal)),
+        _ => call.kill_container.map(|kill| (kill.container_id, kill.signal)),
     };
+    let (id, signal) = kill.ok_or_else(incomplete)?;
     api.kill(id, signal.unwrap_or(SIGKILL)).await.map(|()| text(StatusCode::OK, ""))
 }
 
@@ -112,18 +105,12 @@ pub(super) async fn attach_output(api: &dyn ContainerApi, call: Call, form: Answ
 /// The output of a container as records.
 fn output_stream(output: ContainerOutput, form: AnswerForm) -> Response<Body> {
     let (AnswerForm::Plain(encoding) | AnswerForm::Records(encoding)) = form;
-    let records = with_heartbeats(output)
-        .map(move |record| Ok::<_, Infallible>(Bytes::from(recordio::encode(&encoding.encode(&record)))));
-    let mut response = Response::new(Body::from_stream(records));
-    let headers = response.headers_mut();
-    let messages = HeaderValue::from_static(encoding.media_type());
-    if matches!(form, AnswerForm::Records(_)) {
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORDIO));
-        headers.insert(MESSAGE_CONTENT_TYPE, messages);
-    } else {
-        headers.insert(header::CONTENT_TYPE, messages);
+    let records = with_heartbeats(output).map(move |message| Ok::<_, Infallible>(record(&message, encoding)));
+    if matches!(form, AnswerForm::Plain(_)) {
+        return encoded(Body::from_stream(records), encoding);
     }
-    response
+    let of_messages = (header::HeaderName::from_static(MESSAGE_CONTENT_TYPE), encoding.media_type());
+    respond(StatusCode::OK, [(header::CONTENT_TYPE, RECORDIO), of_messages], Body::from_stream(records))
 }
 
 fn with_heartbeats(output: ContainerOutput) -> impl Stream<Item = ProcessIo> + Send + 'static {

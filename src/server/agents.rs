@@ -25,7 +25,9 @@ pub(super) fn router(api: Arc<dyn OperatorApi>) -> Router {
         .with_state(api)
 }
 
-async fn handle(State(api): State<Arc<dyn OperatorApi>>, Path(id): Path<String>, request: Request) -> Answer {
+type Api = State<Arc<dyn OperatorApi>>;
+
+async fn handle(State(api): Api, Path(id): Path<String>, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let call = read_call::<Call>(&parts.headers, body).await?;
     let caller = Caller::of(&parts.extensions);
@@ -43,7 +45,7 @@ async fn handle(State(api): State<Arc<dyn OperatorApi>>, Path(id): Path<String>,
 
 /// Removes a volume of an agent's Docker engine. Mesos has no call for this.
 async fn remove_volume(
-    State(api): State<Arc<dyn OperatorApi>>,
+    State(api): Api,
     Path((id, name)): Path<(String, String)>,
     request: Request,
 ) -> Answer {

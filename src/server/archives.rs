@@ -41,11 +41,13 @@ pub fn archives_router(api: Arc<dyn ArchivesApi>) -> Router {
         .with_state(api)
 }
 
-async fn status(State(api): State<Arc<dyn ArchivesApi>>) -> Answer {
+type Api = State<Arc<dyn ArchivesApi>>;
+
+async fn status(State(api): Api) -> Answer {
     answer(api.status().await, PATH)
 }
 
-async fn put_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Answer {
+async fn put_image(State(api): Api, request: Request) -> Answer {
     let permissions = Caller::of(request.extensions()).permissions;
     let request: KeepImageRequest = read_json(request).await?;
     match permissions.project() {
@@ -57,25 +59,22 @@ async fn put_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) ->
     }
 }
 
-async fn describe_image(State(api): State<Arc<dyn ArchivesApi>>, request: Request) -> Answer {
+async fn describe_image(State(api): Api, request: Request) -> Answer {
     let request = read_json(request).await?;
     answer(api.describe_image(request).await, PATH)
 }
 
-async fn remove_image(
-    State(api): State<Arc<dyn ArchivesApi>>,
-    Query(Named { name }): Query<Named>,
-) -> Answer {
+async fn remove_image(State(api): Api, Query(Named { name }): Query<Named>) -> Answer {
     answer(api.remove_image(name).await, PATH)
 }
 
-async fn received(State(api): State<Arc<dyn ArchivesApi>>, Path(id): Path<String>) -> Answer {
+async fn received(State(api): Api, Path(id): Path<String>) -> Answer {
     let id = read_id(&id).map_err(Refusal::at(PATH))?;
     answer(api.received(id).await, PATH)
 }
 
 async fn append(
-    State(api): State<Arc<dyn ArchivesApi>>,
+    State(api): Api,
     Path(id): Path<String>,
     Query(Part { offset }): Query<Part>,
     request: Request,

@@ -11,7 +11,7 @@ use mesita_api::ApiError;
 use mesita_api::interfaces::cluster::{ClusterApi, DrainRequest, JoinTokenRequest, NodeSelection, PATH};
 
 use super::body::read_body;
-use super::error::{Answer, Refusal};
+use super::error::{Answer, Refusal, respond};
 use super::messages::document;
 
 /// The routes.
@@ -29,24 +29,26 @@ pub(super) fn router(api: Arc<dyn ClusterApi>) -> Router {
         .with_state(api)
 }
 
-async fn api_tokens(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
+type Api = State<Arc<dyn ClusterApi>>;
+
+async fn api_tokens(State(api): Api) -> Answer {
     answer(api.api_tokens().await, PATH)
 }
 
-async fn create_api_token(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Answer {
+async fn create_api_token(State(api): Api, request: Request) -> Answer {
     let request = read_json(request).await?;
     answer(api.create_api_token(request).await, PATH)
 }
 
-async fn revoke_api_token(State(api): State<Arc<dyn ClusterApi>>, Path(name): Path<String>) -> Answer {
+async fn revoke_api_token(State(api): Api, Path(name): Path<String>) -> Answer {
     answer(api.revoke_api_token(name).await, PATH)
 }
 
-async fn require_api_tokens(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
+async fn require_api_tokens(State(api): Api) -> Answer {
     answer(api.require_api_tokens().await, PATH)
 }
 
-async fn replace_authority(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
+async fn replace_authority(State(api): Api) -> Answer {
     answer(api.replace_authority().await, PATH)
 }
 
@@ -63,22 +65,19 @@ pub(super) async fn read_json<T: serde::de::DeserializeOwned>(request: Request) 
     })
 }
 
-async fn status(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Answer {
+async fn status(State(api): Api, request: Request) -> Answer {
     let nodes = NodeSelection::of_query(request.uri().query().unwrap_or_default());
     answer(api.status(nodes).await, PATH)
 }
 
-async fn join_token(State(api): State<Arc<dyn ClusterApi>>, request: Request) -> Answer {
+async fn join_token(State(api): Api, request: Request) -> Answer {
     let request = read_json::<JoinTokenRequest>(request).await?;
     answer(api.join_token(request).await, PATH)
 }
 
-async fn snapshot(State(api): State<Arc<dyn ClusterApi>>) -> Answer {
+async fn snapshot(State(api): Api) -> Answer {
     let bytes = api.snapshot().await.map_err(Refusal::at(PATH))?;
-    let mut response = Response::new(Body::from(bytes));
-    let kind = header::HeaderValue::from_static("application/octet-stream");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    Ok(response)
+    Ok(respond(StatusCode::OK, [(header::CONTENT_TYPE, "application/octet-stream")], bytes))
 }
 
 /// Whether the content type is JSON. A web page cannot send JSON to another site without that site's permission
@@ -88,25 +87,21 @@ fn is_json(headers: &HeaderMap) -> bool {
     kind.is_some_and(|kind| kind.split(';').next().is_some_and(|kind| kind.trim() == "application/json"))
 }
 
-async fn remove(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Answer {
+async fn remove(State(api): Api, Path(id): Path<String>) -> Answer {
     api.remove_node(id).await.map_err(Refusal::at(PATH))?;
     Ok(Response::new(Body::empty()))
 }
 
-async fn show_drain(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Answer {
+async fn show_drain(State(api): Api, Path(id): Path<String>) -> Answer {
     answer(api.drain_node(id, DrainRequest::Show).await, PATH)
 }
 
-async fn begin_drain(
-    State(api): State<Arc<dyn ClusterApi>>,
-    Path(id): Path<String>,
-    request: Request,
-) -> Answer {
+async fn begin_drain(State(api): Api, Path(id): Path<String>, request: Request) -> Answer {
     let settings = read_json(request).await?;
     answer(api.drain_node(id, DrainRequest::Begin(settings)).await, PATH)
 }
 
-async fn reactivate(State(api): State<Arc<dyn ClusterApi>>, Path(id): Path<String>) -> Answer {
+async fn reactivate(State(api): Api, Path(id): Path<String>) -> Answer {
     answer(api.drain_node(id, DrainRequest::Reactivate).await, PATH)
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::{Query, Request, State};
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::any;
 use futures_util::stream::try_unfold;
@@ -17,7 +17,7 @@ use serde_json::json;
 
 use super::access::{Caller, authorize};
 use super::compress::compress;
-use super::error::{Answer, Refusal, text};
+use super::error::{Answer, Refusal, respond, text};
 use super::jsonp::{allow_scripts, is_from_other_site};
 use super::messages::document;
 use super::prefix;
@@ -144,10 +144,8 @@ async fn read(State(own): Own, Query(parameters): Parameters) -> Answer {
         },
     };
     let path = file_path(&parameters).map_err(Refusal::at("/files/read"))?;
-    let (offset, length) = match (number("offset"), number("length")) {
-        (Ok(offset), Ok(length)) => (offset, length),
-        (Err(problem), _) | (_, Err(problem)) => return Err(Refusal::new(StatusCode::BAD_REQUEST, problem)),
-    };
+    let invalid = |problem| Refusal::new(StatusCode::BAD_REQUEST, problem);
+    let (offset, length) = (number("offset").map_err(invalid)?, number("length").map_err(invalid)?);
     let start = u64::try_from(offset).unwrap_or(0);
     let length = if offset < 0 { Some(0) } else { u64::try_from(length).ok() };
     let chunk = own.read_file(path, start, length).await.map_err(Refusal::at("/files/read"))?;
@@ -204,10 +202,8 @@ async fn download(State(own): Own, Query(parameters): Parameters) -> Answer {
             next_piece(Arc::clone(&own), path.clone(), offset, file.size)
         }))
     };
-    let mut response = Response::new(body);
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    headers.insert(header::CONTENT_DISPOSITION, attachment);
+    let mut response = respond(StatusCode::OK, [(header::CONTENT_TYPE, "application/octet-stream")], body);
+    response.headers_mut().insert(header::CONTENT_DISPOSITION, attachment);
     Ok(response)
 }
 

@@ -32,11 +32,20 @@ impl IntoResponse for Refusal {
 
 /// A response in plain text.
 pub(super) fn text(status: StatusCode, text: impl Into<String>) -> Response<Body> {
-    let mut response = Response::new(Body::from(text.into()));
+    respond(status, [(header::CONTENT_TYPE, "text/plain; charset=utf-8")], text.into())
+}
+
+/// A response with constant headers.
+pub(super) fn respond(
+    status: StatusCode,
+    headers: impl IntoIterator<Item = (header::HeaderName, &'static str)>,
+    body: impl Into<Body>,
+) -> Response<Body> {
+    let mut response = Response::new(body.into());
     *response.status_mut() = status;
-    response
-        .headers_mut()
-        .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    for (name, value) in headers {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
     response
 }
 

@@ -82,11 +82,8 @@ fn json_call(method: &Method, path: &str, body: &[u8]) -> Option<Result<master::
     } else {
         serde_json::from_slice(body).map_err(|error| format!("Expecting the body to be JSON: {error}"))
     };
-    let call = value.and_then(|value: Value| {
-        let call = json!({ "type": kind, kind.to_ascii_lowercase(): { member: value } });
-        json::from_slice(call.to_string().as_bytes()).map_err(|error| error.to_string())
-    });
-    Some(call.map_err(ApiError::Invalid))
+    let call = |value: Value| typed_call(kind, &json!({ member: value }));
+    Some(value.map_err(ApiError::Invalid).and_then(call))
 }
 
 /// The call of the operator API that a form stands for.
@@ -103,30 +100,25 @@ fn call_of(endpoint: &str, body: &[u8]) -> Result<master::Call, ApiError> {
         })
     };
     let agent = || Ok::<_, ApiError>(json!({ "value": field("slaveId")? }));
-    let call = match endpoint {
+    let with_agent =
+        |kind, name: &str| typed_call(kind, &json!({ "agent_id": agent()?, name: resources(name)? }));
+    match endpoint {
         "reserve" => {
             let source = if form.contains_key("source") { resources("source")? } else { Vec::new() };
             let reserve =
                 json!({ "agent_id": agent()?, "source": source, "resources": resources("resources")? });
-            json!({ "type": "RESERVE_RESOURCES", "reserve_resources": reserve })
+            typed_call("RESERVE_RESOURCES", &reserve)
         }
-        "unreserve" => {
-            let unreserve = json!({ "agent_id": agent()?, "resources": resources("resources")? });
-            json!({ "type": "UNRESERVE_RESOURCES", "unreserve_resources": unreserve })
-        }
-        "create-volumes" => {
-            let create = json!({ "agent_id": agent()?, "volumes": resources("volumes")? });
-            json!({ "type": "CREATE_VOLUMES", "create_volumes": create })
-        }
-        "destroy-volumes" => {
-            let destroy = json!({ "agent_id": agent()?, "volumes": resources("volumes")? });
-            json!({ "type": "DESTROY_VOLUMES", "destroy_volumes": destroy })
-        }
-        _ => {
-            let teardown = json!({ "framework_id": { "value": field("frameworkId")? } });
-            json!({ "type": "TEARDOWN", "teardown": teardown })
-        }
-    };
+        "unreserve" => with_agent("UNRESERVE_RESOURCES", "resources"),
+        "create-volumes" => with_agent("CREATE_VOLUMES", "volumes"),
+        "destroy-volumes" => with_agent("DESTROY_VOLUMES", "volumes"),
+        _ => typed_call("TEARDOWN", &json!({ "framework_id": { "value": field("frameworkId")? } })),
+    }
+}
+
+/// The call of a type, with the member that has the name of the type.
+fn typed_call(kind: &str, member: &Value) -> Result<master::Call, ApiError> {
+    let call = json!({ "type": kind, kind.to_ascii_lowercase(): member });
     json::from_slice(call.to_string().as_bytes()).map_err(|error| ApiError::Invalid(error.to_string()))
 }
 

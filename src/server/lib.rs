@@ -55,8 +55,6 @@ pub use access::{Access, Caller, TokenCheck};
 pub use agent::router as agent_router;
 pub use archives::archives_router;
 use axum::Router;
-use axum::body::Body;
-use axum::http::{HeaderMap, Response, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::MethodRouter;
 pub use diagnostics::{OwnProcess, with_diagnostics};
@@ -105,18 +103,4 @@ fn prefix<S: Clone + Send + Sync + 'static>(
         .route(path, route.clone())
         .route(&format!("{path}/"), route.clone())
         .route(&format!("{path}/{{*below}}"), route.clone())
-}
-
-/// Answers `GET /ping` with `pong`, in a format that the client accepts.
-fn negotiate_ping(headers: &HeaderMap) -> Response<Body> {
-    use mesita_api::negotiate::accepts;
-
-    let accept = headers.get(header::ACCEPT).map_or("*/*", |value| value.to_str().unwrap_or("*/*"));
-    if accepts(accept, "text/plain") || accepts(accept, "text/html") {
-        error::text(StatusCode::OK, "pong")
-    } else if accepts(accept, "application/json") {
-        messages::document("\"pong\"".to_owned())
-    } else {
-        error::text(StatusCode::NO_CONTENT, "")
-    }
 }

@@ -2,7 +2,7 @@
 //! documents.
 
 use axum::body::{Body, Bytes};
-use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use axum::http::{HeaderMap, Response, StatusCode, header};
 use mesita_api::interfaces::SubscriptionStream;
 use mesita_api::negotiate::{self, ContentTypeError, Encoding};
 use mesita_api::{binary, json, recordio};
@@ -10,7 +10,7 @@ use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::body::read_body;
-use super::error::Refusal;
+use super::error::{Refusal, respond};
 
 /// The text of a header.
 pub(super) fn text_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
@@ -68,9 +68,7 @@ where
 
 /// A response with an encoded message, or with a stream of such messages.
 pub(super) fn encoded(messages: impl Into<Body>, encoding: Encoding) -> Response<Body> {
-    let mut response = Response::new(messages.into());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(encoding.media_type()));
-    response
+    respond(StatusCode::OK, [(header::CONTENT_TYPE, encoding.media_type())], messages)
 }
 
 /// The response to a SUBSCRIBE call: its events as records.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{Response, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::any;
 use mesita_api::interfaces::MetricsApi;
@@ -17,7 +17,7 @@ use mesita_os::load::measure;
 use serde_json::json;
 
 use super::access::authorize;
-use super::error::{Answer, Refusal, text};
+use super::error::{Answer, Refusal, respond};
 use super::jsonp::allow_scripts;
 use super::messages::document;
 use super::prefix;
@@ -42,10 +42,8 @@ async fn snapshot(State(api): State<Arc<dyn MetricsApi>>, Query(parameters): Par
 }
 
 async fn prometheus(State(api): State<Arc<dyn MetricsApi>>) -> Answer {
-    let mut response = text(StatusCode::OK, write(api.all_metrics().await, to_prometheus).await?);
-    let media_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-    response.headers_mut().insert(header::CONTENT_TYPE, media_type);
-    Ok(response)
+    let headers = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
+    Ok(respond(StatusCode::OK, headers, write(api.all_metrics().await, to_prometheus).await?))
 }
 
 /// Writes metrics. With many frameworks this takes a while, so it has a thread of its own.

@@ -1,5 +1,6 @@
 //! Serves the APIs on one listener: accepts connections within limits, and stops on request.
 
+use std::convert::Infallible;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -208,7 +209,7 @@ async fn respond(
     mut request: hyper::Request<Incoming>,
     limits: Limits,
     answering: Answering,
-) -> Result<Response<AnswerBody>, std::convert::Infallible> {
+) -> Result<Response<AnswerBody>, Infallible> {
     let answering = Arc::new(answering);
     // Do this first: permissions and routes depend on the path.
     if let Some(uri) = path::with_usual_path(request.uri()) {
@@ -228,10 +229,7 @@ async fn respond(
 }
 
 /// Answers one request. If a handler panics, the client gets status 500 and the process continues.
-async fn answer(
-    mut router: Router,
-    request: hyper::Request<Body>,
-) -> Result<Response<Body>, std::convert::Infallible> {
+async fn answer(mut router: Router, request: hyper::Request<Body>) -> Result<Response<Body>, Infallible> {
     let work = AssertUnwindSafe(async move { router.call(request).await });
     match work.catch_unwind().await {
         Ok(response) => response,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Query, Request, State};
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::post;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -18,25 +18,22 @@ use mesita_api::transfers::{BACKUP_FILES_PATH, FileAccess};
 
 use super::access::{Caller, authorize};
 use super::body::allow_streams;
-use super::error::{Answer, Refusal};
+use super::error::{Answer, Refusal, respond};
 use super::messages::text_of;
 
 /// The route of sessions.
 pub fn sessions_router(api: Arc<dyn SessionsApi>) -> Router {
-    Router::new()
-        .route(PATH, post(open))
-        .layer(from_fn(allow_streams))
-        .layer(from_fn(authorize))
-        .with_state(api)
+    streaming(Router::new().route(PATH, post(open))).with_state(api)
 }
 
 /// The route of the files of backups.
 pub fn backup_files_router(workers: Arc<dyn NodeWorkers>) -> Router {
-    Router::new()
-        .route(BACKUP_FILES_PATH, post(open_file))
-        .layer(from_fn(allow_streams))
-        .layer(from_fn(authorize))
-        .with_state(workers)
+    streaming(Router::new().route(BACKUP_FILES_PATH, post(open_file))).with_state(workers)
+}
+
+/// Checks the callers of routes whose requests have no time limit.
+fn streaming<S: Clone + Send + Sync + 'static>(router: Router<S>) -> Router<S> {
+    router.layer(from_fn(allow_streams)).layer(from_fn(authorize))
 }
 
 async fn open(
@@ -70,7 +67,5 @@ async fn exchange<F: Future<Output = Result<SessionStream, ApiError>>>(
     }
     let input = body.into_data_stream().map_err(std::io::Error::other).boxed();
     let output = open(input).await.map_err(Refusal::at(path))?;
-    let mut response = Response::new(Body::from_stream(output));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(RECORDIO));
-    Ok(response)
+    Ok(respond(StatusCode::OK, [(header::CONTENT_TYPE, RECORDIO)], Body::from_stream(output)))
 }

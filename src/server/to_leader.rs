@@ -72,8 +72,7 @@ pub fn forwarding(router: Router, leader: Arc<dyn ToLeader>) -> Router {
 /// leader asks to be forwarded.
 fn is_own(path: &str, wants_leader: bool) -> bool {
     let path = path.strip_prefix("/master").unwrap_or(path);
-    let is_below =
-        |name: &str| path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+    let is_below = |name| mesita_api::access::is_below(path, name);
     (is_below("/api/v1/scheduler") && !wants_leader) || OF_EACH_MASTER.into_iter().any(is_below)
 }
 

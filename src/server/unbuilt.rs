@@ -4,6 +4,7 @@
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{Response, StatusCode};
+use mesita_api::access::is_below;
 
 use super::error::text;
 
@@ -47,9 +48,7 @@ fn answer(path: &str, prefix: &str, tables: &[&[Unbuilt]]) -> Response<Body> {
 
 /// Paths are prefixes, as in Mesos.
 fn find<'a>(path: &str, tables: &[&'a [Unbuilt]]) -> Option<&'a Unbuilt> {
-    let is_below =
-        |name: &str| path.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    tables.iter().copied().flatten().find(|(name, _)| is_below(name))
+    tables.iter().copied().flatten().find(|(name, _)| is_below(path, name))
 }
 
 fn reason(path: &str, (_, instead): &Unbuilt) -> String {

@@ -3,11 +3,12 @@
 use mesita_api::marathon::{MarathonError, Response};
 use serde_json::json;
 
-use super::call::Answer;
+use super::respond::success;
+use crate::error::Answer;
 
 /// `GET /v2/plugins`: there are none.
 pub(super) async fn plugins() -> Answer {
-    Ok(Response::ok(json!({ "plugins": [] })).into())
+    Ok(success(&Response::ok(json!({ "plugins": [] }))))
 }
 
 /// `/v2/plugins/{id}/…`.

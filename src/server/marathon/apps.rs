@@ -1,15 +1,12 @@
 //! `/v2/apps` and what is below it.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, State};
-use mesita_api::interfaces::MarathonApi;
+use axum::extract::Path;
 use mesita_api::marathon::{MarathonError, Mode, Request};
 use serde_json::{Value, json};
 
-use super::Api;
-use super::call::{Answer, Call};
+use super::call::Call;
 use super::respond::{malformed, method_not_allowed};
+use crate::error::Answer;
 
 /// The absolute id of an app or a group from a part of a path.
 pub(super) fn absolute(path: &str) -> String {
@@ -55,7 +52,7 @@ impl Target {
 }
 
 /// `GET /v2/apps`.
-pub(super) async fn list(State(api): Api, call: Call) -> Answer {
+pub(super) async fn list(call: Call) -> Answer {
     let text = |name: &str| call.query.get(name).map(str::to_owned);
     let request = Request::ListApps {
         cmd: text("cmd"),
@@ -63,11 +60,11 @@ pub(super) async fn list(State(api): Api, call: Call) -> Answer {
         labels: call.query.labels()?,
         embed: call.query.embed(),
     };
-    call.answer(&api, request).await
+    call.answer(request).await
 }
 
 /// `GET /v2/apps/…`.
-pub(super) async fn show(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+pub(super) async fn show(Path(path): Path<String>, call: Call) -> Answer {
     let embed = call.query.embed();
     let request = match Target::parse(&path) {
         Target::App(id) => Request::GetApp { id, embed },
@@ -78,7 +75,7 @@ pub(super) async fn show(State(api): Api, Path(path): Path<String>, call: Call) 
         Target::Tasks(id) => tasks(&call, Some(id))?,
         Target::Task(..) | Target::Restart(_) => return Err(method_not_allowed()),
     };
-    call.answer(&api, request).await
+    call.answer(request).await
 }
 
 /// The request for tasks of one app, or of all apps, in the form that the client accepts.
@@ -90,49 +87,49 @@ pub(super) fn tasks(call: &Call, id: Option<String>) -> Result<Request, Marathon
 }
 
 /// `POST /v2/apps`.
-pub(super) async fn create(State(api): Api, call: Call) -> Answer {
+pub(super) async fn create(call: Call) -> Answer {
     let mut app = call.json()?;
     let id = app.get("id").and_then(Value::as_str).ok_or_else(|| malformed("/id", "must be given"))?;
     app["id"] = json!(format!("/{}", id.trim_start_matches('/')));
-    change(&api, call, vec![app], Mode::Create, false).await
+    change(call, vec![app], Mode::Create, false).await
 }
 
 /// `POST /v2/apps/{id}/restart`.
-pub(super) async fn restart(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+pub(super) async fn restart(Path(path): Path<String>, call: Call) -> Answer {
     let Target::Restart(id) = Target::parse(&path) else { return Err(method_not_allowed()) };
     let force = call.query.flag("force", false);
-    call.answer(&api, Request::RestartApp { id, force }).await
+    call.answer(Request::RestartApp { id, force }).await
 }
 
 /// `PUT /v2/apps`.
-pub(super) async fn put_all(State(api): Api, call: Call) -> Answer {
+pub(super) async fn put_all(call: Call) -> Answer {
     let mode = put_mode(&call);
-    change_all(&api, call, mode).await
+    change_all(call, mode).await
 }
 
 /// `PATCH /v2/apps`.
-pub(super) async fn patch_all(State(api): Api, call: Call) -> Answer {
-    change_all(&api, call, Mode::Patch).await
+pub(super) async fn patch_all(call: Call) -> Answer {
+    change_all(call, Mode::Patch).await
 }
 
 /// `PUT /v2/apps/{id}`.
-pub(super) async fn put(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+pub(super) async fn put(Path(path): Path<String>, call: Call) -> Answer {
     let mode = put_mode(&call);
-    change_one(&api, call, &path, mode).await
+    change_one(call, &path, mode).await
 }
 
 /// `PATCH /v2/apps/{id}`.
-pub(super) async fn patch(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
-    change_one(&api, call, &path, Mode::Patch).await
+pub(super) async fn patch(Path(path): Path<String>, call: Call) -> Answer {
+    change_one(call, &path, Mode::Patch).await
 }
 
 /// `DELETE /v2/apps/{id}`, `…/tasks` and `…/tasks/{task}`.
-pub(super) async fn delete(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+pub(super) async fn delete(Path(path): Path<String>, call: Call) -> Answer {
     let (id, task) = match Target::parse(&path) {
         Target::App(id) => {
             // An app can be deleted while a deployment changes it.
             let force = call.query.flag("force", true);
-            return call.answer(&api, Request::DeleteApp { id, force }).await;
+            return call.answer(Request::DeleteApp { id, force }).await;
         }
         Target::Tasks(id) => (id, None),
         Target::Task(id, task) => (id, Some(task)),
@@ -148,7 +145,7 @@ pub(super) async fn delete(State(api): Api, Path(path): Path<String>, call: Call
         wipe: call.query.flag("wipe", false),
         force: call.query.flag("force", false),
     };
-    call.answer(&api, request).await
+    call.answer(request).await
 }
 
 /// PUT changes single fields, unless the query has `partialUpdate=false`.
@@ -156,32 +153,26 @@ fn put_mode(call: &Call) -> Mode {
     if call.query.flag("partialUpdate", true) { Mode::Update } else { Mode::Replace }
 }
 
-async fn change_all(api: &Arc<dyn MarathonApi>, call: Call, mode: Mode) -> Answer {
+async fn change_all(call: Call, mode: Mode) -> Answer {
     let Value::Array(apps) = call.json()? else {
         return Err(malformed("/", "must be a list of apps").into());
     };
-    change(api, call, apps, mode, false).await
+    change(call, apps, mode, false).await
 }
 
-async fn change_one(api: &Arc<dyn MarathonApi>, call: Call, path: &str, mode: Mode) -> Answer {
+async fn change_one(call: Call, path: &str, mode: Mode) -> Answer {
     let Target::App(id) = Target::parse(path) else { return Err(method_not_allowed()) };
     let mut app = call.json()?;
     if !app.is_object() {
         return Err(malformed("/", "an app must be an object").into());
     }
     app["id"] = json!(id);
-    change(api, call, vec![app], mode, true).await
+    change(call, vec![app], mode, true).await
 }
 
-async fn change(
-    api: &Arc<dyn MarathonApi>,
-    call: Call,
-    apps: Vec<Value>,
-    mode: Mode,
-    path_names_app: bool,
-) -> Answer {
+async fn change(call: Call, apps: Vec<Value>, mode: Mode, path_names_app: bool) -> Answer {
     let force = call.query.flag("force", false);
     let restart = call.query.get("restart").into_iter().flat_map(|ids| ids.split(','));
     let restart = restart.map(str::to_owned).collect();
-    call.answer(api, Request::PutApps { apps, mode, path_names_app, force, restart }).await
+    call.answer(Request::PutApps { apps, mode, path_names_app, force, restart }).await
 }

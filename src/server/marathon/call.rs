@@ -5,31 +5,39 @@ use std::sync::Arc;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Request as HttpRequest};
 use axum::http::{Method, StatusCode, header};
+use axum::routing::{MethodRouter, get};
 use mesita_api::interfaces::{MarathonApi, Origin, Principal};
 use mesita_api::marathon::{MarathonError, Request};
 use mesita_api::negotiate::{self, Encoding};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::query::Query;
-use super::respond::{Refused, Success, document};
+use super::respond::{refusal, success};
 use crate::access::{Caller, address_of};
 use crate::body::whole_body;
-use crate::messages::without_byte_order_mark;
+use crate::error::{Answer, Refusal};
+use crate::messages::{text_of, without_byte_order_mark};
 
 /// Number of characters that the cluster records of the name that a client gives itself.
 const MAX_AUTHOR_CHARACTERS: usize = 100;
-
-/// The outcome of a handler.
-pub(super) type Answer = Result<Success, Refused>;
 
 /// A request whose body has arrived.
 pub(super) struct Call {
     pub(super) query: Query,
     /// Whether the client wants plain text, and does not accept JSON.
     pub(super) wants_text: bool,
+    api: Arc<dyn MarathonApi>,
     body: Bytes,
     principal: Principal,
     origin: Origin,
+}
+
+/// The handlers of one path.
+pub(super) type Route = MethodRouter<Arc<dyn MarathonApi>>;
+
+/// Answers `GET` with a request that has no parameters.
+pub(super) fn get_fixed(request: Request) -> Route {
+    get(move |call: Call| call.answer(request))
 }
 
 impl Call {
@@ -56,26 +64,24 @@ impl Call {
     }
 
     /// Has the service framework answer `request` for this caller.
-    pub(super) async fn answer(self, api: &Arc<dyn MarathonApi>, request: Request) -> Answer {
-        Ok(api.call_from(request, self.principal, self.origin).await?.into())
+    pub(super) async fn answer(self, request: Request) -> Answer {
+        Ok(success(&self.api.call_from(request, self.principal, self.origin).await?))
     }
 }
 
-impl<S: Sync> FromRequest<S> for Call {
-    type Rejection = Refused;
+impl FromRequest<Arc<dyn MarathonApi>> for Call {
+    type Rejection = Refusal;
 
     /// Refuses bodies that are not declared as JSON: a web page of another site can send only other types without asking
     /// the browser for permission first.
-    async fn from_request(request: HttpRequest, _state: &S) -> Result<Self, Refused> {
+    async fn from_request(request: HttpRequest, api: &Arc<dyn MarathonApi>) -> Result<Self, Refusal> {
         let (parts, body) = request.into_parts();
-        let refused = |status, message: &str| Refused(document(status, &json!({ "message": message })));
-        let body = whole_body(body).await.map_err(|(status, problem)| refused(status, &problem))?;
-        let media_type = parts.headers.get(header::CONTENT_TYPE);
-        let media_type = media_type.map(|value| value.to_str().unwrap_or_default());
+        let body = whole_body(body).await.map_err(|(status, problem)| refusal(status, &problem))?;
+        let media_type = text_of(&parts.headers, header::CONTENT_TYPE.as_str());
         let is_json = negotiate::content_type(media_type) == Ok(Encoding::Json);
         if !is_json && !body.is_empty() && parts.method != Method::GET {
             let message = "Unsupported Media Type: send Content-Type: application/json";
-            return Err(refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+            return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
         let query = Query::parse(parts.uri.query().unwrap_or_default());
         let accept = parts.headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or("*/*");
@@ -84,6 +90,6 @@ impl<S: Sync> FromRequest<S> for Call {
         let Caller { principal, permissions, .. } = Caller::of(&parts.extensions);
         let project = permissions.project().map(|scope| scope.0.to_owned());
         let origin = Origin { client: address_of(&parts), path: parts.uri.path().to_owned(), project };
-        Ok(Self { query, wants_text, body, principal, origin })
+        Ok(Self { query, wants_text, api: Arc::clone(api), body, principal, origin })
     }
 }

@@ -1,13 +1,13 @@
 //! `/v2/groups` and what is below it. Without a path, a request concerns the root.
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use mesita_api::marathon::{Mode, Request};
 use serde_json::{Value, json};
 
-use super::Api;
 use super::apps::absolute;
-use super::call::{Answer, Call};
+use super::call::Call;
 use super::respond::method_not_allowed;
+use crate::error::Answer;
 
 /// What the part of a path below `/v2/groups/` names.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Target {
 }
 
 /// `GET /v2/groups/…`.
-pub(super) async fn show(State(api): Api, path: Option<Path<String>>, call: Call) -> Answer {
+pub(super) async fn show(path: Option<Path<String>>, call: Call) -> Answer {
     let embed = call.query.group_embed();
     let request = match Target::parse(path) {
         Target::Group(id) => Request::GetGroup { id, version: None, embed },
@@ -53,47 +53,45 @@ pub(super) async fn show(State(api): Api, path: Option<Path<String>>, call: Call
         Target::Versions(id) => Request::GroupVersions { id },
         Target::Version(id, version) => Request::GetGroup { id, version: Some(version), embed },
     };
-    call.answer(&api, request).await
+    call.answer(request).await
 }
 
 /// `POST /v2/groups/…`.
-pub(super) async fn create(state: Api, path: Option<Path<String>>, call: Call) -> Answer {
-    change(state, Target::parse(path), call, Mode::Create).await
+pub(super) async fn create(path: Option<Path<String>>, call: Call) -> Answer {
+    change(Target::parse(path), call, Mode::Create).await
 }
 
 /// `PATCH /v2/groups/…`.
-pub(super) async fn patch(state: Api, path: Option<Path<String>>, call: Call) -> Answer {
-    change(state, Target::parse(path), call, Mode::Patch).await
+pub(super) async fn patch(path: Option<Path<String>>, call: Call) -> Answer {
+    change(Target::parse(path), call, Mode::Patch).await
 }
 
 /// `PUT /v2/groups/…`. Marathon has no route for PUT of a version, but the Python package `marathon` uses it for a
 /// rollback.
-pub(super) async fn put(state: Api, path: Option<Path<String>>, call: Call) -> Answer {
+pub(super) async fn put(path: Option<Path<String>>, call: Call) -> Answer {
     match Target::parse(path) {
-        Target::Version(id, version) => {
-            send(state, id, json!({ "version": version }), call, Mode::Update).await
-        }
-        target => change(state, target, call, Mode::Update).await,
+        Target::Version(id, version) => send(id, json!({ "version": version }), call, Mode::Update).await,
+        target => change(target, call, Mode::Update).await,
     }
 }
 
-async fn change(state: Api, target: Target, call: Call, mode: Mode) -> Answer {
+async fn change(target: Target, call: Call, mode: Mode) -> Answer {
     let id = target.group().ok_or_else(method_not_allowed)?;
     let group = call.json()?;
-    send(state, id, group, call, mode).await
+    send(id, group, call, mode).await
 }
 
-async fn send(State(api): Api, id: String, group: Value, call: Call, mode: Mode) -> Answer {
+async fn send(id: String, group: Value, call: Call, mode: Mode) -> Answer {
     let force = call.query.flag("force", false);
     let dry_run = mode == Mode::Update && call.query.flag("dryRun", false);
-    call.answer(&api, Request::PutGroup { id, group, mode, force, dry_run }).await
+    call.answer(Request::PutGroup { id, group, mode, force, dry_run }).await
 }
 
 /// `DELETE /v2/groups/…`.
-pub(super) async fn delete(State(api): Api, path: Option<Path<String>>, call: Call) -> Answer {
+pub(super) async fn delete(path: Option<Path<String>>, call: Call) -> Answer {
     let id = Target::parse(path).group().ok_or_else(method_not_allowed)?;
     let force = call.query.flag("force", false);
-    call.answer(&api, Request::DeleteGroup { id, force }).await
+    call.answer(Request::DeleteGroup { id, force }).await
 }
 
 #[cfg(test)]

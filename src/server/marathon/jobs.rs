@@ -1,33 +1,26 @@
 //! mesita's own API for scheduled jobs, below `/mesita/v1/jobs`. The service framework answers it.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, State};
-use axum::routing::{MethodRouter, get};
-use mesita_api::interfaces::MarathonApi;
+use axum::extract::Path;
+use axum::routing::get;
 use mesita_api::jobs::{JobRequest, PATH};
 use mesita_api::marathon::Request;
 
-use super::Api;
-use super::call::{Answer, Call};
+use super::call::{Call, Route, get_fixed};
+use crate::error::Answer;
 
-pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 2] {
-    [(PATH, get(list)), ("/mesita/v1/jobs/{*id}", get(show).post(run))]
+pub(super) fn routes() -> [(&'static str, Route); 2] {
+    [(PATH, get_fixed(Request::Jobs(JobRequest::List))), ("/mesita/v1/jobs/{*id}", get(show).post(run))]
 }
 
-async fn list(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Jobs(JobRequest::List)).await
+async fn show(Path(path): Path<String>, call: Call) -> Answer {
+    call.answer(Request::Jobs(JobRequest::Status { id: app_id(&path) })).await
 }
 
-async fn show(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
-    call.answer(&api, Request::Jobs(JobRequest::Status { id: app_id(&path) })).await
-}
-
-async fn run(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+async fn run(Path(path): Path<String>, call: Call) -> Answer {
     // A page of another site can send a POST without a body, but not one with JSON.
     call.json()?;
     let request = JobRequest::Run { id: app_id(&path), author: call.author() };
-    call.answer(&api, Request::Jobs(request)).await
+    call.answer(Request::Jobs(request)).await
 }
 
 fn app_id(path: &str) -> String {

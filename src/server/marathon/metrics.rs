@@ -15,7 +15,8 @@ use mesita_base::time::Mono;
 use tokio::time::Instant;
 use tower_service::Service as _;
 
-use super::respond::{Refused, document};
+use super::respond::document;
+use crate::error::Answer;
 
 /// The classes of responses.
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
@@ -103,7 +104,7 @@ pub(super) async fn measure(
 /// `GET /v2/metrics`.
 pub(super) async fn show(
     State((api, measurements)): State<(Arc<dyn MarathonApi>, RequestMeasurements)>,
-) -> Result<Response<Body>, Refused> {
+) -> Answer {
     let mut metrics = api.metrics().await?;
     measurements.write(&mut metrics);
     Ok(document(StatusCode::OK, &metrics.into_json()))
@@ -126,8 +127,6 @@ async fn choose_metrics(
         return next.run(request).await;
     }
     *request.uri_mut() = Uri::from_static("/v2/metrics");
-    match router.call(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
-    }
+    let Ok(response) = router.call(request).await;
+    response
 }

@@ -25,19 +25,21 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request as HttpRequest, State};
-use axum::http::{HeaderValue, Response};
+use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
-use axum::routing::{MethodRouter, any, delete, get, post};
+use axum::routing::{any, delete, get, post};
 use mesita_api::interfaces::MarathonApi;
 use mesita_api::marathon::{MarathonError, Request};
+use mesita_api::negotiate::accepts;
 use mesita_api::secrets::SECRETS_PATH;
 use serde_json::Value;
 
-use self::call::{Answer, Call};
+use self::call::{Call, Route, get_fixed};
 pub use self::metrics::at_marathon_port;
 use self::metrics::{RequestMeasurements, measure};
 pub(super) use self::respond::document;
-use super::{negotiate_ping, unbuilt};
+use super::unbuilt;
+use crate::error::{Answer, text};
 
 type Api = State<Arc<dyn MarathonApi>>;
 
@@ -45,7 +47,7 @@ type Api = State<Arc<dyn MarathonApi>>;
 pub(super) fn router(api: Arc<dyn MarathonApi>) -> Router {
     let group =
         get(groups::show).post(groups::create).put(groups::put).patch(groups::patch).delete(groups::delete);
-    let routes: [(&str, MethodRouter<Arc<dyn MarathonApi>>); 23] = [
+    let routes: [(&str, Route); 23] = [
         ("/v2/apps", get(apps::list).post(apps::create).put(apps::put_all).patch(apps::patch_all)),
         (
             "/v2/apps/{*path}",
@@ -55,18 +57,18 @@ pub(super) fn router(api: Arc<dyn MarathonApi>) -> Router {
         ("/v2/groups/{*path}", group),
         ("/v2/tasks", get(list_tasks)),
         ("/v2/tasks/delete", post(kill_tasks)),
-        ("/v2/deployments", get(list_deployments)),
+        ("/v2/deployments", get_fixed(Request::Deployments)),
         ("/v2/deployments/{id}", delete(cancel_deployment)),
         ("/v2/queue", get(show_queue)),
         ("/v2/queue/{*path}", delete(reset_delay)),
-        ("/v2/info", get(show_info)),
-        ("/v2/leader", get(show_leader).delete(abdicate)),
+        ("/v2/info", get_fixed(Request::Info)),
+        ("/v2/leader", get_fixed(Request::Leader).delete(abdicate)),
         ("/v2/plugins", get(absent::plugins)),
         ("/v2/plugins/{*path}", any(absent::plugin)),
         ("/v2/eventSubscriptions", any(absent::event_subscriptions)),
-        ("/v2/volumes", get(list_volumes)),
+        ("/v2/volumes", get_fixed(Request::Volumes)),
         ("/v2/volumes/{name}", delete(forget_volume)),
-        ("/v2/explain", get(explain_all)),
+        ("/v2/explain", get_fixed(Request::ExplainAll)),
         ("/v2/explain/{*id}", get(explain)),
         (SECRETS_PATH, get(secrets::list)),
         (
@@ -115,8 +117,16 @@ async fn name_leader(State(api): Api, request: HttpRequest, next: Next) -> Respo
     response
 }
 
-async fn ping(request: HttpRequest) -> Response<Body> {
-    negotiate_ping(request.headers())
+/// Answers `GET /ping` with `pong`, in a format that the client accepts.
+async fn ping(headers: HeaderMap) -> Response<Body> {
+    let accept = headers.get(header::ACCEPT).map_or("*/*", |value| value.to_str().unwrap_or("*/*"));
+    if accepts(accept, "text/plain") || accepts(accept, "text/html") {
+        text(StatusCode::OK, "pong")
+    } else if accepts(accept, "application/json") {
+        crate::messages::document("\"pong\"".to_owned())
+    } else {
+        text(StatusCode::NO_CONTENT, "")
+    }
 }
 
 async fn method_not_allowed() -> Answer {
@@ -132,12 +142,12 @@ async fn unknown(request: HttpRequest) -> Answer {
     .into())
 }
 
-async fn list_tasks(State(api): Api, call: Call) -> Answer {
+async fn list_tasks(call: Call) -> Answer {
     let request = apps::tasks(&call, None)?;
-    call.answer(&api, request).await
+    call.answer(request).await
 }
 
-async fn kill_tasks(State(api): Api, call: Call) -> Answer {
+async fn kill_tasks(call: Call) -> Answer {
     let body = call.json()?;
     let malformed = || respond::malformed("/ids", "must be a list of task ids");
     let ids = body.get("ids").and_then(Value::as_array).ok_or_else(malformed)?;
@@ -151,59 +161,39 @@ async fn kill_tasks(State(api): Api, call: Call) -> Answer {
         force: call.query.flag("force", false),
         path_names_task: false,
     };
-    call.answer(&api, request).await
+    call.answer(request).await
 }
 
-async fn list_deployments(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Deployments).await
-}
-
-async fn cancel_deployment(State(api): Api, Path(id): Path<String>, call: Call) -> Answer {
+async fn cancel_deployment(Path(id): Path<String>, call: Call) -> Answer {
     let force = call.query.flag("force", false);
-    call.answer(&api, Request::CancelDeployment { id, force }).await
+    call.answer(Request::CancelDeployment { id, force }).await
 }
 
-async fn show_queue(State(api): Api, call: Call) -> Answer {
+async fn show_queue(call: Call) -> Answer {
     let last_unused_offers = call.query.embeds("lastUnusedOffers");
-    call.answer(&api, Request::Queue { last_unused_offers }).await
+    call.answer(Request::Queue { last_unused_offers }).await
 }
 
 /// `DELETE /v2/queue/{id}/delay`.
-async fn reset_delay(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+async fn reset_delay(Path(path): Path<String>, call: Call) -> Answer {
     let Some(id) = path.trim_end_matches('/').strip_suffix("/delay") else {
         return Err(MarathonError::NotFound(format!("mesita has no endpoint \"/v2/queue/{path}\"")).into());
     };
-    call.answer(&api, Request::ResetDelay { id: apps::absolute(id) }).await
+    call.answer(Request::ResetDelay { id: apps::absolute(id) }).await
 }
 
-async fn show_info(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Info).await
-}
-
-async fn show_leader(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Leader).await
-}
-
-async fn abdicate(State(api): Api, call: Call) -> Answer {
+async fn abdicate(call: Call) -> Answer {
     if ["backup", "restore"].iter().any(|name| call.query.get(name).is_some()) {
         let reason = "mesita takes no backup here; use mesita cluster snapshot and mesita cluster restore";
         return Err(MarathonError::NotImplemented(reason.to_owned()).into());
     }
-    call.answer(&api, Request::Abdicate).await
+    call.answer(Request::Abdicate).await
 }
 
-async fn list_volumes(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Volumes).await
+async fn forget_volume(Path(name): Path<String>, call: Call) -> Answer {
+    call.answer(Request::ForgetVolume { name }).await
 }
 
-async fn forget_volume(State(api): Api, Path(name): Path<String>, call: Call) -> Answer {
-    call.answer(&api, Request::ForgetVolume { name }).await
-}
-
-async fn explain_all(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::ExplainAll).await
-}
-
-async fn explain(State(api): Api, Path(id): Path<String>, call: Call) -> Answer {
-    call.answer(&api, Request::Explain { id: apps::absolute(&id) }).await
+async fn explain(Path(id): Path<String>, call: Call) -> Answer {
+    call.answer(Request::Explain { id: apps::absolute(&id) }).await
 }

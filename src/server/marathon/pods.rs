@@ -1,21 +1,21 @@
 //! `/v2/pods` and what is below it. Two colons separate the id of a pod from what follows it.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, State};
-use axum::routing::{MethodRouter, get};
-use mesita_api::interfaces::MarathonApi;
+use axum::extract::Path;
+use axum::routing::get;
 use mesita_api::marathon::{MarathonError, PodRequest, Request};
 use serde_json::Value;
 
-use super::Api;
 use super::apps::absolute;
-use super::call::{Answer, Call};
+use super::call::{Call, Route, get_fixed};
 use super::respond::{malformed, method_not_allowed};
+use crate::error::Answer;
 
 /// The routes. HEAD, with which clients find out whether there are pods, works like GET.
-pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 2] {
-    [("/v2/pods", get(list).post(create)), ("/v2/pods/{*path}", get(show).put(replace).delete(delete))]
+pub(super) fn routes() -> [(&'static str, Route); 2] {
+    [
+        ("/v2/pods", get_fixed(Request::Pods(PodRequest::List)).post(create)),
+        ("/v2/pods/{*path}", get(show).put(replace).delete(delete)),
+    ]
 }
 
 /// What the part of a path below `/v2/pods/` names.
@@ -57,13 +57,8 @@ impl Target {
     }
 }
 
-/// `GET /v2/pods`.
-async fn list(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Pods(PodRequest::List)).await
-}
-
 /// `GET /v2/pods/…`.
-async fn show(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+async fn show(Path(path): Path<String>, call: Call) -> Answer {
     let request = match Target::parse(&path)? {
         Target::Pod(id) => PodRequest::Get { id },
         Target::AllStatus => PodRequest::ListStatus,
@@ -72,24 +67,24 @@ async fn show(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
         Target::Version(id, version) => PodRequest::Version { id, version },
         Target::Instances(_) | Target::Instance(..) => return Err(method_not_allowed()),
     };
-    call.answer(&api, Request::Pods(request)).await
+    call.answer(Request::Pods(request)).await
 }
 
 /// `POST /v2/pods`.
-async fn create(State(api): Api, call: Call) -> Answer {
+async fn create(call: Call) -> Answer {
     let (pod, force) = (call.json()?, call.query.flag("force", false));
-    call.answer(&api, Request::Pods(PodRequest::Create { pod, force })).await
+    call.answer(Request::Pods(PodRequest::Create { pod, force })).await
 }
 
 /// `PUT /v2/pods/{id}`.
-async fn replace(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+async fn replace(Path(path): Path<String>, call: Call) -> Answer {
     let Target::Pod(id) = Target::parse(&path)? else { return Err(method_not_allowed()) };
     let (pod, force) = (call.json()?, call.query.flag("force", false));
-    call.answer(&api, Request::Pods(PodRequest::Replace { id, pod, force })).await
+    call.answer(Request::Pods(PodRequest::Replace { id, pod, force })).await
 }
 
 /// `DELETE /v2/pods/{id}`, `…::instances` and `…::instances/{instance}`.
-async fn delete(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+async fn delete(Path(path): Path<String>, call: Call) -> Answer {
     let wipe = call.query.flag("wipe", false);
     let request = match Target::parse(&path)? {
         Target::Pod(id) => PodRequest::Delete { id, force: call.query.flag("force", false) },
@@ -107,7 +102,7 @@ async fn delete(State(api): Api, Path(path): Path<String>, call: Call) -> Answer
         }
         _ => return Err(method_not_allowed()),
     };
-    call.answer(&api, Request::Pods(request)).await
+    call.answer(Request::Pods(request)).await
 }
 
 #[cfg(test)]

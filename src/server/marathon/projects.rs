@@ -1,20 +1,17 @@
 //! mesita's own API for compose projects, below `/mesita/v1/projects`. The service framework answers it.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, State};
-use axum::routing::{MethodRouter, get, post, put};
-use mesita_api::interfaces::MarathonApi;
+use axum::extract::Path;
+use axum::routing::{get, post, put};
 use mesita_api::marathon::{MarathonError, Request};
 use mesita_api::projects::{ProjectChange, ProjectRequest, Removal};
 use serde_json::{Value, from_value};
 
-use super::Api;
-use super::call::{Answer, Call};
+use super::call::{Call, Route, get_fixed};
+use crate::error::Answer;
 
-pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 5] {
+pub(super) fn routes() -> [(&'static str, Route); 5] {
     [
-        ("/mesita/v1/projects", get(list)),
+        ("/mesita/v1/projects", get_fixed(Request::Projects(ProjectRequest::List))),
         ("/mesita/v1/projects/{name}", get(show).put(apply).delete(delete)),
         ("/mesita/v1/projects/{name}/{operation}", post(operate)),
         ("/mesita/v1/projects/{name}/releases/{number}", get(verdict)),
@@ -22,39 +19,35 @@ pub(super) fn routes() -> [(&'static str, MethodRouter<Arc<dyn MarathonApi>>); 5
     ]
 }
 
-async fn list(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Projects(ProjectRequest::List)).await
+async fn show(Path(name): Path<String>, call: Call) -> Answer {
+    call.answer(Request::Projects(ProjectRequest::Status { name })).await
 }
 
-async fn show(State(api): Api, Path(name): Path<String>, call: Call) -> Answer {
-    call.answer(&api, Request::Projects(ProjectRequest::Status { name })).await
-}
-
-async fn verdict(State(api): Api, Path((name, number)): Path<(String, String)>, call: Call) -> Answer {
+async fn verdict(Path((name, number)): Path<(String, String)>, call: Call) -> Answer {
     let malformed = |_| MarathonError::BadRequest(format!("{number:?} is not the number of a release"));
     let number = number.parse().map_err(malformed)?;
-    call.answer(&api, Request::Projects(ProjectRequest::Verdict { name, number })).await
+    call.answer(Request::Projects(ProjectRequest::Verdict { name, number })).await
 }
 
-async fn renew(State(api): Api, Path((name, one_off)): Path<(String, String)>, call: Call) -> Answer {
-    call.answer(&api, Request::Projects(ProjectRequest::Renew { name, one_off })).await
+async fn renew(Path((name, one_off)): Path<(String, String)>, call: Call) -> Answer {
+    call.answer(Request::Projects(ProjectRequest::Renew { name, one_off })).await
 }
 
-async fn apply(State(api): Api, Path(name): Path<String>, call: Call) -> Answer {
+async fn apply(Path(name): Path<String>, call: Call) -> Answer {
     let change = read("apply", call.json()?)?;
-    send(&api, name, change, call).await
+    send(name, change, call).await
 }
 
-async fn delete(State(api): Api, Path(name): Path<String>, call: Call) -> Answer {
+async fn delete(Path(name): Path<String>, call: Call) -> Answer {
     let mut removal = Removal::default();
     (removal.leftovers.one_offs, removal.leftovers.unnamed_volumes) = (true, true);
     removal.leftovers.all_volumes = call.query.flag("volumes", false);
-    send(&api, name, ProjectChange::Delete(removal), call).await
+    send(name, ProjectChange::Delete(removal), call).await
 }
 
-async fn operate(State(api): Api, Path((name, operation)): Path<(String, String)>, call: Call) -> Answer {
+async fn operate(Path((name, operation)): Path<(String, String)>, call: Call) -> Answer {
     let change = read(&operation, call.json()?)?;
-    send(&api, name, change, call).await
+    send(name, change, call).await
 }
 
 fn read(operation: &str, body: Value) -> Result<ProjectChange, MarathonError> {
@@ -76,9 +69,9 @@ fn read(operation: &str, body: Value) -> Result<ProjectChange, MarathonError> {
     change.map_err(|error| MarathonError::BadRequest(format!("the body does not fit {operation}: {error}")))
 }
 
-async fn send(api: &Arc<dyn MarathonApi>, name: String, change: ProjectChange, call: Call) -> Answer {
+async fn send(name: String, change: ProjectChange, call: Call) -> Answer {
     let is_dry_run = call.query.flag("dryRun", false);
     let request =
         ProjectRequest::Change { name, change: Box::new(change), is_dry_run, author: call.author() };
-    call.answer(api, Request::Projects(request)).await
+    call.answer(Request::Projects(request)).await
 }

@@ -2,43 +2,19 @@
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
-use axum::response::IntoResponse;
+use axum::response::IntoResponse as _;
 use mesita_api::marathon::{self, Detail, Done, MarathonError};
 use mesita_base::text::without_passwords;
 use serde_json::{Value, json};
 
-use crate::error::text;
+use crate::error::{Refusal, respond, text};
 
 /// What Marathon says when a deployment locks an app. The placeholder is part of Marathon's text.
 const LOCKED: &str = "App is locked by one or more deployments. Override with the option '?force=true'. View details at '/v2/deployments/<DEPLOYMENT_ID>'.";
 
-/// The answer to a request that was carried out.
-pub(super) struct Success(Response<Body>);
-
-/// The answer to a request that was refused.
-pub(super) struct Refused(pub(super) Response<Body>);
-
-impl IntoResponse for Success {
-    fn into_response(self) -> Response<Body> {
-        self.0
-    }
-}
-
-impl IntoResponse for Refused {
-    fn into_response(self) -> Response<Body> {
-        self.0
-    }
-}
-
-impl From<marathon::Response> for Success {
-    fn from(answer: marathon::Response) -> Self {
-        Self(success(&answer))
-    }
-}
-
-impl From<MarathonError> for Refused {
+impl From<MarathonError> for Refusal {
     fn from(error: MarathonError) -> Self {
-        Self(refused(&error))
+        Self(Box::new(refused(&error)))
     }
 }
 
@@ -48,40 +24,35 @@ pub(super) fn malformed(path: &str, error: &str) -> MarathonError {
 }
 
 /// The answer to a method that a path does not have.
-pub(super) fn method_not_allowed() -> Refused {
-    Refused(document(StatusCode::METHOD_NOT_ALLOWED, &json!({ "message": "Method Not Allowed" })))
+pub(super) fn method_not_allowed() -> Refusal {
+    refusal(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")
+}
+
+/// A refusal in Marathon's form.
+pub(super) fn refusal(status: StatusCode, message: &str) -> Refusal {
+    Refusal(Box::new(document(status, &json!({ "message": message }))))
 }
 
 /// A JSON document with the headers of every answer.
 pub(crate) fn document(status: StatusCode, body: &Value) -> Response<Body> {
-    let mut response = text(status, body.to_string());
-    let headers = response.headers_mut();
-    for (name, value) in [
+    let headers = [
         (header::CONTENT_TYPE, "application/json"),
         (header::CACHE_CONTROL, "no-cache, no-store, must-revalidate"),
         (header::PRAGMA, "no-cache"),
         (header::EXPIRES, "0"),
         (header::X_FRAME_OPTIONS, "DENY"),
         (header::X_XSS_PROTECTION, "1; mode=block"),
-    ] {
-        headers.insert(name, HeaderValue::from_static(value));
-    }
-    response
+    ];
+    respond(status, headers, body.to_string())
 }
 
-fn empty(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = status;
-    response
-}
-
-fn success(answer: &marathon::Response) -> Response<Body> {
+pub(super) fn success(answer: &marathon::Response) -> Response<Body> {
     let mut response = match &answer.done {
         Done::Ok => document(StatusCode::OK, &answer.body),
         Done::Text => text(StatusCode::OK, answer.body.as_str().unwrap_or_default()),
         Done::Created(_) => document(StatusCode::CREATED, &answer.body),
-        Done::Accepted => empty(StatusCode::ACCEPTED),
-        Done::Nothing => empty(StatusCode::NO_CONTENT),
+        Done::Accepted => StatusCode::ACCEPTED.into_response(),
+        Done::Nothing => StatusCode::NO_CONTENT.into_response(),
     };
     let mut insert = |name: &'static str, value: &str| {
         // An id consists of letters, digits, slashes and hyphens, so it is always a valid header.

@@ -1,19 +1,16 @@
 //! The secrets API of DC/OS: `/secrets/v1/secret/default/{name}`. DC/OS can have several stores of secrets; mesita has
 //! the one that is called `default` there.
 
-use std::sync::Arc;
-
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesita_api::interfaces::MarathonApi;
 use mesita_api::marathon::{MarathonError, Request, SecretRequest};
 use mesita_api::secrets::SecretValue;
 use serde_json::Value;
 
-use super::Api;
-use super::call::{Answer, Call};
+use super::call::Call;
 use super::respond::malformed;
+use crate::error::Answer;
 
 /// The name of a secret from a part of a path.
 fn name(path: &str) -> String {
@@ -34,41 +31,41 @@ fn value(body: &Value) -> Result<SecretValue, MarathonError> {
 }
 
 /// `GET /secrets/v1/secret/default?list=true`.
-pub(super) async fn list(State(api): Api, call: Call) -> Answer {
-    call.answer(&api, Request::Secrets(SecretRequest::List { folder: String::new() })).await
+pub(super) async fn list(call: Call) -> Answer {
+    call.answer(Request::Secrets(SecretRequest::List { folder: String::new() })).await
 }
 
 /// `GET …/{name}`, or `GET …/{folder}?list=true`.
-pub(super) async fn show(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+pub(super) async fn show(Path(path): Path<String>, call: Call) -> Answer {
     let request = if call.query.flag("list", false) {
         SecretRequest::List { folder: name(&path) }
     } else {
         SecretRequest::Get { name: name(&path) }
     };
-    call.answer(&api, Request::Secrets(request)).await
+    call.answer(Request::Secrets(request)).await
 }
 
 /// `PUT …/{name}`: a new secret.
-pub(super) async fn create(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
-    set(&api, &path, call, true).await
+pub(super) async fn create(Path(path): Path<String>, call: Call) -> Answer {
+    set(&path, call, true).await
 }
 
 /// `PATCH …/{name}`: another value for a secret.
-pub(super) async fn change(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
-    set(&api, &path, call, false).await
+pub(super) async fn change(Path(path): Path<String>, call: Call) -> Answer {
+    set(&path, call, false).await
 }
 
-async fn set(api: &Arc<dyn MarathonApi>, path: &str, call: Call, is_new: bool) -> Answer {
+async fn set(path: &str, call: Call, is_new: bool) -> Answer {
     let value = value(&call.json()?)?;
     let request = SecretRequest::Set { name: name(path), value, is_new };
-    call.answer(api, Request::Secrets(request)).await
+    call.answer(Request::Secrets(request)).await
 }
 
 /// `DELETE …/{name}`. As an extension of mesita, this refuses to remove a secret that apps need, unless `force=true`.
-pub(super) async fn remove(State(api): Api, Path(path): Path<String>, call: Call) -> Answer {
+pub(super) async fn remove(Path(path): Path<String>, call: Call) -> Answer {
     let force = call.query.flag("force", false);
     let request = SecretRequest::Remove { name: name(&path), force };
-    call.answer(&api, Request::Secrets(request)).await
+    call.answer(Request::Secrets(request)).await
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Path;
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{Response, StatusCode, header};
 use axum::response::Redirect;
 use axum::routing::get;
 
-use crate::error::text;
+use crate::error::{respond, text};
 
 /// What the page may load: only its own files. This also blocks scripts that a task smuggles into a name.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -81,8 +81,7 @@ async fn asset(Path(name): Path<String>) -> Response<Body> {
 }
 
 fn serve(asset: &Asset) -> Response<Body> {
-    let mut response = Response::new(Body::from(asset.content));
-    for (name, value) in [
+    let headers = [
         (header::CONTENT_TYPE, asset.kind),
         // After an update of mesita, the browser must not mix files of two versions.
         (header::CACHE_CONTROL, "no-store"),
@@ -90,10 +89,8 @@ fn serve(asset: &Asset) -> Response<Body> {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::X_FRAME_OPTIONS, "DENY"),
         (header::REFERRER_POLICY, "no-referrer"),
-    ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
-    response
+    ];
+    respond(StatusCode::OK, headers, asset.content)
 }
 
 #[cfg(test)]

@@ -12,29 +12,26 @@ mod login;
 mod publisher;
 
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderValue, Response, StatusCode, header};
+use axum::http::{Response, StatusCode, header};
 use axum::middleware::from_fn;
 use axum::routing::get;
 use futures_util::StreamExt as _;
 use mesita_api::ApiError;
 use mesita_api::documents::Document;
-use mesita_api::interfaces::cluster::ClusterApi;
-use mesita_api::interfaces::{FaultApi, MarathonApi, OperatorApi};
 use mesita_api::page::{AgentSelection, PageDocument};
 use mesita_base::id::FrameworkId;
 
 #[cfg(feature = "tls")]
 pub use self::login::PageLogins;
-use self::publisher::Publisher;
+pub use self::publisher::Page;
 use super::access::authorize;
 use super::cluster::answer;
-use super::error::{Answer, Refusal, refusal, text};
+use super::error::{Answer, Refusal, refusal, respond, text};
 use super::messages::document;
 use super::revocation::{ACCESS_ENDED, LastMessage};
 
@@ -42,36 +39,7 @@ use super::revocation::{ACCESS_ENDED, LastMessage};
 /// revoked token ends the stream at once.)
 const STREAM_LIFETIME: Duration = Duration::from_secs(10 * 60);
 
-/// The web page of a master.
-#[derive(Clone)]
-pub struct Page {
-    operator: Arc<dyn OperatorApi>,
-    publisher: Publisher,
-}
-
 impl Page {
-    /// Creates the page. It shows what these interfaces say of the cluster.
-    pub fn new(
-        operator: Arc<dyn OperatorApi>,
-        marathon: Arc<dyn MarathonApi>,
-        cluster: Arc<dyn ClusterApi>,
-    ) -> Self {
-        let publisher = Publisher::new(Arc::clone(&operator), marathon, cluster);
-        Self { operator, publisher }
-    }
-
-    /// Also shows the faults of a cluster that takes them.
-    #[must_use]
-    pub fn with_faults(mut self, faults: Option<Arc<dyn FaultApi>>) -> Self {
-        self.publisher.faults = faults;
-        self
-    }
-
-    /// Sends the state of the cluster to the open pages until the shutdown.
-    pub async fn run(self, shutdown: mesita_base::spawn::Shutdown) {
-        self.publisher.run(shutdown).await;
-    }
-
     /// The routes. The page and its files need no permission, because they reveal nothing of the cluster.
     pub fn router(&self) -> Router {
         Router::new()
@@ -98,14 +66,11 @@ impl Page {
 
 /// The state of the cluster and then its changes, as one JSON object per line.
 async fn events(State(page): State<Page>) -> Answer {
-    let lines = page.publisher.subscribe().map_err(Refusal::at("/ui/events"))?;
+    let lines = page.subscribe().map_err(Refusal::at("/ui/events"))?;
     let lines = lines.take_until(tokio::time::sleep(STREAM_LIFETIME));
     // The stream has no length, so it is not compressed, and each line reaches the page at once.
-    let mut response = Response::new(Body::from_stream(lines.map(Ok::<_, Infallible>)));
-    for (name, value) in [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")]
-    {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
+    let headers = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
+    let mut response = respond(StatusCode::OK, headers, Body::from_stream(lines.map(Ok::<_, Infallible>)));
     response.extensions_mut().insert(LastMessage(feed::problem_line(ACCESS_ENDED)));
     Ok(response)
 }

@@ -69,26 +69,34 @@ fn steady(mut status: ClusterStatus) -> Result<Value, serde_json::Error> {
     Ok(status)
 }
 
-/// Sends the state of the cluster to all open pages. Clones share them.
+/// The web page of a master. It sends the state of the cluster to all open pages. Clones share them.
 #[derive(Clone)]
-pub(super) struct Publisher {
-    operator: Arc<dyn OperatorApi>,
+pub struct Page {
+    pub(super) operator: Arc<dyn OperatorApi>,
     marathon: Arc<dyn MarathonApi>,
     cluster: Arc<dyn ClusterApi>,
     /// `None` if the cluster takes no faults.
-    pub(super) faults: Option<Arc<dyn FaultApi>>,
+    faults: Option<Arc<dyn FaultApi>>,
     feed: Arc<Mutex<Feed>>,
     /// Wakes the publisher for the first page.
     opened: Arc<Notify>,
 }
 
-impl Publisher {
-    pub(super) fn new(
+impl Page {
+    /// Creates the page. It shows what these interfaces say of the cluster.
+    pub fn new(
         operator: Arc<dyn OperatorApi>,
         marathon: Arc<dyn MarathonApi>,
         cluster: Arc<dyn ClusterApi>,
     ) -> Self {
         Self { operator, marathon, cluster, faults: None, feed: Arc::default(), opened: Arc::default() }
+    }
+
+    /// Also shows the faults of a cluster that takes them.
+    #[must_use]
+    pub fn with_faults(mut self, faults: Option<Arc<dyn FaultApi>>) -> Self {
+        self.faults = faults;
+        self
     }
 
     fn feed(&self) -> MutexGuard<'_, Feed> {
@@ -109,7 +117,7 @@ impl Publisher {
     }
 
     /// Follows the cluster until the shutdown, but only while a page is open.
-    pub(super) async fn run(&self, mut shutdown: Shutdown) {
+    pub async fn run(self, mut shutdown: Shutdown) {
         tokio::select! {
             () = self.follow_for_ever() => {}
             () = shutdown.requested() => {}
