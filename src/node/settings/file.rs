@@ -84,16 +84,12 @@ impl File<'_> {
 
     fn key(&mut self, key: &'static Key, value: &Spanned<DeValue<'_>>) -> Result<(), Problem> {
         let source = Source::File(self.place(value.span()));
-        match key.read(&raw(value.get_ref())) {
-            Ok(value) => {
-                self.settings.push((key, Setting { value, source }));
-                Ok(())
-            }
-            Err(refusal) => {
-                let found = self.written(value.span());
-                Err(Problem::Value { from: source, key: key.name, found, refusal: Box::new(refusal) })
-            }
-        }
+        let value = key.read(&raw(value.get_ref())).map_err(|refusal| {
+            let found = self.written(value.span());
+            Problem::Value { from: source.clone(), key: key.name, found, refusal: Box::new(refusal) }
+        })?;
+        self.settings.push((key, Setting { value, source }));
+        Ok(())
     }
 }
 

@@ -108,6 +108,16 @@ impl Kind {
     /// The value has the wrong type, is malformed or out of range.
     pub fn read(self, raw: &Raw<'_>) -> Result<Value, InvalidValue> {
         let refused = || InvalidValue { allowed: self.allowed(), detail: None };
+        let is_list = matches!(
+            self,
+            Self::Hosts
+                | Self::Addresses
+                | Self::Networks
+                | Self::Paths
+                | Self::LogReceivers
+                | Self::Choices(_)
+                | Self::AnyOf(_)
+        );
         match (self, raw) {
             (Self::Switch, Raw::Switch(switch)) => Ok(Value::Switch(*switch)),
             (Self::Switch, Raw::Typed(text)) => text.parse().map(Value::Switch).map_err(|_| refused()),
@@ -117,44 +127,15 @@ impl Kind {
             (Self::Count(..), Raw::Typed(text)) => {
                 text.parse().map_err(|_| refused()).and_then(|number| self.count(number))
             }
-            (
-                Self::Hosts
-                | Self::Addresses
-                | Self::Networks
-                | Self::Paths
-                | Self::LogReceivers
-                | Self::Choices(_)
-                | Self::AnyOf(_),
-                Raw::List(items),
-            ) => self.list(items),
-            (
-                Self::Hosts
-                | Self::Addresses
-                | Self::Networks
-                | Self::Paths
-                | Self::LogReceivers
-                | Self::Choices(_)
-                | Self::AnyOf(_),
-                Raw::Typed(text),
-            ) => {
+            (_, Raw::List(items)) if is_list => self.list(items),
+            (_, Raw::Typed(text)) if is_list => {
                 let items: Vec<&str> =
                     text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
                 self.list(&items)
             }
-            (
-                Self::Switch
-                | Self::Count(..)
-                | Self::Hosts
-                | Self::Addresses
-                | Self::Networks
-                | Self::Paths
-                | Self::LogReceivers
-                | Self::Choices(_)
-                | Self::AnyOf(_),
-                _,
-            ) => Err(refused()),
-            (_, Raw::Typed(text) | Raw::Text(text)) => self.text(text),
-            (_, Raw::Whole(_) | Raw::Switch(_) | Raw::List(_) | Raw::Other) => Err(refused()),
+            (Self::Switch | Self::Count(..), _) => Err(refused()),
+            (_, Raw::Typed(text) | Raw::Text(text)) if !is_list => self.text(text),
+            _ => Err(refused()),
         }
     }
 

@@ -171,10 +171,8 @@ impl Settings {
     /// The value of a text key.
     #[must_use]
     pub fn text(&self, key: &Key) -> Option<String> {
-        match self.value(key) {
-            Some(Value::Text(text)) => Some(text),
-            _ => None,
-        }
+        let Value::Text(text) = self.value(key)? else { return None };
+        Some(text)
     }
 
     /// The value of a list key.
@@ -189,10 +187,8 @@ impl Settings {
     /// The value of a key that is a socket address.
     #[must_use]
     pub fn address(&self, key: &Key) -> Option<SocketAddr> {
-        match self.value(key) {
-            Some(Value::Address(address)) => Some(address),
-            _ => None,
-        }
+        let Value::Address(address) = self.value(key)? else { return None };
+        Some(address)
     }
 
     /// The value of a boolean key.
@@ -204,18 +200,14 @@ impl Settings {
     /// The value of a numeric key.
     #[must_use]
     pub fn count(&self, key: &Key) -> Option<usize> {
-        match self.value(key) {
-            Some(Value::Count(number)) => usize::try_from(number).ok(),
-            _ => None,
-        }
+        let Value::Count(number) = self.value(key)? else { return None };
+        usize::try_from(number).ok()
     }
 
     /// The value of a duration key.
     #[must_use]
     pub fn time(&self, key: &Key) -> Option<Duration> {
-        match self.value(key) {
-            Some(Value::Time(time)) => Some(time),
-            _ => None,
-        }
+        let Value::Time(time) = self.value(key)? else { return None };
+        Some(time)
     }
 }
