@@ -222,6 +222,20 @@ impl BackgroundJobs {
         });
     }
 
+    /// Starts a job that has nothing to clean up: the shutdown ends it at its next `await`.
+    pub fn spawn_until_shutdown<F>(&mut self, name: &'static str, work: F)
+    where
+        F: Future<Output = Result<(), Fatal>> + Send + 'static,
+    {
+        let (work, mut shutdown) = (Box::pin(work), self.shutdown());
+        self.spawn(name, async move {
+            tokio::select! {
+                outcome = work => outcome,
+                () = shutdown.requested() => Ok(()),
+            }
+        });
+    }
+
     /// Asks every job to stop, and waits for them at most `deadline`. When `skip_grace` completes, asks them to end
     /// at once. Returns whether all jobs have ended.
     pub async fn stop(mut self, deadline: Duration, skip_grace: impl Future<Output = ()>) -> bool {

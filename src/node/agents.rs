@@ -1,7 +1,7 @@
 //! The agents of a node, with their containerizers.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -9,106 +9,40 @@ use mesita_agent::containerizer::output::Rotation;
 use mesita_agent::containerizer::{self, ContainerError, Containerizer};
 use mesita_agent::core::container::Kind;
 use mesita_agent::log_shipping::run::{LogShipper, ShipperSettings};
+use mesita_agent::run::{Drained, Handle as Agent};
 use mesita_api::config::{Executor, Listen, NodeConfig};
 use mesita_api::deploy_policy::node_attributes;
 use mesita_api::faults::NumberedAgent;
-use mesita_api::interfaces::archives::ArchiveSource;
-use mesita_api::interfaces::{
-    AgentApi, ContainerDns, Diagnostics, MasterConnector, MetricsApi, NamesApi, ServiceNetwork,
-};
+use mesita_api::interfaces::{AgentApi, Diagnostics, MasterConnector, MetricsApi};
 use mesita_api::resources::Resources;
 use mesita_api::v1;
 use mesita_base::clock::SystemClock;
 use mesita_base::id::AgentId;
-use mesita_base::spawn::{BackgroundJobs, Fatal};
+use mesita_base::spawn::BackgroundJobs;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
-use super::containerizers::{AgentDirectories, fakes, start_containerizers};
+use super::cluster_link::{ClusterLink, MasterConnection};
+use super::containerizers::{fakes, start_containerizers};
 use super::damage::{Copies, explain_store};
-use super::data::Data;
-use super::in_process_leader::InProcessLeader;
-use super::journal::Journal;
-use super::listen::BoundListeners;
-use super::metrics::{MeasuredParts, SharedParts};
+use super::master::Environment;
+use super::metrics::MeasuredParts;
 use super::ports::PortBlock;
 use super::start::{grace_skipped, serve};
-use super::wires::{FaultyLeaderConnection, FaultyNetwork, Part};
+use super::wires::{FaultyLeaderConnection, Part};
 use super::{StartError, flags, listen};
 
 /// How long the remaining containers of an agent may take to end after the agent has stopped.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the agents of a node need to start.
-pub(super) struct Environment {
-    pub(super) config: NodeConfig,
-    pub(super) data: Data,
-    pub(super) master: MasterConnection,
-    /// The address of this node's Mesos API, which tasks receive in their environment. `None` for a node without a
-    /// master.
-    pub(super) master_address: Option<SocketAddr>,
-    /// The address at which the other nodes of the cluster reach this host. `None` if there are no other nodes.
-    pub(super) cluster_ip: Option<IpAddr>,
-    /// `host:port` at which other nodes reach the tasks of this one. `None` if there are no other nodes, or if a master
-    /// of this node announces the address.
-    pub(super) peer_address: Option<String>,
-    /// Leads containers to services on other nodes. `None` if there are no other nodes.
-    pub(super) services: Option<Arc<dyn ServiceNetwork>>,
-    /// The proxy in this process, which also a cluster without other nodes has.
-    #[cfg(feature = "docker")]
-    pub(super) proxy: Option<Arc<dyn ServiceNetwork>>,
-    /// Who may use the APIs of the agents.
-    pub(super) access: mesita_server::Access,
-    pub(super) failures: mpsc::UnboundedSender<Fatal>,
-    /// Listeners that the program around this node has bound.
-    pub(super) bound_listeners: Arc<Mutex<BoundListeners>>,
-    /// The names that the DNS server of this node knows, if it has one.
-    pub(super) names: Option<Arc<dyn NamesApi>>,
-    /// Lets containers ask that server.
-    pub(super) container_dns: Option<Arc<dyn ContainerDns>>,
-    /// The metrics of the parts that the node has once. `None` if a master shows them.
-    pub(super) shared_parts: Option<Arc<SharedParts>>,
-    /// The images and files that the masters keep for the agents. `None` if other machines cannot join the cluster.
-    pub(super) archives: Option<Arc<dyn ArchiveSource>>,
-    /// Checks the copies of volumes before a launch.
-    pub(super) launch_guard: Option<Arc<dyn mesita_api::interfaces::volumes::LaunchGuard>>,
-}
-
-/// Connects agents to the leading master.
-pub(super) enum MasterConnection {
-    Direct(Arc<dyn MasterConnector>),
-    /// Through a network into which tests inject faults.
-    Faulty(InProcessLeader, FaultyNetwork, Journal),
-}
-
-impl Environment {
-    /// The metrics of an agent. The first agent of a node without masters also shows those of the other parts.
-    fn metrics(&self, number: usize, agent: Arc<dyn MetricsApi>) -> Arc<dyn MetricsApi> {
-        match &self.shared_parts {
-            Some(parts) if number == 0 => Arc::new(MeasuredParts(vec![agent, parts.clone()])),
-            _ => agent,
-        }
-    }
-
-    fn master_for(&self, agent: usize) -> Arc<dyn MasterConnector> {
-        match &self.master {
-            MasterConnection::Direct(master) => Arc::clone(master),
-            MasterConnection::Faulty(leading, network, journal) => Arc::new(FaultyLeaderConnection {
-                agent,
-                leading: leading.clone(),
-                network: network.clone(),
-                journal: journal.clone(),
-            }),
-        }
-    }
-}
-
 /// The agents of a node. The node shares them with the API for faults.
 pub(super) struct Agents {
-    environment: Environment,
+    environment: Arc<Environment>,
+    link: ClusterLink,
+    /// The address of this node's Mesos API, which tasks receive in their environment. `None` for a node without a
+    /// master.
+    master_address: Option<SocketAddr>,
     slots: Vec<AgentSlot>,
-    /// Whether tasks keep running when the node stops.
-    tasks_outlive: bool,
     /// Held while an agent is killed or started again.
     changing: tokio::sync::Mutex<()>,
 }
@@ -142,7 +76,7 @@ struct SlotState {
 /// A running agent.
 struct RunningAgent {
     jobs: BackgroundJobs,
-    handle: Arc<mesita_agent::run::Handle>,
+    handle: Arc<Agent>,
     containerizers: BTreeMap<Kind, Arc<dyn Containerizer>>,
 }
 
@@ -156,7 +90,7 @@ impl AgentSlot {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn handle(&self) -> Option<Arc<mesita_agent::run::Handle>> {
+    fn handle(&self) -> Option<Arc<Agent>> {
         self.state().agent.as_ref().map(|agent| Arc::clone(&agent.handle))
     }
 
@@ -168,11 +102,13 @@ impl AgentSlot {
 
 impl Agents {
     /// Starts the agents one after another.
-    pub(super) async fn start(environment: Environment) -> Result<Self, StartError> {
-        // The node removes a temporary directory when it stops, so tasks cannot outlive the node there.
-        let tasks_outlive = environment.config.tasks_outlive && !environment.data.is_ephemeral();
-        let mut agents =
-            Self { environment, slots: Vec::new(), tasks_outlive, changing: tokio::sync::Mutex::default() };
+    pub(super) async fn start(
+        environment: Arc<Environment>,
+        link: ClusterLink,
+        master_address: Option<SocketAddr>,
+    ) -> Result<Self, StartError> {
+        let changing = tokio::sync::Mutex::default();
+        let mut agents = Self { environment, link, master_address, slots: Vec::new(), changing };
         for number in 0..agents.environment.config.agents {
             let slot = agents.slot(number)?;
             agents.slots.push(slot);
@@ -183,7 +119,7 @@ impl Agents {
 
     /// Determines the resources of an agent that has not started yet.
     fn slot(&self, number: usize) -> Result<AgentSlot, StartError> {
-        let Environment { config, data, .. } = &self.environment;
+        let Environment { config, data, .. } = &*self.environment;
         let work_dir = data.agent_work_dir(number)?;
         let (resources, ports) = match &config.agent_resources {
             Some(resources) => (resources.clone(), None),
@@ -194,33 +130,24 @@ impl Agents {
     }
 
     async fn listener(&self, number: usize) -> Result<Option<TcpListener>, StartError> {
-        let config = &self.environment.config;
+        let Environment { config, bound_listeners, .. } = &*self.environment;
         if !config.sockets {
             return Ok(None);
         }
-        let bound_listener = self
-            .environment
-            .bound_listeners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .agents
-            .remove(&number);
-        if let Some(listener) = bound_listener {
-            return listen::adopt(listener, "agent").map(Some);
-        }
+        let given = bound_listeners.lock().unwrap_or_else(PoisonError::into_inner).agents.remove(&number);
         let earlier_address = self.slots[number].state().address;
         let wanted = match earlier_address {
             Some(address) => Listen { address, required: true },
             None if number == 0 => config.agent,
             None => Listen { address: SocketAddr::new(config.agent.address.ip(), 0), required: true },
         };
-        listen::bind(wanted, "agent").await.map(Some)
+        listen::adopt_or_bind(given, wanted, "agent").await.map(Some)
     }
 
     async fn start_one(&self, number: usize) -> Result<(), StartError> {
         let listener = self.listener(number).await?;
         let address = listener.as_ref().map(|listener| listen::address_of(listener, "agent")).transpose()?;
-        let Environment { config, data, failures, .. } = &self.environment;
+        let Environment { config, data, failures, .. } = &*self.environment;
         let slot = &self.slots[number];
         slot.state().address = address;
         let work_dir = slot.work_dir.clone();
@@ -228,18 +155,17 @@ impl Agents {
         let told = address.unwrap_or_else(|| listen::no_address_of(number));
         let mut agent_config = mesita_agent::core::Config::new(work_dir, told, slot.resources.clone());
         // Other nodes must reach the tasks of this agent, even if the agent's own API listens on loopback only.
-        let host =
-            self.environment.cluster_ip.filter(|_| told.ip().is_loopback()).unwrap_or_else(|| told.ip());
+        let host = self.link.cluster_ip.filter(|_| told.ip().is_loopback()).unwrap_or_else(|| told.ip());
         agent_config.hostname =
             listen::advertised(config.advertise.as_ref(), SocketAddr::new(host, told.port()));
         agent_config.ip_address = if host.is_unspecified() { mesita_os::host::address() } else { host };
-        agent_config.peer_address.clone_from(&self.environment.peer_address);
+        agent_config.peer_address.clone_from(&self.link.peer_address);
         agent_config.attributes = attributes(config);
         agent_config.domain.clone_from(&config.agent_fault_domain);
         agent_config.retention.delay = config.gc_delay;
         agent_config.is_whole_node = config.masters == 0 && config.agents == 1;
-        agent_config.stop_grace = (!self.tasks_outlive).then_some(config.stop_grace);
-        agent_config.extra_environment = extra_environment(config, self.environment.master_address);
+        agent_config.stop_grace = (!self.environment.tasks_outlive()).then_some(config.stop_grace);
+        agent_config.extra_environment = extra_environment(config, self.master_address);
         let flags = flags::of_agent(config, &agent_config);
 
         let root = data.root().join(store_name(number));
@@ -247,39 +173,70 @@ impl Agents {
         // node left.
         let store = data.agent_store(number).map_err(|error| explain_store(error, &root, Copies::Agent))?;
         let (events, container_events) = mpsc::unbounded_channel();
-        let home = AgentDirectories {
-            directory: data.root(),
-            is_temporary: data.is_ephemeral(),
-            of_agent: &root,
-            notes: data.agent_notes(number),
-        };
         let containerizers = match config.executor {
             Executor::Fake => fakes(&mut slot.state().fakes, &events),
             Executor::Process | Executor::Docker => {
-                start_containerizers(&self.environment, self.tasks_outlive, host, home, events).await?
+                start_containerizers(&self.environment, &self.link, number, host, events).await?
             }
         };
         let mut jobs = BackgroundJobs::of_part(failures.clone(), store_name(number));
         let log_proxy = start_log_proxy(&mut jobs, config, &agent_config, data.agent_notes(number));
-        let handle = mesita_agent::run::Handle::start(
+        let handle = Agent::start(
             &mut jobs,
             agent_config,
-            self.environment.master_for(number),
+            self.master_for(number),
             containerizers.clone(),
             container_events,
             store,
             Arc::clone(&slot.clock),
             Diagnostics::new(flags, "/slave/log", config.log.clone()),
             log_proxy,
-            self.environment.launch_guard.clone(),
+            self.environment.launch_guard(),
         );
         if let Some(listener) = listener {
-            let metrics = self.environment.metrics(number, handle.clone());
-            serve_api(&mut jobs, listener, &handle, metrics, &self.environment);
+            self.serve_api(&mut jobs, number, listener, &handle);
         }
         let mut state = slot.state();
         (state.agent, state.reserved_port) = (Some(RunningAgent { jobs, handle, containerizers }), None);
         Ok(())
+    }
+
+    fn master_for(&self, agent: usize) -> Arc<dyn MasterConnector> {
+        match &self.link.master {
+            MasterConnection::Direct(master) => Arc::clone(master),
+            MasterConnection::Faulty(network) => Arc::new(FaultyLeaderConnection {
+                agent,
+                leading: self.environment.leading.clone(),
+                network: network.clone(),
+                journal: self.environment.journal.clone(),
+            }),
+        }
+    }
+
+    /// Serves the API of an agent until the agent ends. As in Mesos, an agent that is marked as gone stops answering.
+    fn serve_api(
+        &self,
+        jobs: &mut BackgroundJobs,
+        number: usize,
+        listener: TcpListener,
+        handle: &Arc<Agent>,
+    ) {
+        let environment = &self.environment;
+        let mut metrics: Arc<dyn MetricsApi> = handle.clone();
+        // The first agent of a node without masters also shows the metrics of the other parts.
+        if number == 0 && environment.config.masters == 0 {
+            metrics = Arc::new(MeasuredParts(vec![metrics, environment.shared_parts.clone()]));
+        }
+        let router = mesita_server::agent_router(handle.clone(), handle.clone(), handle.clone())
+            .merge(mesita_server::metrics_router(metrics, "/slave(1)"))
+            .merge(mesita_server::names_router(environment.names.clone()));
+        let router =
+            mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Agent(handle.clone()));
+        let agent = Arc::clone(handle);
+        let end = async move {
+            agent.ended().await;
+        };
+        serve(jobs, "agent server", listener, router, environment, self.link.access.clone(), end);
     }
 
     /// Ends an agent as a crash would. Returns false if the agent was not running, or did not end in time.
@@ -306,7 +263,7 @@ impl Agents {
     }
 
     async fn crash(&self, number: usize) -> bool {
-        let Environment { config, .. } = &self.environment;
+        let Environment { config, .. } = &*self.environment;
         let Some(slot) = self.slots.get(number) else { return false };
         let agent = {
             let mut state = slot.state();
@@ -441,7 +398,7 @@ impl Agents {
     /// Ends the remaining containers, or releases them if tasks outlive the node. Returns a description of what could
     /// not be ended.
     pub(super) async fn close(&self) -> Vec<String> {
-        if !self.tasks_outlive {
+        if !self.environment.tasks_outlive() {
             return self.end_tasks().await;
         }
         self.slots.iter().flat_map(AgentSlot::containerizers).for_each(|it| it.detach());
@@ -495,8 +452,8 @@ fn attributes(config: &NodeConfig) -> Vec<v1::Attribute> {
 }
 
 /// Describes the problems of a drain.
-fn drain_problems(id: &str, outcome: mesita_agent::run::Drained) -> Vec<String> {
-    let mesita_agent::run::Drained::Finished { unregistered, unacknowledged, unended } = outcome else {
+fn drain_problems(id: &str, outcome: Drained) -> Vec<String> {
+    let Drained::Finished { unregistered, unacknowledged, unended } = outcome else {
         return vec![format!("the agent {id} ended before it was drained")];
     };
     let mut words = Vec::new();
@@ -519,35 +476,11 @@ fn drain_problems(id: &str, outcome: mesita_agent::run::Drained) -> Vec<String> 
 
 /// Variables that every task of this node gets beside those of Mesos.
 fn extra_environment(config: &NodeConfig, master: Option<SocketAddr>) -> Vec<(String, String)> {
-    let address = master.map(|master| ("MESITA_ADDR".to_owned(), format!("http://{master}")));
-    let mut variables = Vec::from_iter(address);
-    if let Some(program) = &config.launcher_path {
-        variables.push(("MESITA_EXE".to_owned(), program.display().to_string()));
-    }
-    if let Some(run_id) = &config.run_id {
-        variables.push(("MESITA_RUN_ID".to_owned(), run_id.clone()));
-    }
-    variables
-}
-
-/// Serves the API of an agent until the agent ends. As in Mesos, an agent that is marked as gone stops answering.
-fn serve_api(
-    jobs: &mut BackgroundJobs,
-    listener: TcpListener,
-    handle: &Arc<mesita_agent::run::Handle>,
-    metrics: Arc<dyn MetricsApi>,
-    environment: &Environment,
-) {
-    let router = mesita_server::agent_router(handle.clone(), handle.clone(), handle.clone())
-        .merge(mesita_server::metrics_router(metrics, "/slave(1)"))
-        .merge(mesita_server::names_router(environment.names.clone()));
-    let router = mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Agent(handle.clone()));
-    let agent = Arc::clone(handle);
-    let end = async move {
-        agent.ended().await;
-    };
-    let Environment { config, access, .. } = environment;
-    serve(jobs, "agent server", listener, router, &config.hostnames, access.clone(), end);
+    let address = master.map(|master| format!("http://{master}"));
+    let program = config.launcher_path.as_ref().map(|program| program.display().to_string());
+    let variables =
+        [("MESITA_ADDR", address), ("MESITA_EXE", program), ("MESITA_RUN_ID", config.run_id.clone())];
+    variables.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()
 }
 
 /// Starts to forward the output of an agent's tasks, if there are receivers.

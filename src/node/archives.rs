@@ -40,7 +40,7 @@ pub(super) fn of_agent_node(
     connector: &LeaderFromAgentNode,
 ) -> Result<(), StartError> {
     let masters = Masters::Elsewhere(Arc::new(connector.master_addresses()));
-    open(jobs, environment, masters, connector.dialler()).map(drop)
+    open(jobs, environment, masters, connector.dialler.clone()).map(drop)
 }
 
 fn open(
@@ -52,8 +52,8 @@ fn open(
     let path = environment.data.root().join(ARCHIVES);
     let archives = Archives::open(&path, masters, dialler);
     let archives = Arc::new(archives.map_err(|source| StartError::DataDir { path, source })?);
-    jobs.spawn("archives", ArchiveKeeper::new(Arc::clone(&archives)).run(jobs.shutdown()));
-    let store = archives.store().clone();
+    jobs.spawn_until_shutdown("archives", ArchiveKeeper::new(Arc::clone(&archives)).run());
+    let store = archives.store.clone();
     // A node opens them once, because only clusters of one process start a master again.
     let _ = environment.archives.set(archives);
     Ok(store)

@@ -5,17 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use mesita_api::config::Executor;
-#[cfg(feature = "tls")]
-use mesita_api::config::PeerConfig;
-use mesita_api::interfaces::{AddressLender, DirectorySource, ServiceNetwork};
+use mesita_api::interfaces::{AddressLender, DirectorySource, MasterConnector, ServiceNetwork};
 #[cfg(feature = "tls")]
 use mesita_base::address::host_port;
 use mesita_base::spawn::BackgroundJobs;
 use mesita_network::proxy::run::Handle as Proxy;
-#[cfg(feature = "tls")]
-use tokio::net::TcpListener;
 
-use super::agents::MasterConnection;
 use super::error::StartError;
 #[cfg(feature = "tls")]
 use super::listen;
@@ -44,6 +39,13 @@ pub(super) struct ClusterLink {
     pub(super) services: Option<Arc<dyn ServiceNetwork>>,
 }
 
+/// Connects agents to the leading master.
+pub(super) enum MasterConnection {
+    Direct(Arc<dyn MasterConnector>),
+    /// Through a network into which tests inject faults.
+    Faulty(FaultyNetwork),
+}
+
 /// Connects a node, whose masters run already, to its cluster.
 pub(super) async fn connect(
     jobs: &mut BackgroundJobs,
@@ -52,17 +54,10 @@ pub(super) async fn connect(
     network: &FaultyNetwork,
 ) -> Result<(ClusterLink, Traffic), StartError> {
     let (mut link, source) = match masters.iter().flatten().next() {
-        Some(master) => (of_master(environment, master, network), Arc::clone(&master.directory_source)),
+        Some(master) => (of_master(environment, master, network), Arc::clone(&master.leader) as _),
         None => masters_elsewhere(jobs, environment).await?,
     };
     let traffic = Traffic::start(jobs, environment, &mut link).await;
-    // Hundreds of clusters with faults may share a process, so they have neither virtual addresses nor an ingress.
-    let master = masters.iter().flatten().next().filter(|_| environment.config.executor != Executor::Fake);
-    if let Some(master) = master.filter(|_| link.proxy.is_none()) {
-        link.proxy
-            .insert(Proxy::for_replicas(master.registry.id(), address_lender(environment)))
-            .start(jobs, Arc::new(environment.directory.clone()));
-    }
     environment.directory.follow(jobs, source);
     Ok((link, traffic))
 }
@@ -81,30 +76,27 @@ fn address_lender(_: &Environment) -> Option<Arc<dyn AddressLender>> {
 }
 
 fn of_master(environment: &Environment, master: &RunningMaster, network: &FaultyNetwork) -> ClusterLink {
+    let (id, runs_tasks) = (master.registry.id(), environment.config.executor != Executor::Fake);
     if environment.config.allows_fault_injection {
-        let (leading, journal) = (environment.leading.clone(), environment.journal.clone());
         return ClusterLink {
-            master: MasterConnection::Faulty(leading, network.clone(), journal),
+            master: MasterConnection::Faulty(network.clone()),
             cluster_ip: None,
             access: None,
             peer: master.peer,
             peer_address: None,
-            proxy: None,
+            proxy: runs_tasks.then(|| Proxy::for_replicas(id, address_lender(environment))),
             services: None,
         };
     }
     // Without other nodes, the proxy only serves virtual addresses and replicas.
-    let proxy = master.proxy.clone().or_else(|| {
-        let runs_tasks = environment.config.executor != Executor::Fake;
-        runs_tasks.then(|| Proxy::of_single_node(master.registry.id(), address_lender(environment)))
-    });
+    let alone = || runs_tasks.then(|| Proxy::of_single_node(id, address_lender(environment)));
     ClusterLink {
-        master: MasterConnection::Direct(Arc::clone(&master.leader_connector)),
+        master: MasterConnection::Direct(Arc::clone(&master.leader) as _),
         cluster_ip: master.peer.map(|at| at.ip()),
         access: master.access.clone(),
         peer: master.peer,
         peer_address: None,
-        proxy,
+        proxy: master.proxy.clone().or_else(alone),
         services: master.proxy.clone().map(|proxy| Arc::new(proxy) as _),
     }
 }
@@ -121,9 +113,14 @@ async fn masters_elsewhere(
         let connector = LeaderFromAgentNode::start(jobs, peers, data.root(), &clock).await?;
         super::archives::of_agent_node(jobs, environment, &connector)?;
         let cluster_ip = connector.own_address().await;
-        environment.credentials.get_or_init(|| connector.credentials());
-        let proxy = Proxy::new(connector.other_nodes());
-        let listener = listen_for_nodes(peers, cluster_ip).await?;
+        environment.credentials.get_or_init(|| connector.credentials.clone());
+        let proxy = Proxy::new(Arc::new(mesita_transport::TaskLinks::new(connector.credentials.clone())));
+        // Unless the configuration insists on an address, other nodes reach this one where the masters do.
+        let mut wanted = peers.listen;
+        if let Some(ip) = cluster_ip.filter(|_| !wanted.required) {
+            wanted.address.set_ip(ip);
+        }
+        let listener = listen::bind(wanted, "peer").await?;
         let peer = listen::address_of(&listener, "peer")?;
         connector.serve_tasks(
             jobs,
@@ -133,7 +130,8 @@ async fn masters_elsewhere(
             Arc::new(environment.worker.clone()),
         )?;
         let host = listen::advertised(peers.advertise.as_ref(), peer);
-        let tokens = ApiTokens::open(data.root(), TokenSource::Elsewhere(connector.requires_api_tokens()))?;
+        let tokens =
+            ApiTokens::open(data.root(), TokenSource::Elsewhere(connector.requires_api_tokens.clone()))?;
         let link = ClusterLink {
             master: MasterConnection::Direct(Arc::clone(&connector) as _),
             cluster_ip,
@@ -147,15 +145,4 @@ async fn masters_elsewhere(
     }
     let _ = (jobs, environment);
     Err(StartError::NoMasters)
-}
-
-/// Binds the listener of a node without masters. Unless the configuration insists on an address, others reach it where
-/// the masters do.
-#[cfg(feature = "tls")]
-async fn listen_for_nodes(peers: &PeerConfig, own_ip: Option<IpAddr>) -> Result<TcpListener, StartError> {
-    let mut listen = peers.listen;
-    if let Some(ip) = own_ip.filter(|_| !listen.required) {
-        listen.address.set_ip(ip);
-    }
-    listen::bind(listen, "peer").await
 }

@@ -49,7 +49,7 @@ impl Data {
     /// Opens the data directory, or makes a temporary one whose name carries the id of the run.
     pub(super) fn open(config: &NodeConfig, faults: Faults) -> Result<Self, StartError> {
         let run_id = config.run_id.as_deref();
-        match &config.data_dir {
+        let (root, disk_space, temporary) = match &config.data_dir {
             DataDir::Ephemeral => {
                 let prefix = run_id
                     .map_or_else(|| TEMPORARY_PREFIX.to_owned(), |run| format!("{TEMPORARY_PREFIX}{run}-"));
@@ -57,18 +57,10 @@ impl Data {
                     .prefix(&prefix)
                     .tempdir()
                     .map_err(|source| StartError::DataDir { path: std::env::temp_dir(), source })?;
-                let root = temporary.path().to_owned();
-                Ok(Self {
-                    root,
-                    is_ephemeral: true,
-                    faults,
-                    disk_space: None,
-                    memory: Arc::default(),
-                    temporary: Some(temporary),
-                })
+                (temporary.path().to_owned(), None, Some(temporary))
             }
             DataDir::At(path) => {
-                let failed = |source| StartError::DataDir { path: path.clone(), source };
+                let failed = StartError::at(path);
                 permissions::prepare(path).map_err(failed)?;
                 let root = path.canonicalize().map_err(failed)?;
                 // A laptop has a cluster for each project, and its user frees space before the next start.
@@ -76,16 +68,11 @@ impl Data {
                     EngineSharing::Exclusive => DiskSpace::of(&root),
                     _ => DiskSpace::of(&root).without_ballast(),
                 }));
-                Ok(Self {
-                    root,
-                    is_ephemeral: false,
-                    faults,
-                    disk_space,
-                    memory: Arc::default(),
-                    temporary: None,
-                })
+                (root, disk_space, None)
             }
-        }
+        };
+        let is_ephemeral = temporary.is_some();
+        Ok(Self { root, is_ephemeral, faults, disk_space, memory: Arc::default(), temporary })
     }
 
     /// The directory.
@@ -95,8 +82,7 @@ impl Data {
 
     /// Records this process as the owner of the directory, or that its tasks outlive the process.
     pub(super) fn write_owner(&self, outlives: bool) -> Result<(), StartError> {
-        let failed = |source| StartError::DataDir { path: self.root.clone(), source };
-        owner::write(&self.root, outlives).map_err(failed)
+        owner::write(&self.root, outlives).map_err(StartError::at(&self.root))
     }
 
     /// A second handle of the same directory. Dropping it does not remove a temporary directory.
@@ -128,7 +114,7 @@ impl Data {
 
     /// Refuses the directory if it belongs to a different number of masters: they would start with an empty registry.
     pub(super) fn check_master_count(&self, masters: usize) -> Result<(), StartError> {
-        let failed = |source| StartError::DataDir { path: self.root.clone(), source };
+        let failed = StartError::at(&self.root);
         let (mut parts, mut is_sole) = (0, false);
         for entry in fs::read_dir(&self.root).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
@@ -166,8 +152,7 @@ impl Data {
 
     /// The sandboxes of one agent.
     pub(super) fn agent_work_dir(&self, index: usize) -> Result<PathBuf, StartError> {
-        permissions::lead_to_sandboxes(&self.root, &store_name(index))
-            .map_err(|source| StartError::DataDir { path: self.root.clone(), source })
+        permissions::lead_to_sandboxes(&self.root, &store_name(index)).map_err(StartError::at(&self.root))
     }
 
     /// The directory for the notes of an agent's containerizers.
@@ -186,8 +171,7 @@ impl Data {
             return Ok(Arc::clone(store) as _);
         }
         let path = self.root.join(directory);
-        permissions::store_directory(&path)
-            .map_err(|source| StartError::DataDir { path: path.clone(), source })?;
+        permissions::store_directory(&path).map_err(StartError::at(&path))?;
         Ok(Arc::new(SledStore::open_with(&path, name, self.faults.clone(), self.disk_space.clone())?))
     }
 

@@ -20,6 +20,11 @@ use super::listen;
 /// A DNS server that does not answer yet.
 #[derive(Default)]
 pub(super) struct Dns {
+    /// The names that the server knows, for the HTTP API of mesos-dns.
+    pub(super) names: Option<Arc<dyn NamesApi>>,
+    /// Lets containers ask the server. Its addresses in their networks follow from the data directory of the node.
+    pub(super) for_containers: Option<Arc<dyn ContainerDns>>,
+    pub(super) metrics: Option<Arc<dyn MetricsApi>>,
     #[cfg(feature = "dns")]
     server: Option<(Arc<NameServer>, Option<Listeners>)>,
 }
@@ -31,7 +36,7 @@ impl Dns {
     ///
     /// # Errors
     /// The node cannot listen at the configured address.
-    pub(super) async fn bind(config: &NodeConfig) -> Result<Self, StartError> {
+    pub(super) async fn bind(config: &NodeConfig, data_dir: &Path) -> Result<Self, StartError> {
         let Some(dns) = config.dns.clone().filter(|_| config.sockets) else { return Ok(Self::default()) };
         let listeners = match listen::bind_with_udp(dns.listen, "dns").await {
             Ok((tcp, udp)) => Some(Listeners { udp, tcp }),
@@ -45,25 +50,13 @@ impl Dns {
         let address = dns.listen.address;
         let server = NameServer::new(dns, listeners.as_ref(), u32::try_from(seconds).unwrap_or(0));
         let server = server.map_err(|source| StartError::Listen { what: "dns", address, source })?;
-        Ok(Self { server: Some((server, listeners)) })
-    }
-
-    /// The names that the server knows, for the HTTP API of mesos-dns.
-    pub(super) fn api(&self) -> Option<Arc<dyn NamesApi>> {
-        let (server, _) = self.server.as_ref()?;
-        Some(Arc::clone(server) as _)
-    }
-
-    /// Lets containers ask the server. Its addresses in their networks follow from the data directory of the node.
-    pub(super) fn for_containers(&self, data_dir: &Path) -> Option<Arc<dyn ContainerDns>> {
-        let (server, _) = self.server.as_ref()?;
-        Some(Arc::new(ContainerListeners::new(Arc::clone(server), data_dir.display().to_string())))
-    }
-
-    /// The metrics of the server.
-    pub(super) fn metrics(&self) -> Option<Arc<dyn MetricsApi>> {
-        let (server, _) = self.server.as_ref()?;
-        Some(Arc::clone(server) as _)
+        let for_containers = ContainerListeners::new(Arc::clone(&server), data_dir.display().to_string());
+        Ok(Self {
+            names: Some(server.clone()),
+            for_containers: Some(Arc::new(for_containers)),
+            metrics: Some(server.clone()),
+            server: Some((server, listeners)),
+        })
     }
 
     /// Starts the server. `virtual_names` has the virtual addresses of apps, if there are any. Returns the server's
@@ -84,20 +77,8 @@ impl Dns {
 #[cfg(not(feature = "dns"))]
 impl Dns {
     /// Does nothing: this build has no DNS server.
-    pub(super) async fn bind(_: &NodeConfig) -> Result<Self, StartError> {
+    pub(super) async fn bind(_: &NodeConfig, _: &Path) -> Result<Self, StartError> {
         Ok(Self::default())
-    }
-
-    pub(super) fn api(&self) -> Option<Arc<dyn NamesApi>> {
-        None
-    }
-
-    pub(super) fn for_containers(&self, _: &Path) -> Option<Arc<dyn ContainerDns>> {
-        None
-    }
-
-    pub(super) fn metrics(&self) -> Option<Arc<dyn MetricsApi>> {
-        None
     }
 
     pub(super) fn start(

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesita_agent::containerizer::ContainerizerError;
 use mesita_registry::run::RegistryError;
@@ -104,6 +104,13 @@ pub enum StartError {
         "no block of free host ports is left for an agent. End other clusters on this machine, or name ports with --agent-resources 'cpus:1;mem:1024;ports:[40000-40099]'"
     )]
     NoPorts,
+}
+
+impl StartError {
+    /// Converts an error of a file or directory at `path`.
+    pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Self + Copy {
+        move |source| Self::DataDir { path: path.to_owned(), source }
+    }
 }
 
 /// Describes why a listener could not be bound, and what the operator can do.

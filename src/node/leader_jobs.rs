@@ -40,7 +40,7 @@ pub(super) fn start(
     clock: &Arc<SystemClock>,
 ) {
     let (config, keys) = (environment.config.ingress.clone(), environment.secret_keys.clone());
-    let (registry, clock, mut shutdown) = (apis.registry.clone(), Arc::clone(clock), jobs.shutdown());
+    let (registry, clock) = (apis.registry.clone(), Arc::clone(clock));
     let master = Arc::new(OwnMaster {
         registry: registry.clone(),
         services: Arc::clone(&apis.marathon),
@@ -56,7 +56,7 @@ pub(super) fn start(
         data_dir: environment.data.root().to_owned(),
         clock: Arc::clone(&clock),
     };
-    let leading = async move {
+    jobs.spawn_until_shutdown("jobs of the leader", async move {
         let mut leadership = registry.watch_leadership();
         loop {
             let current = *leadership.borrow_and_update();
@@ -73,17 +73,10 @@ pub(super) fn start(
             tokio::select! {
                 // A master that has stopped leading must not overwrite what the next leader says.
                 biased;
-                has_stopped = async { leadership.wait_for(|next| *next != current).await.is_err() } => if has_stopped { return },
+                has_stopped = async { leadership.wait_for(|next| *next != current).await.is_err() } => if has_stopped { return Ok(()) },
                 () = controlling => {}
             }
         }
-    };
-    jobs.spawn("jobs of the leader", async move {
-        tokio::select! {
-            () = leading => {}
-            () = shutdown.requested() => {}
-        }
-        Ok(())
     });
 }
 

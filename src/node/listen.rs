@@ -80,15 +80,14 @@ impl Addresses {
 }
 
 /// Stands for the address of a master that has no listener.
-pub(super) const NO_ADDRESS: SocketAddr =
-    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
+pub(super) const NO_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// Stands for the address of an agent that has no listener. Each agent has a different one, because masters tell
 /// agents apart by their addresses.
 pub(super) fn no_address_of(number: usize) -> SocketAddr {
     let number = u32::try_from(number).unwrap_or(0) & 0x00ff_ffff;
-    let ip = u32::from(std::net::Ipv4Addr::LOCALHOST).wrapping_add(number);
-    SocketAddr::from((std::net::Ipv4Addr::from(ip), 0))
+    let ip = u32::from(Ipv4Addr::LOCALHOST).wrapping_add(number);
+    SocketAddr::from((Ipv4Addr::from(ip), 0))
 }
 
 /// Listeners that the program around the node has bound, by the number of their master or agent.
@@ -133,11 +132,16 @@ pub(super) fn keep_address(data_dir: &Path, address: SocketAddr) -> Result<(), S
     files::write_private(&directory, ADDRESS_FILE, address.to_string().as_bytes()).map_err(failed)
 }
 
-/// Takes over a listener that the program around the node has bound.
+/// Takes over a listener that the program around this node has bound, or binds one without it.
 ///
 /// # Errors
-/// The operating system rejects the listener.
-pub(super) fn adopt(listener: std::net::TcpListener, what: &'static str) -> Result<TcpListener, StartError> {
+/// The operating system rejects the listener or the address.
+pub(super) async fn adopt_or_bind(
+    given: Option<std::net::TcpListener>,
+    listen: Listen,
+    what: &'static str,
+) -> Result<TcpListener, StartError> {
+    let Some(listener) = given else { return bind(listen, what).await };
     let address = listener.local_addr().unwrap_or(NO_ADDRESS);
     let failed = |source| StartError::Listen { what, address, source };
     listener.set_nonblocking(true).map_err(failed)?;

@@ -6,11 +6,12 @@ use std::future::pending;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use futures_util::FutureExt as _;
 use mesita_api::config::{Advertise, Executor, Listen, NodeConfig};
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::interfaces::volumes::{LaunchGuard, NodeWorkers};
 use mesita_api::interfaces::{
-    Diagnostics, DirectorySource, FaultApi, MasterConnector, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
+    ContainerDns, Diagnostics, FaultApi, MetricsApi, NamesApi, SchedulerApi, TaskNetwork,
 };
 use mesita_base::clock::SystemClock;
 use mesita_base::rng::Rng;
@@ -34,7 +35,7 @@ use super::flags;
 use super::in_process_leader::{InProcessLeader, MasterApis};
 use super::journal::{Journal, What};
 use super::listen::{self, BoundListeners};
-use super::master_links::{ApiSetup, MasterGroup, RegistrySetup, keep_address, registry_setup};
+use super::master_links::{ApiSetup, LeaderLink, MasterGroup, RegistrySetup, keep_address, registry_setup};
 use super::metrics::{LinkMetrics, LogMetrics, MeasuredParts, SharedParts};
 use super::sessions::{MasterSessions, NodeSessions};
 use super::start::serve;
@@ -42,7 +43,7 @@ use super::start::serve;
 use super::worker_node::OwnNode;
 use crate::membership::{ClusterOperations, NodeReports, Schedule};
 
-/// What the masters of a node need to start.
+/// What the masters and agents of a node need to start.
 pub(super) struct Environment {
     pub(super) config: NodeConfig,
     pub(super) data: Data,
@@ -53,7 +54,7 @@ pub(super) struct Environment {
     pub(super) clocks: Vec<Arc<SystemClock>>,
     pub(super) failures: mpsc::UnboundedSender<Fatal>,
     /// Listeners that the program around this node has bound.
-    pub(super) bound_listeners: Arc<Mutex<BoundListeners>>,
+    pub(super) bound_listeners: Mutex<BoundListeners>,
     /// The addresses of each master's Mesos and Marathon APIs. A master that starts again listens there again.
     pub(super) bound: Mutex<BTreeMap<usize, (SocketAddr, SocketAddr)>>,
     pub(super) journal: Journal,
@@ -68,6 +69,8 @@ pub(super) struct Environment {
     pub(super) worker: Worker,
     /// The names that the DNS server of this node knows, if it has one.
     pub(super) names: Option<Arc<dyn NamesApi>>,
+    /// Lets containers ask that server.
+    pub(super) container_dns: Option<Arc<dyn ContainerDns>>,
     /// The metrics of the parts that the node has once.
     pub(super) shared_parts: Arc<SharedParts>,
     /// What other nodes report to the masters of this one.
@@ -87,26 +90,25 @@ impl Environment {
     pub(super) fn new(
         config: NodeConfig,
         data: Data,
-        leading: &InProcessLeader,
-        bound_listeners: Arc<Mutex<BoundListeners>>,
+        bound_listeners: BoundListeners,
         failures: mpsc::UnboundedSender<Fatal>,
         dns: &Dns,
     ) -> Result<Self, StartError> {
-        let secret_keys = SecretKeys::open(data.root())
-            .map_err(|source| StartError::DataDir { path: data.root().to_owned(), source })?;
+        let secret_keys = SecretKeys::open(data.root()).map_err(StartError::at(data.root()))?;
+        let leading = InProcessLeader::default();
         let (journal, directory) = (Journal::new(), discovery::run::Handle::default());
         let (sessions, shared_parts) =
             (NodeSessions::new(directory.clone(), config.docker.privileged), Arc::new(SharedParts::new(dns)));
         Ok(Self {
             own_cluster: Arc::new(mesita_server::OwnCluster::new(data.root())),
-            injected_faults: super::fault_api::of_node(&config, &data, leading, &journal),
+            injected_faults: super::fault_api::of_node(&config, &data, &leading, &journal),
             data,
             cluster_id: Rng::new(rand::random()).uuid().to_string(),
             master_group: MasterGroup::of(config.masters),
-            leading: leading.clone(),
+            leading,
             clocks: (0..config.masters).map(|_| Arc::new(SystemClock::new())).collect(),
             failures,
-            bound_listeners,
+            bound_listeners: Mutex::new(bound_listeners),
             bound: Mutex::default(),
             journal,
             secret_keys,
@@ -117,7 +119,8 @@ impl Environment {
             })),
             sessions,
             directory,
-            names: dns.api(),
+            names: dns.names.clone(),
+            container_dns: dns.for_containers.clone(),
             shared_parts,
             node_reports: NodeReports::default(),
             archives: Arc::default(),
@@ -160,9 +163,9 @@ impl Environment {
         None
     }
 
-    /// Who may use the APIs of a cluster that other machines cannot join.
-    pub(super) fn own_user(&self) -> mesita_server::Access {
-        mesita_server::Access::OwnCluster(Arc::clone(&self.own_cluster))
+    /// Whether tasks go on running when the node stops. They cannot in a temporary directory, which the node removes.
+    pub(super) fn tasks_outlive(&self) -> bool {
+        self.config.tasks_outlive && !self.data.is_ephemeral()
     }
 
     fn listens(&self, number: usize) -> (Listen, Listen) {
@@ -185,15 +188,8 @@ impl Environment {
             (bound_listeners.masters.remove(&number), bound_listeners.marathons.remove(&number))
         };
         let (master_listen, marathon_listen) = self.listens(number);
-        let master = match master {
-            Some(listener) => listen::adopt(listener, "master")?,
-            None => listen::bind(master_listen, "master").await?,
-        };
-        let marathon = match marathon {
-            Some(listener) => listen::adopt(listener, "marathon")?,
-            None => listen::bind(marathon_listen, "marathon").await?,
-        };
-        Ok(Some((master, marathon)))
+        let master = listen::adopt_or_bind(master, master_listen, "master").await?;
+        Ok(Some((master, listen::adopt_or_bind(marathon, marathon_listen, "marathon").await?)))
     }
 
     /// The data of one master.
@@ -213,10 +209,7 @@ impl Environment {
 pub(super) struct RunningMaster {
     pub(super) jobs: BackgroundJobs,
     pub(super) registry: Registry,
-    /// Connects the agents of this node to the leading master.
-    pub(super) leader_connector: Arc<dyn MasterConnector>,
-    /// What the leading master reports to the directory of this node.
-    pub(super) directory_source: Arc<dyn DirectorySource>,
+    pub(super) leader: Arc<dyn LeaderLink>,
     /// The addresses of its Mesos API and its Marathon API.
     pub(super) addresses: Option<(SocketAddr, SocketAddr)>,
     /// The address to which other nodes connect.
@@ -293,16 +286,19 @@ impl RunningMaster {
             .merge(mesita_server::metrics_router(metrics, "/master"))
             .merge(mesita_server::names_router(environment.names.clone()));
         let router = mesita_server::with_diagnostics(router, mesita_server::OwnProcess::Master(diagnostics));
-        let ApiSetup { router, leader_connector, directory_source, access } =
+        let ApiSetup { router, leader, access } =
             peer_listener.open(&mut jobs, &registry, environment, router).await?;
         if config.allows_fault_injection {
             let (leadership, journal) = (registry.watch_leadership(), environment.journal.clone());
             jobs.spawn("journal", watch_leadership(leadership, number, journal));
         }
-        if let Some(listeners) = listeners {
-            serve_apis(&mut jobs, listeners, router, environment, access.clone());
+        // Each port of a master has all its APIs.
+        if let Some((master, marathon)) = listeners {
+            serve(&mut jobs, "master server", master, router.clone(), environment, access.clone(), pending());
+            let router = mesita_server::at_marathon_port(router);
+            serve(&mut jobs, "marathon server", marathon, router, environment, access.clone(), pending());
         }
-        Ok(Self { jobs, registry, leader_connector, directory_source, addresses, peer, access, proxy })
+        Ok(Self { jobs, registry, leader, addresses, peer, access, proxy })
     }
 }
 
@@ -321,21 +317,6 @@ fn start_snapshots(
     }
 }
 
-/// Serves the APIs of a master. Each of its ports has all of them.
-fn serve_apis(
-    jobs: &mut BackgroundJobs,
-    (master, marathon): (TcpListener, TcpListener),
-    router: axum::Router,
-    environment: &Environment,
-    access: Option<mesita_server::Access>,
-) {
-    let (hostnames, access) =
-        (&environment.config.hostnames, access.unwrap_or_else(|| environment.own_user()));
-    serve(jobs, "master server", master, router.clone(), hostnames, access.clone(), pending());
-    let router = mesita_server::at_marathon_port(router);
-    serve(jobs, "marathon server", marathon, router, hostnames, access, pending());
-}
-
 /// Starts the job that keeps open web pages up to date. Returns the routes of the page, and those for faults if the
 /// cluster takes them.
 fn start_page_and_faults(jobs: &mut BackgroundJobs, environment: &Environment) -> axum::Router {
@@ -343,11 +324,8 @@ fn start_page_and_faults(jobs: &mut BackgroundJobs, environment: &Environment) -
     let faults = environment.injected_faults.clone().map(|faults| Arc::new(faults) as Arc<dyn FaultApi>);
     let page = mesita_server::Page::new(Arc::clone(&leading) as _, Arc::clone(&leading) as _, leading);
     let page = page.with_faults(faults.clone());
-    let (router, shutdown) = (page.router(), jobs.shutdown());
-    jobs.spawn("web page", async move {
-        page.run(shutdown).await;
-        Ok(())
-    });
+    let router = page.router();
+    jobs.spawn("web page", page.run(jobs.shutdown()).map(Ok));
     faults.map(mesita_server::faults_router).into_iter().fold(router, axum::Router::merge)
 }
 
@@ -359,11 +337,8 @@ fn sessions_router(environment: &Environment, registry: &Registry) -> axum::Rout
         #[cfg(feature = "tls")]
         credentials: environment.credentials.get().cloned(),
     }));
-    environment
-        .workers()
-        .map(mesita_server::backup_files_router)
-        .into_iter()
-        .fold(sessions, axum::Router::merge)
+    let Some(workers) = environment.workers() else { return sessions };
+    sessions.merge(mesita_server::backup_files_router(workers))
 }
 
 /// The metrics of a master. The first one also shows those of the parts that the node has once.
@@ -398,15 +373,8 @@ fn start_services(
         operator: master.clone(),
         workers: environment.workers(),
     };
-    mesita_marathon::run::Handle::start(
-        jobs,
-        registry.clone(),
-        master,
-        Arc::clone(clock),
-        prober,
-        address,
-        environment.secret_keys.clone(),
-    )
+    let (registry, clock, keys) = (registry.clone(), Arc::clone(clock), environment.secret_keys.clone());
+    mesita_marathon::run::Handle::start(jobs, registry, master, clock, prober, address, keys)
 }
 
 /// Runs the health checks of the service framework. `proxy` leads them to the tasks of other nodes.
@@ -437,10 +405,8 @@ fn start_master(
     master_config.flags = Arc::new(flags.clone());
     let diagnostics = Diagnostics::new(flags, "/master/log", config.log.clone());
     let (registry, clock) = (registry.clone(), Arc::clone(clock));
-    (
-        mesita_master::run::Handle::start(jobs, master_config, registry, clock, diagnostics.clone()),
-        diagnostics,
-    )
+    let master = mesita_master::run::Handle::start(jobs, master_config, registry, clock, diagnostics.clone());
+    (master, diagnostics)
 }
 
 /// The configuration of the Mesos master, with the address that it advertises.

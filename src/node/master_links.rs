@@ -24,24 +24,17 @@ use super::listen;
 use super::master::Environment;
 use super::wires::id_of;
 #[cfg(feature = "tls")]
-use crate::membership::{
-    ApiTokens, LocalApis, Opened, PeerEndpoint, SecretKeyExchange, TokenSource, warn_if_open,
-};
+use crate::membership::{ApiTokens, LocalApis, PeerEndpoint, SecretKeyExchange, TokenSource, warn_if_open};
 
 /// Connects several masters of one process to each other, without sockets.
 pub(super) struct MasterGroup {
     ids: BTreeSet<NodeId>,
-    hub: Hub,
+    pub(super) hub: Hub,
     /// What each master tells the others about itself.
     announced_masters: watch::Sender<BTreeMap<NodeId, MasterEntry>>,
 }
 
 impl MasterGroup {
-    /// The network in memory between the masters.
-    pub(super) fn hub(&self) -> Hub {
-        self.hub.clone()
-    }
-
     /// `None` for a single master.
     pub(super) fn of(masters: usize) -> Option<Self> {
         let ids = (0..masters).filter_map(id_of).collect();
@@ -70,12 +63,14 @@ pub(crate) enum PeerListener {
 pub(crate) struct ApiSetup {
     /// Forwards requests that only the leader can answer.
     pub(crate) router: axum::Router,
-    /// Connects the agents of this node to the leading master.
-    pub(crate) leader_connector: Arc<dyn MasterConnector>,
-    /// What the leading master reports to the directory of this node.
-    pub(crate) directory_source: Arc<dyn DirectorySource>,
+    pub(crate) leader: Arc<dyn LeaderLink>,
     pub(crate) access: Option<mesita_server::Access>,
 }
+
+/// Connects the agents and the directory of a node to the leading master.
+pub(crate) trait LeaderLink: MasterConnector + DirectorySource {}
+
+impl<T: MasterConnector + DirectorySource> LeaderLink for T {}
 
 impl PeerListener {
     /// Forwards connections to the tasks of other nodes, if there are any.
@@ -107,12 +102,7 @@ impl PeerListener {
         match self {
             Self::Absent => {
                 share_secret_keys(jobs, registry, environment);
-                Ok(ApiSetup {
-                    router,
-                    leader_connector: Arc::clone(&leading) as _,
-                    directory_source: leading,
-                    access: None,
-                })
+                Ok(ApiSetup { router, leader: leading, access: None })
             }
             #[cfg(feature = "tls")]
             Self::Endpoint(endpoint, proxy) => {
@@ -134,27 +124,15 @@ impl PeerListener {
                     worker: Arc::new(environment.worker.clone()),
                     node_reports: environment.node_reports.clone(),
                 };
-                let secret_keys = &environment.secret_keys;
-                let credentials = endpoint.credentials();
+                let Environment { config, secret_keys, .. } = environment;
+                let credentials = endpoint.credentials.clone();
                 let leader = endpoint.serve(jobs, registry, local, answers, clock, secret_keys).await?;
                 warn_if_open(&registry.view());
                 let logins = mesita_server::PageLogins::new(tokens);
                 let router =
                     mesita_server::forwarding(router, Arc::clone(&leader) as _).merge(logins.router());
-                let router = super::tls_api::start(
-                    jobs,
-                    &environment.config,
-                    credentials,
-                    Arc::clone(&logins) as _,
-                    router,
-                )
-                .await?;
-                Ok(ApiSetup {
-                    router,
-                    leader_connector: Arc::clone(&leader) as _,
-                    directory_source: leader,
-                    access: Some(mesita_server::Access::Tokens(logins)),
-                })
+                let router = super::tls_api::start(jobs, config, credentials, logins.clone(), router).await?;
+                Ok(ApiSetup { router, leader, access: Some(mesita_server::Access::Tokens(logins)) })
             }
         }
     }
@@ -169,7 +147,7 @@ fn share_secret_keys(jobs: &mut BackgroundJobs, registry: &Registry, environment
         clock: Arc::new(SystemClock::new()),
         dialler: None,
     };
-    jobs.spawn("secret keys", exchange.run(jobs.shutdown()));
+    jobs.spawn_until_shutdown("secret keys", exchange.run());
 }
 
 /// Without the feature `tls`, there is no encryption, and so no secret.
@@ -203,9 +181,9 @@ pub(crate) async fn registry_setup(
             MasterEntry { peer_address: host_port(&host, address.port()), ..entry(environment, addresses) };
         let (root, clock) = (environment.data.root(), &environment.clocks[number]);
         let opened = PeerEndpoint::open(listener, &peers.begin, root, clock, entry).await?;
-        let Opened { endpoint, registry_config, others } = opened;
-        environment.credentials.get_or_init(|| endpoint.credentials());
-        let proxy = Proxy::new(endpoint.other_nodes());
+        let (endpoint, registry_config, others) = opened;
+        environment.credentials.get_or_init(|| endpoint.credentials.clone());
+        let proxy = Proxy::new(Arc::new(mesita_transport::TaskLinks::new(endpoint.credentials.clone())));
         let peer_listener = PeerListener::Endpoint(Box::new(endpoint), proxy);
         let registry_config =
             RegistryConfig { election_timeout: environment.config.election_timeout, ..registry_config };

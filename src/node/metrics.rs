@@ -41,7 +41,7 @@ pub(super) struct SharedParts {
 
 impl SharedParts {
     pub(super) fn new(dns: &Dns) -> Self {
-        Self { names: dns.metrics(), traffic: OnceLock::new() }
+        Self { names: dns.metrics.clone(), traffic: OnceLock::new() }
     }
 }
 

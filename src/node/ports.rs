@@ -100,19 +100,17 @@ impl PortBlock {
         let folder = note.parent().unwrap_or_else(|| Path::new("/"));
         private_directory(folder)
             .and_then(|()| create_private(note)?.write_all(block.begin.to_string().as_bytes()))
-            .map_err(|source| StartError::DataDir { path: note.to_owned(), source })?;
+            .map_err(StartError::at(note))?;
         Ok(block)
     }
 
     fn try_claim(begin: u16, shared_lock: SharedLock) -> Option<Self> {
         let name = format!("mesita-ports-{begin}.lock");
-        let own = own_directory();
+        let mut claims = Vec::new();
         // Without a private directory, the lock in the temporary directory is the only one.
-        let mut claims: Vec<Claim> = own
-            .as_ref()
-            .map(|directory| Claim::take(directory.join(&name)))
-            .into_iter()
-            .collect::<Option<_>>()?;
+        if let Some(directory) = own_directory() {
+            claims.push(Claim::take(directory.join(&name))?);
+        }
         match Claim::take(std::env::temp_dir().join(name)) {
             Some(common) => claims.push(common),
             None if shared_lock == SharedLock::Required || claims.is_empty() => return None,

@@ -40,21 +40,13 @@ impl NodeSessions {
         self.agents.get_or_init(|| Arc::downgrade(agents));
     }
 
+    /// The agents of this node, once they have started.
+    pub(super) fn agents(&self) -> Option<Arc<Agents>> {
+        self.agents.get()?.upgrade()
+    }
+
     pub(super) fn agent(&self, id: &str) -> Option<Arc<dyn AgentApi>> {
-        let agents = self.agents.get()?.upgrade()?;
-        agents.apis().find(|agent| agent.agent_id().is_some_and(|own| own.as_str() == id))
-    }
-
-    /// The agents of this node that run.
-    #[cfg(feature = "tls")]
-    pub(super) fn agents(&self) -> Vec<Arc<dyn AgentApi>> {
-        self.agents.get().and_then(Weak::upgrade).map(|agents| agents.apis().collect()).unwrap_or_default()
-    }
-
-    /// The work directory of an agent of this node that runs.
-    #[cfg(feature = "tls")]
-    pub(super) fn work_directory(&self, agent_id: &str) -> Option<std::path::PathBuf> {
-        self.agents.get()?.upgrade()?.work_directory(agent_id)
+        self.agents()?.apis().find(|agent| agent.agent_id().is_some_and(|own| own.as_str() == id))
     }
 
     /// The node of an agent, if others can connect to it.

@@ -2,28 +2,27 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::config::NodeConfig;
 use mesita_api::interfaces::{AgentApi, DirectoryApi, MarathonApi, OperatorApi, SchedulerApi};
 use mesita_api::v1::master as api;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
+use mesita_server::{Access, Limits};
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::{mpsc, watch};
 
-use super::agents::{Agents, Environment};
+use super::agents::Agents;
 use super::cluster_link;
 use super::data::Data;
 use super::dns::Dns;
 use super::error::StartError;
 use super::fault_injector::{FaultInjector, FaultTarget};
-use super::in_process_leader::InProcessLeader;
 use super::journal::What;
 use super::leftovers::end_orphaned_tasks;
 use super::listen::{self, Addresses, BoundListeners};
-use super::master::{self, RunningMaster};
-use super::master_links::MasterGroup;
+use super::master::{Environment, RunningMaster};
 use super::ordered_stop::end_in_order;
 use super::traffic::Traffic;
 use super::wires::{FaultyNetwork, Part};
@@ -46,10 +45,9 @@ pub struct Node {
     failures: mpsc::UnboundedReceiver<Fatal>,
     /// Failures that [`Node::kill`] received from other parts, for the next call of [`Node::next_failure`].
     deferred_failures: VecDeque<Fatal>,
-    environment: master::Environment,
+    environment: Arc<Environment>,
     /// `None` for a master that was killed.
     masters: Vec<Option<RunningMaster>>,
-    leading: InProcessLeader,
     agents: Arc<Agents>,
     traffic: Traffic,
     network: FaultyNetwork,
@@ -57,7 +55,6 @@ pub struct Node {
     addresses: Addresses,
     /// Sockets that hold the ports of killed masters until these start again.
     reserved: BTreeMap<Part, Vec<TcpSocket>>,
-    stop_deadline: Duration,
     /// The cluster has removed this node, so the tasks of its agents must end, too.
     is_removed: bool,
 }
@@ -84,18 +81,11 @@ impl Node {
         config.hostnames.extend(config.advertise.as_ref().map(|advertise| advertise.host.clone()));
         let (mut jobs, failures) = BackgroundJobs::new();
         let data = open_data(&config)?;
-        let dns = Dns::bind(&config).await?;
-        let outlives = config.tasks_outlive && !data.is_ephemeral();
-        let (leading, bound_listeners) = (InProcessLeader::default(), Arc::new(Mutex::new(bound_listeners)));
-        let environment = master::Environment::new(
-            config.clone(),
-            data.share(),
-            &leading,
-            bound_listeners.clone(),
-            jobs.fatal(),
-            &dns,
-        )?;
-        let network = FaultyNetwork::new(environment.master_group.as_ref().map(MasterGroup::hub));
+        let dns = Dns::bind(&config, data.root()).await?;
+        let environment =
+            Arc::new(Environment::new(config, data.share(), bound_listeners, jobs.fatal(), &dns)?);
+        let outlives = environment.tasks_outlive();
+        let network = FaultyNetwork::new(environment.master_group.as_ref().map(|group| group.hub.clone()));
         let masters = start_masters(&environment).await?;
         // Claim the data directory only after its stores are open; until then another process may own it.
         if !masters.is_empty() {
@@ -104,41 +94,27 @@ impl Node {
         let bound: Vec<_> = masters.iter().flatten().filter_map(|master| master.addresses).collect();
         let (link, traffic) =
             Box::pin(cluster_link::connect(&mut jobs, &environment, &masters, &network)).await?;
-        let environment_of_agents = Environment {
-            config,
-            data: data.share(),
-            master: link.master,
-            master_address: bound.first().map(|(master, _)| listen::reachable_here(*master)),
-            cluster_ip: link.cluster_ip,
-            peer_address: link.peer_address,
-            access: link.access.unwrap_or_else(|| environment.own_user()),
-            services: link.services,
-            #[cfg(feature = "docker")]
-            proxy: link.proxy.map(|proxy| Arc::new(proxy) as _),
-            failures: jobs.fatal(),
-            bound_listeners,
-            names: dns.api(),
-            container_dns: dns.for_containers(data.root()),
-            shared_parts: masters.is_empty().then(|| Arc::clone(&environment.shared_parts)),
-            archives: environment.archives.get().cloned(),
-            launch_guard: environment.launch_guard(),
-        };
-        let agents = Arc::new(Agents::start(environment_of_agents).await?);
+        let (peer, master) = (link.peer, bound.first().map(|(master, _)| listen::reachable_here(*master)));
+        let agents = Arc::new(Agents::start(Arc::clone(&environment), link, master).await?);
         environment.set_agents(&mut jobs, &agents);
         traffic.follow_recovery(&mut jobs, &agents);
-        complete_claim(&mut jobs, &data, masters.is_empty(), outlives)?;
+        // The only stores of a node without masters are those of its agents.
+        if masters.is_empty() {
+            data.write_owner(outlives)?;
+        }
+        if outlives {
+            jobs.spawn("leftovers", end_orphaned_tasks(data.root().to_owned()));
+        }
 
         let dns = dns.start(&mut jobs, &environment.directory, traffic.names.clone());
         let advertise = environment.config.advertise.as_ref();
         Ok(Self {
-            addresses: Addresses::new(advertise, &bound, agents.addresses(), link.peer, dns),
+            addresses: Addresses::new(advertise, &bound, agents.addresses(), peer, dns),
             jobs,
             failures,
             deferred_failures: VecDeque::new(),
-            stop_deadline: environment.config.stop_deadline,
             environment,
             masters,
-            leading,
             agents,
             traffic,
             network,
@@ -156,7 +132,7 @@ impl Node {
     /// The number of the master of this node that leads, counted from 0. A paused master does not count.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
-        let (id, _) = self.leading.leader().ok()?;
+        let (id, _) = self.environment.leading.leader().ok()?;
         self.masters
             .iter()
             .position(|master| master.as_ref().is_some_and(|master| master.registry.id() == id))
@@ -219,9 +195,9 @@ impl Node {
             Part::Master(number) => match self.masters.get_mut(number).and_then(Option::take) {
                 Some(master) => {
                     let (id, led) = (master.registry.id(), master.registry.leading_term().is_some());
-                    self.leading.remove(id);
-                    self.leading.pause(id, false);
-                    let has_ended = master.crash(self.stop_deadline).await;
+                    self.environment.leading.remove(id);
+                    self.environment.leading.pause(id, false);
+                    let has_ended = master.crash(self.environment.config.stop_deadline).await;
                     if led {
                         self.environment.journal.record(What::Deposed(number));
                     }
@@ -288,7 +264,7 @@ impl Node {
         if let Part::Master(number) = part
             && let Some(Some(master)) = self.masters.get(number)
         {
-            self.leading.pause(master.registry.id(), is_paused);
+            self.environment.leading.pause(master.registry.id(), is_paused);
         }
     }
 
@@ -363,24 +339,24 @@ impl Node {
     /// Marathon's API, without a socket.
     #[must_use]
     pub fn marathon(&self) -> Arc<dyn MarathonApi> {
-        Arc::new(self.leading.clone())
+        Arc::new(self.environment.leading.clone())
     }
 
     /// The scheduler API of the leading master, without a socket.
     #[must_use]
     pub fn scheduler(&self) -> Arc<dyn SchedulerApi> {
-        Arc::new(self.leading.clone())
+        Arc::new(self.environment.leading.clone())
     }
 
     /// The operator API of the leading master, without a socket.
     #[must_use]
     pub fn operator(&self) -> Arc<dyn OperatorApi> {
-        Arc::new(self.leading.clone())
+        Arc::new(self.environment.leading.clone())
     }
 
     /// Connects further agents to the leading master of this node, without a socket.
     pub fn connector(&self) -> Arc<dyn mesita_api::interfaces::MasterConnector> {
-        Arc::new(self.leading.clone())
+        Arc::new(self.environment.leading.clone())
     }
 
     /// What runs in the cluster: which tasks answer under which names, and where.
@@ -432,7 +408,7 @@ impl Node {
     /// Whether all tasks of the cluster end with this node, and have time for it.
     fn ends_whole_cluster(&self) -> bool {
         let config = &self.environment.config;
-        let tasks_end = !config.tasks_outlive || self.data.is_ephemeral();
+        let tasks_end = !self.environment.tasks_outlive();
         // The order would wait for the tasks of an agent that is down.
         let is_complete = self.agents.apis().count() == self.agents.count();
         config.peers.is_none() && tasks_end && is_complete && !config.stop_grace.is_zero()
@@ -444,29 +420,30 @@ impl Node {
     /// # Errors
     /// A description of everything that still runs or could not be removed.
     pub async fn stop(self, skip_grace: impl Future<Output = ()>) -> Result<(), Vec<String>> {
+        let deadline = self.environment.config.stop_deadline;
         self.traffic.prepare_stop(self.is_removed);
         // The cluster starts the tasks of a removed node elsewhere. End them before the agents stop and release them.
         let mut left = if self.is_removed { self.agents.end_tasks().await } else { Vec::new() };
         // Services may need their links to end in order.
         if let Some(faults) = &self.environment.injected_faults {
-            left.extend(Box::pin(faults.stop(self.stop_deadline)).await);
+            left.extend(Box::pin(faults.stop(deadline)).await);
         }
         let mut skip_grace = std::pin::pin!(skip_grace);
         let mut is_skipped = false;
         if self.ends_whole_cluster() {
             tokio::select! {
-                () = end_in_order(self.leading.clone()) => {}
+                () = end_in_order(self.environment.leading.clone()) => {}
                 () = &mut skip_grace => is_skipped = true,
             }
         }
         // Masters and agents stop together: a master that still ran would start the tasks of the stopping agents
         // again.
         let masters = self.masters.into_iter().flatten();
-        let masters = masters.map(|master| master.jobs.stop(self.stop_deadline, std::future::pending()));
+        let masters = masters.map(|master| master.jobs.stop(deadline, std::future::pending()));
         let masters = futures_util::future::join_all(masters);
         let (skip, skip_requested) = watch::channel(is_skipped);
         let agents = self.agents.stop(&skip_requested);
-        let others = self.jobs.stop(self.stop_deadline, grace_skipped(skip_requested));
+        let others = self.jobs.stop(deadline, grace_skipped(skip_requested));
         let mut stopping = Box::pin(async { tokio::join!(masters, agents, others) });
         let (masters, agents, others) = tokio::select! {
             ended = &mut stopping => ended,
@@ -476,12 +453,12 @@ impl Node {
             }
         };
         if !agents || !others || masters.contains(&false) {
-            left.push(format!("a part of the node did not stop within {} s", self.stop_deadline.as_secs()));
+            left.push(format!("a part of the node did not stop within {} s", deadline.as_secs()));
         }
         left.extend(self.agents.close().await);
         drop(self.agents);
         left.extend(self.traffic.close().await);
-        self.leading.clear();
+        self.environment.leading.clear();
         let root = self.data.root().to_owned();
         if let Err(error) = self.data.close() {
             left.push(format!("{} could not be removed: {error}", root.display()));
@@ -502,8 +479,8 @@ fn open_data(config: &NodeConfig) -> Result<Data, StartError> {
 
 /// Records this process as the owner of its data directory. A cluster of one user also puts the token for callers in
 /// containers there, but serves all other callers without it.
-fn claim_data(environment: &master::Environment, outlives: bool) -> Result<(), StartError> {
-    let master::Environment { config, data, own_cluster, .. } = environment;
+fn claim_data(environment: &Environment, outlives: bool) -> Result<(), StartError> {
+    let Environment { config, data, own_cluster, .. } = environment;
     data.write_owner(outlives)?;
     if config.sockets
         && config.peers.is_none()
@@ -515,26 +492,9 @@ fn claim_data(environment: &master::Environment, outlives: bool) -> Result<(), S
     Ok(())
 }
 
-/// Claims the data directory of a node without masters, whose only stores are those of its agents. Then ends the tasks
-/// that an earlier node has left there.
-fn complete_claim(
-    jobs: &mut BackgroundJobs,
-    data: &Data,
-    is_unclaimed: bool,
-    outlives: bool,
-) -> Result<(), StartError> {
-    if is_unclaimed {
-        data.write_owner(outlives)?;
-    }
-    if outlives {
-        jobs.spawn("leftovers", end_orphaned_tasks(data.root().to_owned()));
-    }
-    Ok(())
-}
-
 /// Starts the masters. The first of several campaigns at once, without an election timeout, because no master leads
 /// yet.
-async fn start_masters(environment: &master::Environment) -> Result<Vec<Option<RunningMaster>>, StartError> {
+async fn start_masters(environment: &Environment) -> Result<Vec<Option<RunningMaster>>, StartError> {
     let mut masters = Vec::new();
     for number in 0..environment.config.masters {
         masters.push(Some(RunningMaster::start(environment, number).await?));
@@ -555,28 +515,22 @@ pub(super) async fn grace_skipped(mut skip_requested: watch::Receiver<bool>) {
 }
 
 /// Serves one listener in a background job, until the shutdown or until `end` completes.
+/// Without `access`, the rules for a cluster of one user apply.
 pub(super) fn serve(
     jobs: &mut BackgroundJobs,
     name: &'static str,
     listener: TcpListener,
     router: axum::Router,
-    hostnames: &[String],
-    access: mesita_server::Access,
+    environment: &Environment,
+    access: Option<Access>,
     end: impl Future<Output = ()> + Send + 'static,
 ) {
-    let (shutdown, hostnames) = (jobs.shutdown(), hostnames.to_vec());
+    let (shutdown, hostnames) = (jobs.shutdown(), environment.config.hostnames.clone());
+    let access = access.unwrap_or_else(|| Access::OwnCluster(Arc::clone(&environment.own_cluster)));
     jobs.spawn(name, async move {
         let served = async {
             let access = access.at(listener.local_addr()?);
-            mesita_server::serve(
-                listener,
-                router,
-                mesita_server::Limits::default(),
-                &hostnames,
-                access,
-                shutdown,
-            )
-            .await
+            mesita_server::serve(listener, router, Limits::default(), &hostnames, access, shutdown).await
         };
         let served = tokio::select! {
             served = served => served,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::get;
+use futures_util::FutureExt as _;
 use mesita_api::config::{Listen, NodeConfig};
 use mesita_api::http_names::AUTHORITY_PATH;
 use mesita_api::interfaces::ByteStream;
@@ -78,9 +79,6 @@ pub(super) async fn start(
         tokens,
         jobs.shutdown(),
     );
-    jobs.spawn("tls server", async move {
-        serving.await;
-        Ok(())
-    });
+    jobs.spawn("tls server", serving.map(Ok));
     Ok(router)
 }

@@ -16,7 +16,7 @@ use mesita_network::proxy::ProxyMetrics;
 use mesita_network::proxy::run::Handle as Proxy;
 
 use super::agents::Agents;
-use super::cluster_link::ClusterLink;
+use super::cluster_link::{ClusterLink, MasterConnection};
 use super::master::Environment;
 
 /// Interval between checks whether the agents have found their containers again.
@@ -41,6 +41,11 @@ impl Traffic {
     ) -> Self {
         let Some(proxy) = link.proxy.clone() else { return Self::default() };
         let directory = Arc::new(environment.directory.clone());
+        // Hundreds of clusters with faults may share a process, so they have neither virtual addresses nor an ingress.
+        if matches!(link.master, MasterConnection::Faulty(_)) {
+            proxy.start(jobs, directory);
+            return Self::default();
+        }
         #[cfg(feature = "tls")]
         if let Some(data_plane) = start_data_plane(environment, link, &proxy).await {
             proxy.start(jobs, directory);
@@ -69,17 +74,14 @@ impl Traffic {
     /// Tells the data plane when the agents have found their containers again.
     pub(super) fn follow_recovery(&self, jobs: &mut BackgroundJobs, agents: &Arc<Agents>) {
         let Some(data_plane) = &self.data_plane else { return };
-        let (agents, mut shutdown) = (Arc::clone(agents), jobs.shutdown());
+        let agents = Arc::clone(agents);
         let telling = data_plane.after_recovery(async move {
             while !agents.have_recovered() {
                 tokio::time::sleep(RECOVERY_CHECK_INTERVAL).await;
             }
         });
-        jobs.spawn("leases", async move {
-            tokio::select! {
-                () = shutdown.requested() => {}
-                () = telling => {}
-            }
+        jobs.spawn_until_shutdown("leases", async {
+            telling.await;
             Ok(())
         });
     }
@@ -126,7 +128,7 @@ async fn start_data_plane(environment: &Environment, link: &ClusterLink, proxy: 
     use mesita_api::config::{DATA_PORT, PEER_PORT};
 
     let Environment { config, data, directory, .. } = environment;
-    let program = config.launcher_path.clone().filter(|_| config.tasks_outlive && !data.is_ephemeral())?;
+    let program = config.launcher_path.clone().filter(|_| environment.tasks_outlive())?;
     let (mut listen, credentials) = (link.peer?, environment.credentials.get()?.clone());
     let default_port = if listen.port() == PEER_PORT { DATA_PORT } else { 0 };
     listen.set_port(config.peers.as_ref()?.data_port.unwrap_or(default_port));
@@ -154,13 +156,9 @@ async fn start_data_plane(environment: &Environment, link: &ClusterLink, proxy: 
 #[cfg(feature = "tls")]
 fn start_ingress(jobs: &mut BackgroundJobs, environment: &Environment, proxy: &Proxy) -> Ingress {
     let ingress = Ingress::new(environment.config.ingress.clone(), Arc::new(proxy.clone()));
-    let (running, view, mut shutdown) = (ingress.clone(), proxy.view(), jobs.shutdown());
-    jobs.spawn("ingress", async move {
-        let view = view.watch().await;
-        tokio::select! {
-            () = Box::pin(running.run(view, Arc::new(NewListeners), std::future::pending())) => {}
-            () = shutdown.requested() => {}
-        }
+    let (running, view) = (ingress.clone(), proxy.view());
+    jobs.spawn_until_shutdown("ingress", async move {
+        Box::pin(running.run(view.watch().await, Arc::new(NewListeners), std::future::pending())).await;
         Ok(())
     });
     ingress

@@ -30,11 +30,11 @@ impl TaskFinder for OwnNode {
 #[async_trait]
 impl WorkerNode for OwnNode {
     fn agents(&self) -> Vec<Arc<dyn AgentApi>> {
-        self.sessions.agents()
+        self.sessions.agents().map(|agents| agents.apis().collect()).unwrap_or_default()
     }
 
     fn work_directory(&self, agent_id: &str) -> Option<PathBuf> {
-        self.sessions.work_directory(agent_id)
+        self.sessions.agents()?.work_directory(agent_id)
     }
 
     fn node_of(&self, agent_id: &str) -> Option<NodeAddress> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesita_api::archives::ArchiveId;
 use mesita_base::clock::SystemClock;
-use mesita_base::spawn::{Fatal, Shutdown};
+use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock as _;
 use mesita_definitions::{Command, ImageChange};
 use mesita_registry::core::Change;
@@ -39,15 +39,8 @@ impl ArchiveKeeper {
         Self { archives, clock: SystemClock::new() }
     }
 
-    /// Works until the node stops.
-    pub(crate) async fn run(self, mut shutdown: Shutdown) -> Result<(), Fatal> {
-        tokio::select! {
-            () = self.keep() => Ok(()),
-            () = shutdown.requested() => Ok(()),
-        }
-    }
-
-    async fn keep(&self) {
+    /// Works until the caller drops the future.
+    pub(crate) async fn run(self) -> Result<(), Fatal> {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut next_search, mut next_cleanup) = (Instant::now(), Instant::now() + CLEANUP_INTERVAL);

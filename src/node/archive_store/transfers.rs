@@ -40,7 +40,7 @@ enum Progress {
 
 /// The archives of a node, and the transfers from the masters. Dropping this value ends the transfers.
 pub(crate) struct Archives {
-    pub(super) store: Store,
+    pub(crate) store: Store,
     pub(super) masters: Masters,
     dialler: Dialler,
     /// Includes transfers that have ended, until the next one begins.
@@ -66,11 +66,6 @@ impl Archives {
     pub(crate) fn open(directory: &Path, masters: Masters, dialler: Dialler) -> io::Result<Self> {
         let (transfers, running) = (Mutex::default(), Mutex::default());
         Ok(Self { store: Store::open(directory)?, masters, dialler, transfers, running })
-    }
-
-    /// The archives on the disk of this node.
-    pub(crate) fn store(&self) -> &Store {
-        &self.store
     }
 
     /// Copies an archive unless it is here. Joins a transfer that runs already.

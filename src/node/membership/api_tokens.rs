@@ -85,17 +85,11 @@ impl ApiTokens {
     /// The sender of a request that another master authenticated and forwarded. Without a principal, that master required
     /// no token.
     pub(super) fn forwarded(&self, principal: Option<&str>) -> Caller {
-        let nobody = || Caller {
-            principal: None,
-            permissions: Permissions::NONE,
-            service_framework: None,
-            ownership: None,
-        };
         match principal {
             None if !self.is_required() => Caller::anybody(),
-            None => nobody(),
+            None => Caller::nobody(),
             Some(ADMIN) => self.caller(ADMIN, Permissions::Admin),
-            Some(name) => self.valid(|known, _| known == name).unwrap_or_else(nobody),
+            Some(name) => self.valid(|known, _| known == name).unwrap_or_else(Caller::nobody),
         }
     }
 

@@ -99,12 +99,7 @@ pub(super) fn change_before_renewal(
     presented_certificate: &[u8],
     csr: &[u8],
 ) -> Result<Option<Change>, PeerRefusal> {
-    let is_current = || {
-        state
-            .authority()
-            .is_some_and(|now| mesita_transport::is_signed_by(presented_certificate, &now.certificate))
-    };
-    if state.replaced_authority().is_none() || is_current() {
+    if state.replaced_authority().is_none() || is_current(state, presented_certificate) {
         return Ok(None);
     }
     let id = peer.node_id;
@@ -125,10 +120,12 @@ pub(super) fn change_before_renewal(
 
 /// Whether a node shows a certificate of the new authority for the first time.
 pub(super) fn is_confirmation(state: &State, id: NodeId, presented_certificate: &[u8]) -> bool {
-    state.nodes_without_new_certificate().contains(&id)
-        && state
-            .authority()
-            .is_some_and(|now| mesita_transport::is_signed_by(presented_certificate, &now.certificate))
+    state.nodes_without_new_certificate().contains(&id) && is_current(state, presented_certificate)
+}
+
+/// Whether the present authority has signed a certificate.
+fn is_current(state: &State, certificate: &[u8]) -> bool {
+    state.authority().is_some_and(|now| mesita_transport::is_signed_by(certificate, &now.certificate))
 }
 
 /// Records, on the leader, which nodes have new certificates, and ends the replacement when all have.

@@ -78,7 +78,7 @@ impl ClusterOperations {
     async fn record(&self, change: Change) -> Result<(), ApiError> {
         self.registry.record(change, self.clock.now().wall).await.map_err(|error| match error {
             RecordError::Refused(reason) => ApiError::Conflict(reason),
-            RecordError::Lost(error) => unavailable(&error),
+            RecordError::Lost(error) => unavailable(error),
         })
     }
 
@@ -125,7 +125,7 @@ impl ClusterOperations {
 
     /// Takes the vote of a master that is to be removed, while that master still runs and can agree.
     async fn retire(&self, node: NodeId) -> Result<(), ApiError> {
-        let status = self.registry.status().await.map_err(|error| unavailable(&error))?;
+        let status = self.registry.status().await.map_err(unavailable)?;
         let is_member = |status: &Status| status.members.iter().any(|member| member.id == node.get());
         if !is_member(&status) {
             return Ok(());
@@ -134,7 +134,7 @@ impl ClusterOperations {
         let deadline = tokio::time::Instant::now() + FIRST_ANSWER_TIMEOUT;
         loop {
             self.check_leads()?;
-            let mut others = self.registry.status().await.map_err(|error| unavailable(&error))?.members;
+            let mut others = self.registry.status().await.map_err(unavailable)?.members;
             others.retain(|member| member.is_voter && member.id != node.get());
             let alive = others.iter().filter(|member| member.is_active).count();
             if alive * 2 > others.len() {
@@ -149,7 +149,7 @@ impl ClusterOperations {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         if node == self.registry.id() {
-            self.registry.hand_over().map_err(|error| unavailable(&error))?;
+            self.registry.hand_over().map_err(unavailable)?;
             let mut leadership = self.registry.watch_leadership();
             let ended = leadership
                 .wait_for(|leadership| matches!(leadership, Leadership::Follower { leader: Some(_) }));
@@ -158,7 +158,7 @@ impl ClusterOperations {
             let reason = format!("the master {node} led, and hands over before it is removed: try again");
             return Err(ApiError::Unavailable(reason));
         }
-        self.registry.retire(Some(node)).map_err(|error| unavailable(&error))?;
+        self.registry.retire(Some(node)).map_err(unavailable)?;
         let gone = async {
             while is_member(&self.registry.status().await?) {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -166,7 +166,7 @@ impl ClusterOperations {
             Ok::<(), ProposeError>(())
         };
         match tokio::time::timeout(RETIRE_TIMEOUT, gone).await {
-            Ok(gone) => gone.map_err(|error| unavailable(&error)),
+            Ok(gone) => gone.map_err(unavailable),
             Err(_) => Err(ApiError::Unavailable(format!(
                 "the masters did not agree within {} s that {node} goes: nothing has changed. Look at mesita cluster status",
                 RETIRE_TIMEOUT.as_secs()
@@ -174,53 +174,91 @@ impl ClusterOperations {
         }
     }
 
-    /// Removes a node. Its agents are marked gone first, so that they end their tasks; an agent that is not connected is
-    /// gone all the same.
-    async fn remove(&self, id: &str) -> Result<(), ApiError> {
-        let _one = self.removing.lock().await;
+    /// The state of a cluster whose APIs can ask for tokens, as its leader.
+    #[cfg(feature = "tls")]
+    fn tokens_state(&self) -> Result<Arc<State>, ApiError> {
         self.check_leads()?;
         let state = self.registry.view();
-        if NodeId::parse(id).is_some_and(|node| state.is_removed_node(node)) {
-            return Ok(());
+        if state.authority().is_none() {
+            return Err(ApiError::Conflict(
+                "this cluster serves only the user who started it, without tokens; mesita node takes them"
+                    .to_owned(),
+            ));
         }
-        let is_known =
-            |id: &NodeId| state.master(*id).is_some() || agents_of(&state).any(|(node, _, _)| node == *id);
-        let Some(node) = NodeId::parse(id).filter(is_known) else {
-            return Err(ApiError::NotFound(format!(
-                "there is no node {id}; mesita cluster status lists them"
-            )));
-        };
-        if state.master(node).is_some() && state.masters().count() == 1 {
-            return Err(ApiError::Conflict(format!("the master {node} is the last one")));
-        }
-        let _retiring = Retiring(&self.registry);
-        self.retire(node).await?;
-        if state.version() < KNOWS_NODES {
-            return self.record(Change::RemoveMaster { id: node }).await;
-        }
-        // Mark the agents gone while they are connected: each then ends its tasks.
-        let agents = agents_of(&state).filter(|(owner, _, _)| *owner == node);
-        for (_, agent_id, _) in agents {
-            let agent_id = v1::AgentId { value: agent_id.to_string() };
-            let call = api::Call {
-                r#type: Some(api::call::Type::MarkAgentGone.into()),
-                mark_agent_gone: Some(api::call::MarkAgentGone { agent_id }),
-                ..Default::default()
-            };
-            match self.master.call(call, None).await {
-                // The master does not know the agent any more, which is the wanted outcome.
-                Ok(_) | Err(ApiError::NotFound(_)) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        self.record(Change::RemoveNode { id: node }).await
+        Ok(state)
+    }
+}
+
+pub(super) fn no_peers() -> ApiError {
+    ApiError::Conflict("nobody can join this cluster: it was not started by mesita node".to_owned())
+}
+
+fn unavailable(error: ProposeError) -> ApiError {
+    ApiError::Unavailable(error.to_string())
+}
+
+#[async_trait]
+impl ClusterApi for ClusterOperations {
+    #[cfg(feature = "tls")]
+    async fn api_tokens(&self) -> Result<Vec<ApiTokenStatus>, ApiError> {
+        Ok(api_tokens::list(&*self.tokens_state()?, &self.clock))
+    }
+
+    #[cfg(feature = "tls")]
+    async fn create_api_token(&self, request: ApiTokenRequest) -> Result<CreatedToken, ApiError> {
+        let (change, created) = api_tokens::create(request, &*self.tokens_state()?, &self.clock)?;
+        self.record(change).await.map(|()| created)
+    }
+
+    #[cfg(feature = "tls")]
+    async fn revoke_api_token(&self, name: String) -> Result<(), ApiError> {
+        api_tokens::check_version(&*self.tokens_state()?)?;
+        self.record(Change::Access(AccessChange::RemoveToken { name })).await
+    }
+
+    #[cfg(feature = "tls")]
+    async fn require_api_tokens(&self) -> Result<(), ApiError> {
+        api_tokens::check_version(&*self.tokens_state()?)?;
+        self.record(Change::Access(AccessChange::Require)).await
+    }
+
+    #[cfg(feature = "tls")]
+    async fn replace_authority(&self) -> Result<(), ApiError> {
+        self.check_leads()?;
+        let change = super::authority::begin_replacement(&self.registry.view(), self.clock.now().wall)?;
+        self.record(change).await
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn replace_authority(&self) -> Result<(), ApiError> {
+        Err(no_peers())
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn api_tokens(&self) -> Result<Vec<ApiTokenStatus>, ApiError> {
+        Err(no_peers())
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn create_api_token(&self, _request: ApiTokenRequest) -> Result<CreatedToken, ApiError> {
+        Err(no_peers())
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn revoke_api_token(&self, _name: String) -> Result<(), ApiError> {
+        Err(no_peers())
+    }
+
+    #[cfg(not(feature = "tls"))]
+    async fn require_api_tokens(&self) -> Result<(), ApiError> {
+        Err(no_peers())
     }
 
     /// The state of the cluster as the leader sees it, or, without a leader, what this master knows.
-    async fn cluster_status(&self, selection: NodeSelection) -> Result<ClusterStatus, ApiError> {
+    async fn status(&self, selection: NodeSelection) -> Result<ClusterStatus, ApiError> {
         // A confirmed read rules out a deposed leader, whose view is outdated.
         let leads = self.registry.is_leader() && self.registry.read().await.is_ok();
-        let status = self.registry.status().await.map_err(|error| unavailable(&error))?;
+        let status = self.registry.status().await.map_err(unavailable)?;
         let (state, own, now) = (self.registry.view(), self.registry.id(), self.clock.now().wall);
         self.reports.record(status.term, own, self.registry.disk(), None, now);
         self.reports.forget(|node| state.is_removed_node(node));
@@ -266,22 +304,8 @@ impl ClusterOperations {
         })
     }
 
-    /// The state of a cluster whose APIs can ask for tokens, as its leader.
     #[cfg(feature = "tls")]
-    fn tokens_state(&self) -> Result<Arc<State>, ApiError> {
-        self.check_leads()?;
-        let state = self.registry.view();
-        if state.authority().is_none() {
-            return Err(ApiError::Conflict(
-                "this cluster serves only the user who started it, without tokens; mesita node takes them"
-                    .to_owned(),
-            ));
-        }
-        Ok(state)
-    }
-
-    #[cfg(feature = "tls")]
-    async fn create_join_token(&self, request: JoinTokenRequest) -> Result<CreatedToken, ApiError> {
+    async fn join_token(&self, request: JoinTokenRequest) -> Result<CreatedToken, ApiError> {
         use mesita_registry::core::TokenEntry;
         use mesita_transport::{Authority, Token, secret_digest};
 
@@ -319,101 +343,57 @@ impl ClusterOperations {
     }
 
     #[cfg(not(feature = "tls"))]
-    async fn create_join_token(&self, _request: JoinTokenRequest) -> Result<CreatedToken, ApiError> {
+    async fn join_token(&self, _request: JoinTokenRequest) -> Result<CreatedToken, ApiError> {
         Err(no_peers())
-    }
-}
-
-pub(super) fn no_peers() -> ApiError {
-    ApiError::Conflict("nobody can join this cluster: it was not started by mesita node".to_owned())
-}
-
-fn unavailable(error: &ProposeError) -> ApiError {
-    ApiError::Unavailable(error.to_string())
-}
-
-/// Only the APIs of `mesita node` take tokens.
-#[cfg(not(feature = "tls"))]
-impl ClusterOperations {
-    async fn change_api_tokens<T>(&self) -> Result<T, ApiError> {
-        Err(no_peers())
-    }
-}
-
-#[async_trait]
-impl ClusterApi for ClusterOperations {
-    #[cfg(feature = "tls")]
-    async fn api_tokens(&self) -> Result<Vec<ApiTokenStatus>, ApiError> {
-        Ok(api_tokens::list(&*self.tokens_state()?, &self.clock))
-    }
-
-    #[cfg(feature = "tls")]
-    async fn create_api_token(&self, request: ApiTokenRequest) -> Result<CreatedToken, ApiError> {
-        let (change, created) = api_tokens::create(request, &*self.tokens_state()?, &self.clock)?;
-        self.record(change).await.map(|()| created)
-    }
-
-    #[cfg(feature = "tls")]
-    async fn revoke_api_token(&self, name: String) -> Result<(), ApiError> {
-        api_tokens::check_version(&*self.tokens_state()?)?;
-        self.record(Change::Access(AccessChange::RemoveToken { name })).await
-    }
-
-    #[cfg(feature = "tls")]
-    async fn require_api_tokens(&self) -> Result<(), ApiError> {
-        api_tokens::check_version(&*self.tokens_state()?)?;
-        self.record(Change::Access(AccessChange::Require)).await
-    }
-
-    #[cfg(feature = "tls")]
-    async fn replace_authority(&self) -> Result<(), ApiError> {
-        self.check_leads()?;
-        let change = super::authority::begin_replacement(&self.registry.view(), self.clock.now().wall)?;
-        self.record(change).await
-    }
-
-    #[cfg(not(feature = "tls"))]
-    async fn replace_authority(&self) -> Result<(), ApiError> {
-        Err(no_peers())
-    }
-
-    #[cfg(not(feature = "tls"))]
-    async fn api_tokens(&self) -> Result<Vec<ApiTokenStatus>, ApiError> {
-        self.change_api_tokens().await
-    }
-
-    #[cfg(not(feature = "tls"))]
-    async fn create_api_token(&self, _request: ApiTokenRequest) -> Result<CreatedToken, ApiError> {
-        self.change_api_tokens().await
-    }
-
-    #[cfg(not(feature = "tls"))]
-    async fn revoke_api_token(&self, _name: String) -> Result<(), ApiError> {
-        self.change_api_tokens().await
-    }
-
-    #[cfg(not(feature = "tls"))]
-    async fn require_api_tokens(&self) -> Result<(), ApiError> {
-        self.change_api_tokens().await
-    }
-
-    async fn status(&self, nodes: NodeSelection) -> Result<ClusterStatus, ApiError> {
-        self.cluster_status(nodes).await
-    }
-
-    async fn join_token(&self, request: JoinTokenRequest) -> Result<CreatedToken, ApiError> {
-        self.create_join_token(request).await
     }
 
     async fn snapshot(&self) -> Result<Vec<u8>, ApiError> {
         self.check_leads()?;
         // The confirmed read makes the snapshot contain every change that was acknowledged before.
-        self.registry.read().await.map_err(|error| unavailable(&error))?;
+        self.registry.read().await.map_err(unavailable)?;
         Ok(super::snapshots::take(&self.registry, self.clock.now().wall).1)
     }
 
+    /// Removes a node. Its agents are marked gone first, so that they end their tasks; an agent that is not connected is
+    /// gone all the same.
     async fn remove_node(&self, id: String) -> Result<(), ApiError> {
-        self.remove(&id).await
+        let _one = self.removing.lock().await;
+        self.check_leads()?;
+        let state = self.registry.view();
+        if NodeId::parse(&id).is_some_and(|node| state.is_removed_node(node)) {
+            return Ok(());
+        }
+        let is_known =
+            |id: &NodeId| state.master(*id).is_some() || agents_of(&state).any(|(node, _, _)| node == *id);
+        let Some(node) = NodeId::parse(&id).filter(is_known) else {
+            return Err(ApiError::NotFound(format!(
+                "there is no node {id}; mesita cluster status lists them"
+            )));
+        };
+        if state.master(node).is_some() && state.masters().count() == 1 {
+            return Err(ApiError::Conflict(format!("the master {node} is the last one")));
+        }
+        let _retiring = Retiring(&self.registry);
+        self.retire(node).await?;
+        if state.version() < KNOWS_NODES {
+            return self.record(Change::RemoveMaster { id: node }).await;
+        }
+        // Mark the agents gone while they are connected: each then ends its tasks.
+        let agents = agents_of(&state).filter(|(owner, _, _)| *owner == node);
+        for (_, agent_id, _) in agents {
+            let agent_id = v1::AgentId { value: agent_id.to_string() };
+            let call = api::Call {
+                r#type: Some(api::call::Type::MarkAgentGone.into()),
+                mark_agent_gone: Some(api::call::MarkAgentGone { agent_id }),
+                ..Default::default()
+            };
+            match self.master.call(call, None).await {
+                // The master does not know the agent any more, which is the wanted outcome.
+                Ok(_) | Err(ApiError::NotFound(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        self.record(Change::RemoveNode { id: node }).await
     }
 
     async fn drain_node(&self, id: String, request: DrainRequest) -> Result<DrainStatus, ApiError> {

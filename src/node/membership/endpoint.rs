@@ -10,20 +10,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use futures_util::FutureExt as _;
 use mesita_api::config::Begin;
 use mesita_api::interfaces::sessions::OwnSessions;
-use mesita_api::interfaces::tunnels::{OtherNodes, OwnTasks};
+use mesita_api::interfaces::tunnels::OwnTasks;
 use mesita_api::interfaces::volumes::OwnWorker;
 use mesita_api::interfaces::{DirectoryApi, DirectorySource, MasterConnector};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
-use mesita_base::spawn::{BackgroundJobs, Fatal, Shutdown};
+use mesita_base::spawn::{BackgroundJobs, Fatal};
 use mesita_base::time::Clock;
 use mesita_crypto::secrets::SecretKeys;
 use mesita_registry::core::{self as registry, Change, Command, KNOWS_MASTERS, MasterEntry, TokenEntry};
 use mesita_registry::run::{Link, Others, Registry, RegistryConfig};
 use mesita_transport::{
-    Authority, Credentials, Dialler, Faults, PeerServer, Role, TaskLinks, Token, WireNetwork, secret_digest,
+    Authority, Credentials, Dialler, Faults, PeerServer, Role, Token, WireNetwork, secret_digest,
 };
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -50,7 +51,7 @@ pub(crate) struct PeerEndpoint {
     /// The address at which other nodes connect.
     pub(crate) address: SocketAddr,
     listener: TcpListener,
-    credentials: Credentials,
+    pub(crate) credentials: Credentials,
     network: Arc<WireNetwork>,
     /// What each master last announced about itself.
     announced_masters: watch::Sender<BTreeMap<NodeId, MasterEntry>>,
@@ -80,13 +81,6 @@ pub(crate) struct LocalApis {
     pub(crate) node_reports: NodeReports,
 }
 
-/// What a master needs to start its registry among others.
-pub(crate) struct Opened {
-    pub(crate) endpoint: PeerEndpoint,
-    pub(crate) registry_config: RegistryConfig,
-    pub(crate) others: Others,
-}
-
 impl PeerEndpoint {
     /// Obtains the identity of this master and its network to the others. `entry` is what it announces to other
     /// nodes.
@@ -96,7 +90,7 @@ impl PeerEndpoint {
         data_dir: &Path,
         clock: &SystemClock,
         entry: MasterEntry,
-    ) -> Result<Opened, MembershipError> {
+    ) -> Result<(Self, RegistryConfig, Others), MembershipError> {
         let address = listener.local_addr().map_err(refused)?;
         let identity = identity::obtain_identity(data_dir, begin, Role::Master, &entry, clock).await?;
         let StartingIdentity { credentials, named_masters, is_first, directory } = identity;
@@ -114,22 +108,12 @@ impl PeerEndpoint {
         let link = Link { network: Arc::clone(&network) as _, events };
         let endpoint =
             Self { address, listener, credentials, network, announced_masters, named_masters, directory };
-        Ok(Opened { endpoint, registry_config, others: Others { link, announced_masters: heard } })
+        Ok((endpoint, registry_config, Others { link, announced_masters: heard }))
     }
 
     /// Calls other masters with the certificate of this node.
     pub(crate) fn dialler(&self) -> Dialler {
         Dialler::new(self.credentials.clone())
-    }
-
-    /// The identity of this node.
-    pub(crate) fn credentials(&self) -> Credentials {
-        self.credentials.clone()
-    }
-
-    /// Reaches the tasks of other nodes.
-    pub(crate) fn other_nodes(&self) -> Arc<dyn OtherNodes> {
-        Arc::new(TaskLinks::new(self.credentials.clone()))
     }
 
     /// Answers other nodes, and keeps addresses, certificates and the authority up to date in the background.
@@ -171,19 +155,17 @@ impl PeerEndpoint {
             Ok(())
         });
         let follow = follow_peers(registry.clone(), self.network, self.named_masters, own);
-        jobs.spawn("peers", run_until_shutdown(follow, jobs.shutdown()));
+        jobs.spawn_until_shutdown("peers", follow);
         let record = record_secrets(registry.clone(), secrets(&self.directory), Arc::clone(clock));
         let (done, recorded) = oneshot::channel();
-        let record = async move {
-            let outcome = record.await;
+        let record = record.inspect(|_| {
             // `wait_until_usable` may have given up.
             let _ = done.send(());
-            outcome
-        };
-        jobs.spawn("authority", run_until_shutdown(record, jobs.shutdown()));
+        });
+        jobs.spawn_until_shutdown("authority", record);
         let replacing =
             AuthorityReplacement { registry: registry.clone(), clock: Arc::clone(clock), confirmations };
-        jobs.spawn("authority replacement", run_until_shutdown(replacing.run(), jobs.shutdown()));
+        jobs.spawn_until_shutdown("authority replacement", replacing.run());
         let (registry_for_leader, registry_for_authorities) = (registry.clone(), registry.clone());
         let renewing = CertificateRenewal {
             leader: move || registry_for_leader.leader_entry().map(|leader| leader.peer_address),
@@ -194,14 +176,14 @@ impl PeerEndpoint {
             directory: self.directory,
             clock: Arc::clone(clock),
         };
-        jobs.spawn("certificates", run_until_shutdown(renewing.run(), jobs.shutdown()));
+        jobs.spawn_until_shutdown("certificates", renewing.run());
         let exchange = SecretKeyExchange {
             registry: registry.clone(),
             keys: secret_keys.clone(),
             clock: Arc::clone(clock),
             dialler: Some(dialler.clone()),
         };
-        jobs.spawn("secret keys", exchange.run(jobs.shutdown()));
+        jobs.spawn_until_shutdown("secret keys", exchange.run());
         wait_until_usable(registry, recorded).await;
         let registry = registry.clone();
         let (local_master, local_reports) = (local.master, local.reports);
@@ -229,16 +211,6 @@ async fn wait_until_usable(registry: &Registry, recorded: oneshot::Receiver<()>)
     };
     if tokio::time::timeout(STARTUP_LEADER_TIMEOUT, usable).await.is_err() {
         tracing::warn!("no master leads yet; this node waits for the others");
-    }
-}
-
-async fn run_until_shutdown(
-    work: impl Future<Output = Result<(), Fatal>>,
-    mut shutdown: Shutdown,
-) -> Result<(), Fatal> {
-    tokio::select! {
-        outcome = work => outcome,
-        () = shutdown.requested() => Ok(()),
     }
 }
 

@@ -75,28 +75,25 @@ pub(super) async fn obtain_identity(
         }
         (Some(identity), Begin::Again) => (identity, BTreeMap::new(), false),
         (None, _) if data_dir.join(REGISTRY).exists() => {
-            return Err(MembershipError::Refused(format!(
+            return Err(refused(format!(
                 "{} holds a registry, but no identity: restore {}, or choose an empty --data-dir and join again",
                 data_dir.display(),
                 directory.display()
             )));
         }
         (None, Begin::Again) => {
-            return Err(MembershipError::Refused(format!(
+            return Err(refused(format!(
                 "{} is empty: start the first node of a new cluster with --bootstrap, every other with --join ADDR --token TOKEN",
                 data_dir.display()
             )));
         }
         (None, Begin::Bootstrap) if role == Role::Agent => {
-            return Err(MembershipError::Refused(
-                "a cluster begins with a master: --bootstrap needs the role master".to_owned(),
-            ));
+            return Err(refused("a cluster begins with a master: --bootstrap needs the role master"));
         }
         (None, Begin::Bootstrap) => (found_cluster(&directory, now)?, BTreeMap::new(), true),
         (None, Begin::Join { token, .. }) if token.is_empty() => {
-            return Err(MembershipError::Refused(
-                "a node that joins needs a join token: give --token-file FILE, or set MESITA_JOIN_TOKEN"
-                    .to_owned(),
+            return Err(refused(
+                "a node that joins needs a join token: give --token-file FILE, or set MESITA_JOIN_TOKEN",
             ));
         }
         (None, Begin::Join { address, token }) => {
@@ -124,7 +121,7 @@ fn renew_alone(
 ) -> Result<Identity, MembershipError> {
     let name = identity.name();
     let not_valid = |remedy: &str| {
-        MembershipError::Refused(format!(
+        refused(format!(
             "the certificate of the node {} in {} is not valid now ({now}; it ends {}): look at the clock of this machine. If that is right, {remedy}",
             name.node_id,
             directory.display(),
@@ -195,7 +192,7 @@ pub(super) fn refused(error: impl std::fmt::Display) -> MembershipError {
 }
 
 fn already_member(directory: &Path, identity: &Identity) -> MembershipError {
-    MembershipError::Refused(format!(
+    refused(format!(
         "{} belongs to the node {} of the cluster {}: start it without --bootstrap, or choose an empty --data-dir",
         directory.display(),
         identity.name().node_id,
@@ -208,7 +205,7 @@ fn check_role(directory: &Path, identity: &Identity, role: Role) -> Result<(), M
     if name.role == role {
         return Ok(());
     }
-    Err(MembershipError::Refused(format!(
+    Err(refused(format!(
         "{} says that the node {} joined as {}, and its roles make it {role}: give it the roles it had, or an empty --data-dir and a token with which it joins as {role}",
         directory.display(),
         name.node_id,
@@ -229,7 +226,7 @@ fn check_cluster(directory: &Path, identity: &Identity, token: &str) -> Result<(
         return Ok(());
     }
     let name = identity.name();
-    Err(MembershipError::Refused(format!(
+    Err(refused(format!(
         "{} belongs to the node {} of the cluster {}, and the token is another cluster's: choose an empty --data-dir to join that one",
         directory.display(),
         name.node_id,

@@ -52,10 +52,7 @@ impl Joining<'_> {
             .split_once('\n')
             .and_then(|(id, key)| Some((NodeId::parse(id)?, KeyRequest::of_key(key).ok()?, true)));
         known.ok_or_else(|| {
-            MembershipError::Refused(format!(
-                "{} is damaged: remove it, and join with a new token",
-                path.display()
-            ))
+            refused(format!("{} is damaged: remove it, and join with a new token", path.display()))
         })
     }
 
@@ -129,5 +126,5 @@ pub(super) fn forget_join_key(directory: &Path) -> Result<(), MembershipError> {
 }
 
 fn cannot_join(error: &dyn std::fmt::Display) -> MembershipError {
-    MembershipError::Refused(format!("this node cannot join: {error}"))
+    refused(format!("this node cannot join: {error}"))
 }

@@ -16,14 +16,14 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use mesita_api::ApiError;
 use mesita_api::config::PeerConfig;
 use mesita_api::interfaces::sessions::OwnSessions;
-use mesita_api::interfaces::tunnels::{OtherNodes, OwnTasks};
+use mesita_api::interfaces::tunnels::OwnTasks;
 use mesita_api::interfaces::volumes::OwnWorker;
 use mesita_api::interfaces::{AgentLink, DirectorySource, LeaderReports, MasterConnector};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
 use mesita_registry::core::MasterEntry;
-use mesita_transport::{CallError, Credentials, Dialler, Leader, PeerRefusal, PeerServer, Role, TaskLinks};
+use mesita_transport::{CallError, Credentials, Dialler, Leader, PeerRefusal, PeerServer, Role};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -48,14 +48,14 @@ const MASTERS_FILE: &str = "masters";
 
 /// Connects an agent-only node to the current leader.
 pub(crate) struct LeaderFromAgentNode {
-    credentials: Credentials,
-    dialler: Dialler,
+    pub(crate) credentials: Credentials,
+    pub(crate) dialler: Dialler,
     /// The proxy of this node, once that runs.
     proxy: Arc<OnceLock<Arc<dyn OwnTasks>>>,
     directory: PathBuf,
     known: Arc<Mutex<KnownMasters>>,
     /// Whether the cluster's APIs require tokens; true until a master has answered.
-    requires_api_tokens: Arc<AtomicBool>,
+    pub(crate) requires_api_tokens: Arc<AtomicBool>,
     failures: mpsc::UnboundedSender<Fatal>,
 }
 
@@ -88,7 +88,6 @@ impl LeaderFromAgentNode {
             identity::obtain_identity(data_dir, &config.begin, Role::Agent, &entry, clock).await?;
         let dialler = Dialler::new(credentials.clone());
         let known = Arc::new(Mutex::new(KnownMasters { masters: read(&directory)?, leader: None }));
-        let failures = jobs.fatal();
         let requires_api_tokens = Arc::new(AtomicBool::new(true));
         let connector = Arc::new(Self {
             credentials: credentials.clone(),
@@ -97,11 +96,11 @@ impl LeaderFromAgentNode {
             directory,
             known,
             requires_api_tokens,
-            failures,
+            failures: jobs.fatal(),
         });
         connector.note(named_masters).map_err(refused)?;
         if connector.known().masters.is_empty() {
-            return Err(MembershipError::Refused(format!(
+            return Err(refused(format!(
                 "{} does not say where the masters are: start this node with --join ADDR, the peer address of one of them",
                 connector.directory.join(MASTERS_FILE).display()
             )));
@@ -117,13 +116,7 @@ impl LeaderFromAgentNode {
             directory: connector.directory.clone(),
             clock: Arc::clone(clock),
         };
-        let mut shutdown = jobs.shutdown();
-        jobs.spawn("certificates", async move {
-            tokio::select! {
-                outcome = renewing.run() => outcome,
-                () = shutdown.requested() => Ok(()),
-            }
-        });
+        jobs.spawn_until_shutdown("certificates", renewing.run());
         Ok(connector)
     }
 
@@ -143,25 +136,10 @@ impl LeaderFromAgentNode {
         None
     }
 
-    /// Calls masters with the certificate of this node.
-    pub(crate) fn dialler(&self) -> Dialler {
-        self.dialler.clone()
-    }
-
     /// Returns the peer addresses of the masters whenever it is called, beginning with the last leader.
     pub(crate) fn master_addresses(&self) -> impl Fn() -> Vec<String> + Send + Sync + use<> {
         let known = Arc::clone(&self.known);
         move || known.lock().unwrap_or_else(PoisonError::into_inner).addresses()
-    }
-
-    /// Reaches the tasks of other nodes.
-    pub(crate) fn other_nodes(&self) -> Arc<dyn OtherNodes> {
-        Arc::new(TaskLinks::new(self.credentials.clone()))
-    }
-
-    /// The identity of this node.
-    pub(crate) fn credentials(&self) -> Credentials {
-        self.credentials.clone()
     }
 
     /// Lets other nodes reach the tasks of this one, in the background.
@@ -181,11 +159,6 @@ impl LeaderFromAgentNode {
             Ok(())
         });
         Ok(())
-    }
-
-    /// Whether the cluster's APIs ask for tokens, as a master last said.
-    pub(crate) fn requires_api_tokens(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.requires_api_tokens)
     }
 
     fn known(&self) -> MutexGuard<'_, KnownMasters> {

@@ -59,7 +59,7 @@ pub(crate) use bucket_backups::BucketBackups;
 pub use bucket_restore::StoredCluster;
 pub use cluster_api::ClusterOperations;
 #[cfg(feature = "tls")]
-pub(crate) use endpoint::{LocalApis, Opened, PeerEndpoint};
+pub(crate) use endpoint::{LocalApis, PeerEndpoint};
 pub use error::MembershipError;
 #[cfg(feature = "tls")]
 pub use identity::{certificate_end, is_member};

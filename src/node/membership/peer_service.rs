@@ -92,21 +92,6 @@ impl PeerService {
         authority::sign(&self.registry.view(), csr, name, self.clock.now().wall)
     }
 
-    async fn sign_renewal(
-        &self,
-        peer: PeerName,
-        presented_certificate: Vec<u8>,
-        csr: Vec<u8>,
-    ) -> Result<String, PeerRefusal> {
-        let change =
-            authority::change_before_renewal(&self.registry.view(), &peer, &presented_certificate, &csr)?;
-        if let Some(change) = change {
-            self.check_leads()?;
-            self.record(change).await?;
-        }
-        self.sign(&csr, &peer)
-    }
-
     /// Whether other machines may have masters: they may unless this master advertises a loopback address.
     fn is_on_network(&self) -> bool {
         let state = self.registry.view();
@@ -223,8 +208,19 @@ impl PeerService {
         }
         Ok(())
     }
+}
 
-    async fn admit(&self, request: ReceivedJoinRequest) -> Result<Joined, PeerRefusal> {
+#[async_trait]
+impl mesita_transport::PeerHandler for PeerService {
+    fn membership(&self, node_id: NodeId) -> Membership {
+        let state = self.registry.view();
+        if state.is_removed_node(node_id) {
+            return Membership::Removed;
+        }
+        if state.master(node_id).is_some() { Membership::Member } else { Membership::Unknown }
+    }
+
+    async fn join(&self, request: ReceivedJoinRequest) -> Result<Joined, PeerRefusal> {
         self.check_leads()?;
         let cluster_id = self.registry.view().cluster_id().to_owned();
         let name =
@@ -242,7 +238,32 @@ impl PeerService {
         Ok(Joined { certificate, cluster_id, masters })
     }
 
-    async fn answer(&self, request: ForwardRequest) -> Result<ForwardReply, PeerRefusal> {
+    async fn renew(
+        &self,
+        peer: PeerName,
+        presented_certificate: Vec<u8>,
+        csr: Vec<u8>,
+    ) -> Result<String, PeerRefusal> {
+        let change =
+            authority::change_before_renewal(&self.registry.view(), &peer, &presented_certificate, &csr)?;
+        if let Some(change) = change {
+            self.check_leads()?;
+            self.record(change).await?;
+        }
+        self.sign(&csr, &peer)
+    }
+
+    async fn agent(&self, peer: PeerName, stream: AgentStream) -> Result<(), PeerRefusal> {
+        let link = self.local_master.connect(Some(peer.node_id)).await.map_err(|error| match error {
+            ApiError::NotLeader { .. } => PeerRefusal::NotLeader { leader: self.leader_address() },
+            error => PeerRefusal::Unavailable(error.to_string()),
+        })?;
+        let known = (self.registry.clone(), Arc::clone(&self.clock));
+        tokio::spawn(relay_remote_agent(peer.node_id, known, stream, link));
+        Ok(())
+    }
+
+    async fn forward(&self, _peer: PeerName, request: ForwardRequest) -> Result<ForwardReply, PeerRefusal> {
         self.check_leads()?;
         let malformed = |error: &dyn std::fmt::Display| PeerRefusal::Refused(error.to_string());
         let mut built = Request::builder().method(request.method.as_str()).uri(&request.path);
@@ -253,11 +274,7 @@ impl PeerService {
         }
         let built = built.extension(self.tokens.forwarded(request.principal.as_deref()));
         let request = built.body(Body::from(request.body)).map_err(|error| malformed(&error))?;
-        let mut router = self.router.clone();
-        let response = match router.call(request).await {
-            Ok(response) => response,
-            Err(never) => match never {},
-        };
+        let Ok(response) = self.router.clone().call(request).await;
         let (parts, mut body) = response.into_parts();
         let (sender, pieces) = mpsc::channel(FORWARDED_BODY_BUFFER);
         tokio::spawn(async move {
@@ -282,44 +299,6 @@ impl PeerService {
         let headers = parts.headers.iter();
         let headers = headers.map(|(name, value)| (name.to_string(), value.as_bytes().to_vec().into()));
         Ok(ForwardReply { status: parts.status.as_u16(), headers: headers.collect(), body: pieces })
-    }
-}
-
-#[async_trait]
-impl mesita_transport::PeerHandler for PeerService {
-    fn membership(&self, node_id: NodeId) -> Membership {
-        let state = self.registry.view();
-        if state.is_removed_node(node_id) {
-            return Membership::Removed;
-        }
-        if state.master(node_id).is_some() { Membership::Member } else { Membership::Unknown }
-    }
-
-    async fn join(&self, request: ReceivedJoinRequest) -> Result<Joined, PeerRefusal> {
-        self.admit(request).await
-    }
-
-    async fn renew(
-        &self,
-        peer: PeerName,
-        presented_certificate: Vec<u8>,
-        csr: Vec<u8>,
-    ) -> Result<String, PeerRefusal> {
-        self.sign_renewal(peer, presented_certificate, csr).await
-    }
-
-    async fn agent(&self, peer: PeerName, stream: AgentStream) -> Result<(), PeerRefusal> {
-        let link = self.local_master.connect(Some(peer.node_id)).await.map_err(|error| match error {
-            ApiError::NotLeader { .. } => PeerRefusal::NotLeader { leader: self.leader_address() },
-            error => PeerRefusal::Unavailable(error.to_string()),
-        })?;
-        let known = (self.registry.clone(), Arc::clone(&self.clock));
-        tokio::spawn(relay_remote_agent(peer.node_id, known, stream, link));
-        Ok(())
-    }
-
-    async fn forward(&self, _peer: PeerName, request: ForwardRequest) -> Result<ForwardReply, PeerRefusal> {
-        self.answer(request).await
     }
 
     async fn secret_key(

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mesita_base::clock::SystemClock;
-use mesita_base::spawn::{Fatal, Shutdown};
+use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock as _;
 use mesita_crypto::secrets::{KEY_FILE, SecretKey, SecretKeys};
 use mesita_definitions::{Command, SecretChange};
@@ -42,14 +42,7 @@ enum Answer {
 }
 
 impl SecretKeyExchange {
-    pub(crate) async fn run(self, mut shutdown: Shutdown) -> Result<(), Fatal> {
-        tokio::select! {
-            () = self.exchange() => Ok(()),
-            () = shutdown.requested() => Ok(()),
-        }
-    }
-
-    async fn exchange(&self) {
+    pub(crate) async fn run(self) -> Result<(), Fatal> {
         let mut checks = tokio::time::interval(CHECK_INTERVAL);
         let mut next_search = Instant::now();
         loop {

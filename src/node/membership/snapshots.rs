@@ -211,18 +211,14 @@ fn keep_newest(directory: &Path, keep: usize) -> std::io::Result<()> {
 /// File names of the snapshots in a directory, oldest first.
 fn names_in(directory: &Path) -> std::io::Result<Vec<String>> {
     let mut names = Vec::new();
-    match std::fs::read_dir(directory) {
-        Ok(entries) => {
-            for entry in entries {
-                let name = entry?.file_name().to_string_lossy().into_owned();
-                if taken_at(&name).is_some() {
-                    names.push(name);
-                }
-            }
-        }
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    let entries = match std::fs::read_dir(directory) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(names),
+        entries => entries?,
+    };
+    for entry in entries {
+        names.push(entry?.file_name().to_string_lossy().into_owned());
     }
+    names.retain(|name| taken_at(name).is_some());
     names.sort_unstable();
     Ok(names)
 }
