@@ -120,9 +120,9 @@ pub enum LinkEffect {
 /// The packets that a fault has hit in the connections from a client to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkPackets {
-    /// The service or host with the higher port.
+    /// The service or host that has opened the connections, judged by the ports.
     pub client: String,
-    /// The one with the lower port.
+    /// The other one.
     pub server: String,
     /// The packets of both directions.
     pub packets: u64,

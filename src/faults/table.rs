@@ -135,6 +135,17 @@ mod tests {
     }
 
     #[test]
+    fn the_latest_ended_faults_keep_their_packets_and_take_no_room() {
+        let mut table = FaultTable::default();
+        for _ in 0..=MAX_ENDED_FAULTS {
+            inject(&mut table, fault("shop", "web=db", LinkEffect::Cut)).expect("room");
+            table.end(ActiveFault { packets: 7, ..table.entries()[0].active.clone() });
+        }
+        assert_eq!([1, 2].map(|id| table.ended(id).map(|ended| ended.packets)), [None, Some(7)]);
+        assert!(table.entries().is_empty());
+    }
+
+    #[test]
     fn a_full_table_takes_only_replacements() {
         let mut table = FaultTable::default();
         let cut = |number: usize| fault("shop", &format!("web=db{number}"), LinkEffect::Cut);

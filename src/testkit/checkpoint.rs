@@ -232,7 +232,7 @@ async fn survey(
 }
 
 /// Stops services without a grace period.
-async fn kill(remote: &RemoteProject, services: BTreeSet<String>) -> Result<(), ProjectError> {
+pub(super) async fn kill(remote: &RemoteProject, services: BTreeSet<String>) -> Result<(), ProjectError> {
     let stop = Selection { stop_timeout_seconds: Some(0), ..selection(services.clone(), Goal::Started) };
     let client = remote.client()?;
     let release = client.change(&ProjectChange::Stop(stop)).await?.release;

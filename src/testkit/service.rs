@@ -180,6 +180,15 @@ impl Service {
         remote.within(self.deployment.timeout, &format!("{self} to end"), noticing).await
     }
 
+    /// Crashes the service, and keeps its restart policy from bringing it back before [`Service::start`].
+    pub(super) async fn kill_until_started(&self) -> Result<(), ProjectError> {
+        // A stop alone would begin with the stop signal.
+        self.kill().await?;
+        let remote = self.deployment.remote()?;
+        let stopping = super::checkpoint::kill(remote, [self.name.clone()].into());
+        remote.within(self.deployment.timeout, &format!("{self} to stop"), stopping).await
+    }
+
     /// Sends a signal such as `HUP` or `SIGTERM` to the main process, and does not wait for its effect. If the process ends,
     /// the same holds as after [`Service::kill`].
     ///

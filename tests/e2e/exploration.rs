@@ -35,8 +35,8 @@ impl Shop {
         }
         let port = format!("{}:80", original.local_addr().expect("an address"));
         let web = folder.service(
-            "exec httpd -f -h /www",
-            json!({ "ports": [port], "volumes": ["./www:/www:ro", "/data"] }),
+            "test ! -e /www/broken && exec httpd -f -h /www",
+            json!({ "ports": [port], "volumes": ["./www:/www:ro", "/data"], "restart": "always" }),
         );
         let mut services = json!({ "web": web });
         if pages.iter().any(|(_, script)| script.contains(" db")) {
@@ -133,9 +133,11 @@ fn a_command_that_only_trips_over_its_own_interruption_is_no_finding() {
         return;
     };
     let flags = ["--patience", "4s", "--only", "crash web at GET web/cgi-bin/unlock"];
-    let texts =
-        ["GET web/cgi-bin/lock still answered 500 (also without the fault)", "0 findings in 1 trial."];
-    shop.expect(shop.command(&flags, "get lock; get unlock"), 0, &texts);
+    let texts = [
+        "GET web/cgi-bin/lock still answered 500 (also without the fault)",
+        "0 findings in 1 trial; 1 trial inconclusive.",
+    ];
+    shop.expect(shop.command(&flags, "get lock; get unlock"), 125, &texts);
 }
 
 #[test]
@@ -150,7 +152,7 @@ fn a_failure_that_does_not_repeat_and_a_fault_that_hits_nothing_are_named() {
     let script = r#"echo >> runs; get notes; get "about?$(wc -l < runs)""#;
     let texts =
         ["does not need web → db (only once in two attempts)", "0 findings in 1 trial; 1 trial hit nothing."];
-    shop.expect(shop.command(&["--only", "hang web db at GET web/cgi-bin/about"], script), 0, &texts);
+    shop.expect(shop.command(&["--only", "hang web db at GET web/cgi-bin/about"], script), 125, &texts);
 }
 
 #[test]
@@ -181,4 +183,26 @@ fn an_interrupt_leaves_nothing_and_the_next_start_removes_what_a_kill_has_left()
     wait_for("the end of the command's child", || {
         fs::read(&child).unwrap_or_default().is_empty().then_some(())
     });
+}
+
+#[test]
+fn a_project_that_no_longer_starts_is_an_error_in_the_report() {
+    let Some(shop) = Shop::with(&[("about", "true")]) else { return };
+    let script = r#"get about; echo >> runs; [ "$(wc -l < runs)" -lt 4 ] || touch www/broken"#;
+    let file = json!({ "services": { "web": { "restart": "no", "healthcheck": { "test": "test ! -e /www/broken" } } } });
+    fs::write(shop.folder.path().join("compose.override.yaml"), file.to_string()).expect("written");
+    shop.expect(shop.command(&[], script), 125, &["0 findings in 1 trial; 1 trial ended with an error."]);
+    assert!(shop.read("mesita-report/junit.xml").contains(r#"name="crash web"><error message="web"#));
+}
+
+#[test]
+fn a_crash_outlasts_the_restart_policy_and_a_slow_invariant_gets_its_time() {
+    let Some(shop) = Shop::with(&[("about", "true")]) else { return };
+    // The sleep is the invariant's work. It takes longer than the command may.
+    let flags = ["--patience", "3s", "--invariant", "sleep 5", "--json"];
+    let script = r#"until get about; do "$MESITA" ps --json >> states; done"#;
+    let mut command = shop.command(&flags, script);
+    command.env("MESITA", env!("CARGO_BIN_EXE_mesita"));
+    shop.expect(command, 0, &["crash web: no finding", r#""validity":"valid""#]);
+    assert!(shop.read("states").contains(r#""stopped""#), "{}", shop.read("states"));
 }

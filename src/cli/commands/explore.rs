@@ -73,8 +73,9 @@ pub(crate) async fn explore(arguments: Explore, printer: Printer) -> Result<Exit
         ids.push(finding.id.clone());
     }
     reproductions.dedup();
+    let without_findings = if found.is_conclusive() { Exit::Ok } else { Exit::RunFailed };
     let (exit, mut lines) =
-        if ids.is_empty() { (Exit::Ok, Vec::new()) } else { (Exit::Error, table.lines()) };
+        if ids.is_empty() { (without_findings, Vec::new()) } else { (Exit::Error, table.lines()) };
     if let (Some(folder), Exit::Error) = (&options.report, exit) {
         lines.push(format!("Reproduce them with `pytest {}`, or:", folder.join("findings.py").display()));
         lines.extend(reproductions);

@@ -7,6 +7,11 @@ use mesita_api::faults::LinkEffect;
 
 use super::packet::{Packet, SYN, Segment};
 
+/// Linux gives clients the ports from this one.
+const FIRST_CLIENT_PORT: u16 = 32_768;
+/// A customary port of servers among those.
+const GRPC_PORT: u16 = 50_051;
+
 /// A fault of a link, with the addresses that its ends have now.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
@@ -64,6 +69,17 @@ impl Rule {
             LinkEffect::Loss { .. } => is_lost,
             LinkEffect::Count => packet.tcp.is_none_or(|segment| segment.has_data),
         }
+    }
+
+    /// Tells the ends of a packet apart by their ports. If both could be those of a client, the names decide, so that the order is
+    /// the same for each connection.
+    pub(super) fn client_and_server(&self, packet: &Packet) -> [String; 2] {
+        let mut ends = [packet.source, packet.destination].map(|socket| {
+            let rank = (socket.port().min(FIRST_CLIENT_PORT), socket.port() != GRPC_PORT);
+            (std::cmp::Reverse(rank), self.name_of(socket).cloned().unwrap_or_default())
+        });
+        ends.sort();
+        ends.map(|(_, name)| name)
     }
 
     pub(super) fn name_of(&self, socket: SocketAddr) -> Option<&String> {

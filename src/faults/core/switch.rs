@@ -79,12 +79,9 @@ impl Switch {
         }
         let (key, effects) = classify(&self.rules, &packet);
         let is_lost = self.rng.below(100) < effects.loss_percent.into();
-        let mut sockets = [packet.source, packet.destination];
-        sockets.sort_by_key(|socket| std::cmp::Reverse(socket.port()));
         let is_hit = |rule: &&Rule| key.iter().any(|(id, _)| *id == rule.id) && rule.hits(&packet, is_lost);
         for rule in self.rules.iter().filter(is_hit) {
-            let names = sockets.map(|socket| rule.name_of(socket).cloned().unwrap_or_default());
-            *self.hits.entry(rule.id).or_default().entry(names).or_default() += 1;
+            *self.hits.entry(rule.id).or_default().entry(rule.client_and_server(&packet)).or_default() += 1;
         }
         if !is_lost && !self.lanes.get(&key).is_some_and(|lane| lane.is_full(now)) {
             self.route(now, (key, effects), packet);

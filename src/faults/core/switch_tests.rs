@@ -284,3 +284,38 @@ fn a_container_does_not_escape_a_cut_with_a_second_address() {
     script.switch.receive(script.now, socket(WEB).ip(), Packet::forge(socket(99), socket(DB), ACK, 1).bytes);
     assert_eq!((script.run().len(), script.hits(0)), (0, 1));
 }
+
+#[test]
+fn a_server_with_a_high_port_has_the_same_side_in_each_connection() {
+    for (port, expected) in [(27_017, ["web", "db"]), (50_051, ["web", "db"]), (45_000, ["db", "web"])] {
+        for client_port in [33_000, 60_000] {
+            let (web, db) = ((socket(WEB).ip(), client_port).into(), (socket(DB).ip(), port).into());
+            for packet in [Packet::forge(web, db, ACK, 0), Packet::forge(db, web, ACK, 0)] {
+                assert_eq!(between(Count).client_and_server(&packet), expected, "{client_port} to {port}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_end_of_a_wide_fault_leaves_the_packets_of_a_narrow_one_held() {
+    let mut all = end(DB);
+    all.names.extend(end(CACHE).names);
+    let mut script = Script::with(&[between(Hang), Rule { ends: [end(WEB), all], ..between(Cut) }]);
+    script.tcp(WEB, DB, ACK, 1, 1);
+    script.tcp(WEB, CACHE, ACK, 2, 1);
+    assert_eq!((script.sequences(), script.hits(0), script.hits(1)), (vec![], 1, 2));
+    script.configure(&[between(Hang)]);
+    assert_eq!(script.sequences(), [2]);
+    script.configure(&[]);
+    assert_eq!(script.sequences(), [1]);
+}
+
+#[test]
+fn a_cut_also_stops_the_packets_that_a_delay_has_under_way() {
+    let delay = between(Delay { ms: 100, jitter_ms: 0 });
+    let mut script = Script::with(std::slice::from_ref(&delay));
+    script.udp(WEB, DB);
+    script.configure(&[delay, between(Cut)]);
+    assert_eq!(script.sequences(), [0; 0]);
+}

@@ -26,14 +26,19 @@ use mesita_base::time::{Clock as _, rough_duration};
 use mesita_client::Reporter;
 use mesita_client::escape::plain;
 
+use self::core::baseline::Baseline;
 pub use self::core::judge::Finding;
 use self::core::plan::Plan;
 pub use self::core::plan::Trial;
+use self::core::results::Validity;
 pub use self::core::results::{Exploration, TrialResult};
 use self::ports::ObservedPort;
 use self::stack::Stack;
 use self::trial::TrialRunner;
 use crate::{ProjectError, ProjectOptions, TestCluster};
+
+/// Trials that end with an error, after which the exploration gives up. Each may have waited for minutes.
+const MAX_ERRORS: usize = 3;
 
 /// What the user chooses about an exploration. Each command is a program with its arguments.
 #[derive(Debug)]
@@ -75,9 +80,11 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
     let ports = ObservedPort::open_all(&project, &original).await.map_err(ProjectError::of_request)?;
     let mut stack = Stack::new(cluster, project, ports, options.patience);
     let checkpoint = Box::pin(stack.learn(options, reporter)).await?;
-    let services = Vec::from_iter(BTreeSet::from_iter(stack.running_tasks().await?.into_values()));
-    let mut plan = plan(&stack, &services, options, reporter)?;
-    let links = stack.baseline.links.clone();
+    let replicas =
+        original.services.into_iter().filter_map(|(name, one)| Some((name, one.replica?.has_primary)));
+    stack.baseline.replicas = replicas.collect();
+    let mut plan = plan(&stack.baseline, options, reporter)?;
+    let (services, links) = (stack.baseline.services.iter().cloned().collect(), stack.baseline.links.clone());
     let mut found =
         Exploration { schema: 1, project: original.name, services, links, ..Exploration::default() };
     let (runner, began) = (TrialRunner { stack: &stack, checkpoint, options }, clock.now().mono);
@@ -86,12 +93,12 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
     // An exploration without a trial would pass for no reason.
     while !plan.queue.is_empty() && (found.trials.is_empty() || !budget_left().is_zero()) {
         let (rank, trial) = plan.queue.remove(0);
-        let (mut result, run) = Box::pin(runner.run(&trial, &found)).await?;
+        let (mut result, run) = Box::pin(runner.run(&trial, &found)).await;
         result
             .findings
             .iter_mut()
             .for_each(|finding| finding.is_accepted = accepted.contains(&plain(&finding.id)));
-        if options.only.is_none() {
+        if let (None, Some(run)) = (&options.only, run) {
             plan.follow_up(&stack.baseline, (rank, trial), &run, options.invariant.is_some());
         }
         let (done, left) = (found.trials.len() + 1, plan.queue.len());
@@ -102,30 +109,31 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
             "[{done}/{}, {time} left] {}: {}",
             done + left,
             result.trial.name(),
-            result.summary()
+            result.summary().lines().next().unwrap_or_default()
         ));
         found.trials.push(result);
         found.not_tried = plan.queue.iter().map(|(_, trial)| trial.name()).collect();
         options.report.iter().try_for_each(|folder| write_report(folder, &found))?;
+        if found.count(Validity::Error) >= MAX_ERRORS {
+            break;
+        }
     }
     Box::pin(stack.project.down()).await?;
     Ok(found)
 }
 
 fn plan(
-    stack: &Stack,
-    services: &[String],
+    baseline: &Baseline,
     options: &ExploreOptions,
     reporter: &dyn Reporter,
 ) -> Result<Plan, ProjectError> {
-    let baseline = &stack.baseline;
     for route in &baseline.routes {
         let links =
             route.links.iter().map(|link| link.join(" → ")).reduce(|all, link| format!("{all}, {link}"));
         let (usual, links) = (route.usual.as_millis(), links.as_deref().unwrap_or("no link"));
         reporter.note(&format!("{} takes {usual}ms, and needs {links}", route.name));
     }
-    let mut plan = Plan::new(baseline, services);
+    let mut plan = Plan::new(baseline);
     if plan.queue.is_empty() {
         return Err(ProjectError::Invalid(
             "no service of the project keeps running, so there is nothing to break".to_owned(),

@@ -48,3 +48,18 @@ impl Drop for Process {
         let _ = self.group.map(|group| killpg(group, Signal::SIGKILL));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_command_that_reads_input_floods_its_output_and_leaves_a_child_still_ends() {
+        let script = r"cat; yes | head -c 1000000; printf '\377end' >&2; sleep 1000 & kill -TERM $$";
+        let mut process = Process::start(Command::new("sh").args(["-c", script])).unwrap();
+        process.child.wait().await.unwrap();
+        assert_eq!(process.code().unwrap(), Some(143));
+        let output = process.finish().unwrap();
+        assert!(output.ends_with("y\n\u{fffd}end") && output.chars().count() as u64 == OUTPUT_BYTES);
+    }
+}

@@ -69,7 +69,7 @@ impl Recorder<'_> {
     async fn serve(&self, port: &ObservedPort) -> std::io::Result<()> {
         let accepted = stream::repeat(()).then(|()| port.listener.accept());
         let passing = accepted.try_for_each_concurrent(None, |(mut near, _)| async move {
-            self.run.borrow_mut().connections += 1;
+            self.run.borrow_mut().used_ports.insert(port.address.port());
             // The client gets the error as a reset.
             Box::pin(port.pass(&mut near, self)).await.or_else(|_| near.set_zero_linger())
         });
@@ -137,7 +137,7 @@ impl Recorder<'_> {
                 Effect::Hang => Some(link()?.hang().await?),
                 Effect::Reset => Some(link()?.reset().await?),
                 Effect::Delay => Some(link()?.delay(DELAY).await?),
-                Effect::Crash => project.service(first)?.kill().await.map(|()| None)?,
+                Effect::Crash => project.service(first)?.kill_until_started().await.map(|()| None)?,
             };
             Ok((self.stack.now(), outage))
         });
@@ -145,13 +145,17 @@ impl Recorder<'_> {
     }
 
     async fn heal(&self, outage: Option<&Outage>) -> Result<(), ProjectError> {
-        // This starts a crashed service. The trial asks for the health again when the command has ended.
-        let Some(outage) = outage else {
-            return self.stack.health_problem(self.stack.baseline.patience).await.map(drop);
-        };
-        outage.heal().await?;
-        let packets = outage.packets().await?;
-        self.run.borrow_mut().packets = Some(packets);
+        if let Some(outage) = outage {
+            outage.heal().await?;
+            let packets = outage.packets().await?;
+            self.run.borrow_mut().packets = Some(packets);
+        } else if let RunMode::Faulty(trial) = self.mode {
+            match self.stack.project.service(&trial.services[0])?.start().await {
+                // The trial finds that again when it waits for the health of all services.
+                Err(ProjectError::Failed { .. } | ProjectError::Timeout { .. }) => {}
+                other => other?,
+            }
+        }
         Ok(())
     }
 

@@ -59,7 +59,12 @@ impl Stack {
         reporter: &dyn Reporter,
     ) -> Result<Checkpoint, ProjectError> {
         // Without a health check, a service counts as started before it listens.
-        self.listens = join_all(self.ports.iter().map(|port| port.wait_listening(options.patience))).await;
+        let limit = |port: &ObservedPort| port.declared.map_or(options.patience, |_| self.recovery_limit());
+        self.listens = join_all(self.ports.iter().map(|port| port.wait_listening(limit(port)))).await;
+        for (port, _) in self.ports.iter().zip(&self.listens).filter(|(_, listens)| !**listens) {
+            reporter
+                .warning(&format!("{} does not listen at its port {}", port.service, port.container_port));
+        }
         self.prepare_run().await?;
         if let Some(setup) = &options.setup {
             self.must_pass("--setup", setup, RunMode::Plain).await?;
@@ -69,17 +74,20 @@ impl Stack {
         for number in 1..=LEARNING_RUNS {
             reporter.note(&format!("run {number} of {LEARNING_RUNS} without a fault"));
             if number > 1 {
-                self.project.reset(&checkpoint).await?;
+                self.reset(&checkpoint).await?;
             }
             let (counter, ()) = tokio::try_join!(self.count("@all", "@all"), self.prepare_run())?;
             let run = self.must_pass("the command", &options.command, RunMode::Counting(&counter)).await?;
-            self.check_reached(&run)?;
+            if number == 1 {
+                self.check_reached(&run, reporter)?;
+            }
             runs.push(run);
             tokio::time::sleep(BACKGROUND_TIME).await;
             links.extend(used_links(&counter).await?);
         }
         if let Some(invariant) = &options.invariant {
-            self.must_pass("--invariant", invariant, RunMode::Plain).await?;
+            self.baseline.invariant_time =
+                self.must_pass("--invariant", invariant, RunMode::Plain).await?.took;
         }
         self.baseline.learn(&runs, &links);
         self.baseline.is_repeatable =
@@ -92,19 +100,32 @@ impl Stack {
                 "the command sends no plain HTTP/1 to the ports of the project, so no request is judged",
             );
         }
+        self.baseline.services = self.running_tasks().await?.into_values().collect();
         Ok(checkpoint)
     }
 
     /// Refuses a command that tests something else, such as the user's own running project.
-    fn check_reached(&self, run: &Run) -> Result<(), ProjectError> {
-        let Some(port) = self.ports.iter().find(|port| port.taken().is_some() && run.connections == 0) else {
-            return Ok(());
-        };
-        let (taken, variable) =
-            (port.taken().unwrap_or_default(), address_variable(&port.service, port.container_port));
-        Err(ProjectError::Request(format!(
-            "the command has not reached the copy of the project, and the port {taken} is not free; stop what listens there, or let the command use ${variable}"
-        )))
+    fn check_reached(&self, run: &Run, reporter: &dyn Reporter) -> Result<(), ProjectError> {
+        for port in self.ports.iter().filter(|port| !run.used_ports.contains(&port.address.port())) {
+            let Some(taken) = port.taken() else { continue };
+            let (service, variable) = (&port.service, address_variable(&port.service, port.container_port));
+            let problem = format!(
+                "the command has not reached the copy of {service}, whose port {taken} is not free; stop what listens there, or let the command use ${variable}"
+            );
+            if run.exchanges.is_empty() {
+                return Err(ProjectError::Request(problem));
+            }
+            reporter.warning(&problem);
+        }
+        Ok(())
+    }
+
+    /// Without health checks, a service can lose the race with its database, so a failed start gets another try.
+    pub(super) async fn reset(&self, checkpoint: &Checkpoint) -> Result<(), ProjectError> {
+        match self.project.reset(checkpoint).await {
+            Err(ProjectError::Failed { .. }) => self.project.reset(checkpoint).await,
+            other => other,
+        }
     }
 
     async fn must_pass(&self, name: &str, words: &[String], mode: RunMode<'_>) -> Result<Run, ProjectError> {
@@ -162,7 +183,11 @@ impl Stack {
 
     /// How long a command may take while no fault is in effect.
     pub(super) fn command_limit(&self) -> Duration {
-        self.baseline.patience + 3 * self.baseline.command_time
+        self.limit_for(self.baseline.command_time)
+    }
+
+    pub(super) fn limit_for(&self, usual: Duration) -> Duration {
+        self.baseline.patience + 3 * usual
     }
 
     /// How long services may take to become healthy.
@@ -174,7 +199,7 @@ impl Stack {
         self.project.link(from, to)?.inject(LinkEffect::Count).await
     }
 
-    /// Starts what a trial has crashed, and waits for the health of all services. Returns why that does not come.
+    /// Waits for the health of all services. Returns why that does not come.
     pub(super) async fn health_problem(&self, limit: Duration) -> Result<Option<String>, ProjectError> {
         match self.project.wait_healthy(limit).await {
             Err(ProjectError::Failed { problem, .. }) => Ok(Some(problem)),

@@ -9,7 +9,7 @@ use super::ExploreOptions;
 use super::core::baseline::Run;
 use super::core::judge::{Finding, Observation, control_length, has_recovered, judge};
 use super::core::plan::Trial;
-use super::core::results::{Exploration, TimelineEntry, TrialResult};
+use super::core::results::{Exploration, TimelineEntry, TrialResult, Validity};
 use super::run::{RunMode, run};
 use super::stack::{BACKGROUND_TIME, Stack, used_links};
 use crate::{Checkpoint, ProjectError};
@@ -28,26 +28,33 @@ pub(super) struct TrialRunner<'a> {
 }
 
 impl TrialRunner<'_> {
-    /// Returns the result, and the run of the first attempt.
-    pub(super) async fn run(
-        &self,
-        trial: &Trial,
-        earlier: &Exploration,
-    ) -> Result<(TrialResult, Run), ProjectError> {
-        let baseline = &self.stack.baseline;
+    /// Returns the result, and the run of the first attempt unless there was an error.
+    pub(super) async fn run(&self, trial: &Trial, earlier: &Exploration) -> (TrialResult, Option<Run>) {
+        let mut reproduce = self.options.invocation.clone();
+        let end_of_flags = reproduce.len().saturating_sub(self.options.command.len() + 1);
+        reproduce.splice(end_of_flags..end_of_flags, ["--only".to_owned(), trial.name()]);
+        let (packets, findings, notes, timeline) = Default::default();
+        let (trial, validity) = (trial.clone(), Validity::Error);
+        let mut result = TrialResult { trial, packets, validity, findings, notes, reproduce, timeline };
+        let run =
+            self.attempt(&mut result, earlier).await.map_err(|error| result.notes.push(error.to_string()));
+        (result, run.ok())
+    }
+
+    async fn attempt(&self, result: &mut TrialResult, earlier: &Exploration) -> Result<Run, ProjectError> {
+        let (baseline, trial) = (&self.stack.baseline, &result.trial);
         let first = Box::pin(self.observe(RunMode::Faulty(trial))).await?;
-        let (mut findings, mut notes, mut timeline) =
-            (judge(baseline, trial, &first), Vec::new(), Vec::new());
+        let mut findings = judge(baseline, trial, &first);
         let mut dismiss = |findings: &mut Vec<Finding>, reason: &str, applies: &dyn Fn(&str) -> bool| {
-            notes.extend(
-                findings.extract_if(.., |one| applies(&one.id)).map(|one| format!("{} ({reason})", one.text)),
-            );
+            let dismissed = findings.extract_if(.., |one| applies(&one.id));
+            result.notes.extend(dismissed.map(|one| format!("{} ({reason})", one.text)));
         };
         dismiss(&mut findings, "as in an earlier trial", &|id| {
             earlier.findings().any(|(_, known)| known.id == id)
         });
-        if !findings.is_empty() {
-            timeline = self.timeline(trial, &first).await?;
+        let is_suspect = !findings.is_empty();
+        if is_suspect {
+            result.timeline = self.timeline(trial, &first).await?;
             let again = judge(baseline, trial, &Box::pin(self.observe(RunMode::Faulty(trial))).await?);
             dismiss(&mut findings, "only once in two attempts", &|id| again.iter().all(|one| one.id != id));
         }
@@ -56,20 +63,22 @@ impl TrialRunner<'_> {
             let control = judge(baseline, trial, &Box::pin(self.observe(mode)).await?);
             dismiss(&mut findings, "also without the fault", &|id| control.iter().any(|one| one.id == id));
         }
-        let mut reproduce = self.options.invocation.clone();
-        let end_of_flags = reproduce.len().saturating_sub(self.options.command.len() + 1);
-        reproduce.splice(end_of_flags..end_of_flags, ["--only".to_owned(), trial.name()]);
-        let (trial, packets) = (trial.clone(), first.run.packets);
-        let has_hit = first.run.fault_time.is_some() && packets != Some(0);
-        Ok((TrialResult { trial, packets, has_hit, findings, notes, reproduce, timeline }, first.run))
+        result.validity = match first.run.fault_time.is_some() && first.run.packets != Some(0) {
+            false => Validity::HitNothing,
+            true if is_suspect && findings.is_empty() => Validity::Inconclusive,
+            true => Validity::Valid,
+        };
+        (result.findings, result.packets) = (findings, first.run.packets);
+        Ok(first.run)
     }
 
     /// Runs the command from the checkpoint, and then sees whether the project has recovered.
     async fn observe(&self, mode: RunMode<'_>) -> Result<Observation, ProjectError> {
         let (stack, command) = (self.stack, &self.options.command);
-        stack.project.reset(&self.checkpoint).await?;
+        stack.reset(&self.checkpoint).await?;
         stack.prepare_run().await?;
         let mut tasks = stack.running_tasks().await?;
+        tasks.retain(|_, service| stack.baseline.services.contains(service));
         if let RunMode::Faulty(trial) = mode {
             tasks.retain(|_, service| trial.services != [&**service]);
         }
@@ -93,13 +102,16 @@ impl TrialRunner<'_> {
         stack.wait_for_ports().await;
         // This comes first, because another run of the command could mend the data.
         if let Some(invariant) = &self.options.invariant {
-            seen.invariant = Some(self.retry(invariant, &|run| run.code == Some(0)).await?);
+            let limit = stack.limit_for(stack.baseline.invariant_time);
+            seen.invariant = Some(self.retry(invariant, limit, &|run| run.code == Some(0)).await?);
         }
         let mut rerun = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
         // A pool may have to drop its broken connections first.
         if !has_recovered(&stack.baseline, &rerun) {
             let counter = stack.count("@all", "@all").await?;
-            rerun = self.retry(command, &|run| has_recovered(&stack.baseline, run)).await?;
+            rerun = self
+                .retry(command, stack.command_limit(), &|run| has_recovered(&stack.baseline, run))
+                .await?;
             seen.live_links = used_links(&counter).await?;
             // A service may end only when it next uses a broken connection.
             seen.unhealthy = stack.health_problem(stack.recovery_limit()).await?;
@@ -109,10 +121,15 @@ impl TrialRunner<'_> {
     }
 
     /// Runs a command until it is good, or until the time for a request is over.
-    async fn retry(&self, words: &[String], is_good: &dyn Fn(&Run) -> bool) -> Result<Run, ProjectError> {
+    async fn retry(
+        &self,
+        words: &[String],
+        limit: Duration,
+        is_good: &dyn Fn(&Run) -> bool,
+    ) -> Result<Run, ProjectError> {
         let deadline = self.stack.now().after(self.options.patience);
         loop {
-            let run = run(self.stack, words, RunMode::Plain, self.stack.command_limit()).await?;
+            let run = run(self.stack, words, RunMode::Plain, limit).await?;
             if is_good(&run) || self.stack.now() > deadline {
                 return Ok(run);
             }

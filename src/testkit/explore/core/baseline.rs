@@ -1,6 +1,6 @@
 //! What the command and the project do without a fault.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_base::time::Timestamp;
@@ -26,8 +26,8 @@ pub(crate) struct Exchange {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Run {
     pub(crate) exchanges: Vec<Exchange>,
-    /// Its connections to the ports of the project, in any protocol.
-    pub(crate) connections: usize,
+    /// The ports of this machine at which it has reached the project, in any protocol.
+    pub(crate) used_ports: BTreeSet<u16>,
     /// `None` if the command was ended.
     pub(crate) code: Option<u8>,
     /// The end of what it wrote.
@@ -65,6 +65,11 @@ pub(crate) struct Baseline {
     pub(crate) routes: Vec<Route>,
     /// Two services have one link, even if each is a client of the other.
     pub(crate) links: BTreeSet<ServicePair>,
+    /// The services that keep running.
+    pub(crate) services: BTreeSet<String>,
+    /// The services that are replicas, each with whether its clients reach it through the proxy, and so not over a link.
+    pub(crate) replicas: BTreeMap<String, bool>,
+    pub(crate) invariant_time: Duration,
     /// The longest time of the command.
     pub(crate) command_time: Duration,
     /// Whether the command also passes on the data that it has left.
@@ -92,6 +97,12 @@ impl Exchange {
 
     fn segments(&self) -> impl Iterator<Item = &str> {
         self.target.split('?').take(1).flat_map(|path| path.split('/'))
+    }
+}
+
+impl Route {
+    pub(crate) fn needs(&self, service: &String) -> bool {
+        self.service == *service || self.links.iter().any(|link| link.contains(service))
     }
 }
 
@@ -162,6 +173,12 @@ impl Baseline {
     pub(crate) fn route(&self, exchange: &Exchange) -> Option<&Route> {
         let name = self.route_name(exchange);
         self.routes.iter().find(|route| route.name == name)
+    }
+
+    /// Whether a request got a status from 400 to 499 that its route does not usually have.
+    pub(crate) fn is_rejected(&self, exchange: &Exchange) -> bool {
+        let is_usual = |status| self.route(exchange).is_some_and(|route| route.statuses.contains(&status));
+        exchange.status.is_some_and(|status| status / 100 == 4 && !is_usual(status))
     }
 
     /// The time after which a request counts as unanswered.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesita_client::escape::plain;
 
-use super::results::{Exploration, TimelineEntry, TrialResult};
+use super::results::{Exploration, TimelineEntry, TrialResult, Validity};
 
 /// Everything before the content.
 const HEAD: &str = include_str!("head.html");
@@ -31,7 +31,11 @@ pub(super) fn escaped(text: &str) -> String {
 fn grade(result: &TrialResult) -> Grade {
     let of_findings =
         result.findings.iter().map(|one| if one.is_accepted { Grade::Accepted } else { Grade::Failed });
-    of_findings.max().unwrap_or(if result.has_hit { Grade::Passed } else { Grade::Untested })
+    of_findings.max().unwrap_or(if result.validity == Validity::Valid {
+        Grade::Passed
+    } else {
+        Grade::Untested
+    })
 }
 
 fn row(class: &str, cells: [&str; 3]) -> String {
@@ -114,5 +118,5 @@ fn graph(Exploration { services, links, trials, .. }: &Exploration) -> String {
         );
     }
     svg + "</svg><figcaption>A link shows its faults, and a box its crash: <span class=Failed>new finding</span> \
-           <span class=Accepted>accepted</span> <span class=Passed>no finding</span> <span class=Untested>not hit</span></figcaption></figure>\n"
+           <span class=Accepted>accepted</span> <span class=Passed>no finding</span> <span class=Untested>no result</span></figcaption></figure>\n"
 }

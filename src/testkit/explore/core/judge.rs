@@ -51,13 +51,16 @@ pub(crate) fn judge(baseline: &Baseline, trial: &Trial, seen: &Observation) -> V
         let patience = baseline.patience_for(exchange);
         // A control run has no fault, so each of its requests counts.
         let is_exposed = seen.run.fault_time.as_ref().is_none_or(|time| time.contains(&exchange.began));
-        let is_unaffected = route.is_some_and(|route| route.is_reliable && !trial.breaks(route));
-        let must_work = is_exposed && is_unaffected && seen.crashed.is_empty();
+        let is_unaffected = route.is_some_and(|route| {
+            route.is_reliable
+                && !trial.breaks(baseline, route)
+                && !seen.crashed.iter().any(|service| route.needs(service))
+        });
         if exchange.took.is_none_or(|took| took > patience) && route.is_none_or(|route| !route.is_endless) {
             let usual =
                 route.map(|route| format!(" (usually {}ms)", route.usual.as_millis())).unwrap_or_default();
             add("no-answer", name, format!("{name} gave no answer in {}{usual}", duration::text(patience)));
-        } else if exchange.has_failed() && must_work {
+        } else if exchange.has_failed() && is_exposed && is_unaffected {
             add(
                 "collateral",
                 name,
@@ -68,38 +71,13 @@ pub(crate) fn judge(baseline: &Baseline, trial: &Trial, seen: &Observation) -> V
     for service in &seen.crashed {
         add("crash", service, format!("{service} crashed"));
     }
-    if let Some(reason) = &seen.unhealthy {
-        add("no-recovery", "", format!("after the heal, {reason}"));
-    } else if let Some(rerun) = seen.rerun.as_ref().filter(|rerun| !has_recovered(baseline, rerun)) {
-        let is_silent = |service: &&String| seen.live_links.iter().all(|link| !link.contains(service));
-        let workers = baseline
-            .links
-            .iter()
-            .map(|[client, _]| client)
-            .filter(|name| baseline.routes.iter().all(|route| route.service != **name));
-        // A silent service that the fault has not touched may only wait for another one.
-        let is_touched = |name: &&String| {
-            baseline
-                .links
-                .iter()
-                .any(|link| link.contains(name) && trial.services.iter().all(|one| link.contains(one)))
-        };
-        match (lasting_failure(baseline, rerun), workers.filter(is_touched).find(is_silent)) {
-            (Some(one), _) => add(
-                "no-recovery",
-                "",
-                format!("after the heal, {} still {}", baseline.route_name(one), one.outcome()),
-            ),
-            (None, Some(name)) => {
-                add("idle", name, format!("after the heal, {name} looks healthy but does no work"))
-            }
-            (None, None) => add(
-                "no-recovery",
-                "",
-                "after the heal, all services look healthy but the command still fails".to_owned(),
-            ),
-        }
-    } else if seen.invariant.as_ref().is_some_and(|run| run.code != Some(0)) {
+    let lasting = lasting_problem(baseline, trial, seen);
+    // Without a working project, the invariant may not get to see the data.
+    let is_blind = |run: &Run| lasting.is_some() && run.exchanges.iter().any(Exchange::has_failed);
+    if let Some((kind, subject, text)) = &lasting {
+        add(*kind, subject, format!("after the heal, {text}"));
+    }
+    if seen.invariant.as_ref().is_some_and(|run| run.code != Some(0) && !is_blind(run)) {
         let cause = seen.run.under_fault().find(|one| one.has_failed());
         let cause = cause.map(|one| format!("{} {}, and ", baseline.route_name(one), one.outcome()));
         add("invariant", "", cause.unwrap_or_default() + "the invariant failed");
@@ -107,13 +85,37 @@ pub(crate) fn judge(baseline: &Baseline, trial: &Trial, seen: &Observation) -> V
     findings
 }
 
+/// The kind, the subject and the text for a project that does not work after the heal.
+fn lasting_problem<'a>(
+    baseline: &'a Baseline,
+    trial: &Trial,
+    seen: &Observation,
+) -> Option<(&'static str, &'a str, String)> {
+    let no_recovery = |text| Some(("no-recovery", "", text));
+    if let Some(reason) = &seen.unhealthy {
+        return no_recovery(reason.clone());
+    }
+    let rerun = seen.rerun.as_ref().filter(|rerun| !has_recovered(baseline, rerun))?;
+    if let Some(one) = lasting_failure(baseline, rerun) {
+        return no_recovery(format!("{} still {}", baseline.route_name(one), one.outcome()));
+    }
+    // A silent service that the fault has not touched may only wait for another one.
+    let touched = baseline.links.iter().filter(|link| trial.services.iter().all(|one| link.contains(one)));
+    let is_silent_worker = |name: &&String| {
+        baseline.routes.iter().all(|route| route.service != **name)
+            && seen.live_links.iter().all(|link| !link.contains(name))
+    };
+    match touched.map(|[client, _]| client).find(is_silent_worker) {
+        Some(name) => Some(("idle", name, format!("{name} looks healthy but does no work"))),
+        None => no_recovery("all services look healthy but the command still fails".to_owned()),
+    }
+}
+
 /// Whether a run after the heal shows that the project works. The command may also fail on the data of its earlier run, as when
 /// a user exists already.
 pub(crate) fn has_recovered(baseline: &Baseline, rerun: &Run) -> bool {
     let is_refused = |one: &Exchange| {
-        let is_usual = |status| baseline.route(one).is_some_and(|route| route.statuses.contains(&status));
-        one.method != "GET"
-            && one.status.is_some_and(|status| [400, 409, 422].contains(&status) && !is_usual(status))
+        one.method != "GET" && matches!(one.status, Some(400 | 409 | 422)) && baseline.is_rejected(one)
     };
     lasting_failure(baseline, rerun).is_none()
         && (rerun.code == Some(0) || !baseline.is_repeatable || rerun.exchanges.iter().any(is_refused))
@@ -131,6 +133,10 @@ fn lasting_failure<'a>(baseline: &Baseline, run: &'a Run) -> Option<&'a Exchange
 /// The number of requests after which the control run is stopped. So it leaves the same half-done data as a command that has
 /// failed under the fault.
 pub(crate) fn control_length(run: &Run) -> Option<usize> {
-    let last = run.exchanges.len().saturating_sub(1);
-    (run.code != Some(0)).then(|| run.exchanges.iter().position(Exchange::has_failed).unwrap_or(last))
+    let failed = run.under_fault().find(|one| one.has_failed());
+    // Otherwise it has given up on its last request, which it may have repeated.
+    let polls =
+        run.exchanges.chunk_by(|one, next| (&one.method, &one.target) == (&next.method, &next.target));
+    let stop = failed.or_else(|| polls.last()?.first()).filter(|_| run.code != Some(0))?;
+    Some(run.exchanges.partition_point(|one| one.began < stop.began))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesita_base::time::Timestamp;
 use serde::Serialize;
 
-use super::baseline::{Baseline, Exchange, Route, Run};
+use super::baseline::{Baseline, Exchange, Route, Run, ServicePair};
 
 /// The shortest time of a fault, so that it also reaches the work that a request leaves to others.
 const MIN_FAULT_TIME: Duration = Duration::from_secs(1);
@@ -65,10 +65,12 @@ impl Trial {
         self.at.iter().fold(self.fault_name(), |name, route| format!("{name} at {route}"))
     }
 
-    /// Whether the fault takes away something that a route needs.
-    pub(crate) fn breaks(&self, route: &Route) -> bool {
+    /// Whether the fault may take away something that a route needs.
+    pub(crate) fn breaks(&self, baseline: &Baseline, route: &Route) -> bool {
         match &self.services[..] {
-            [service] => route.service == *service || route.links.iter().any(|link| link.contains(service)),
+            services if services.iter().any(|name| baseline.replicas.get(name) == Some(&true)) => true,
+            // A service without clients may have some through a Unix socket.
+            [service] => route.needs(service) || baseline.links.iter().all(|[_, server]| server != service),
             services => route.links.iter().any(|link| link == services),
         }
     }
@@ -76,13 +78,26 @@ impl Trial {
 
 impl Plan {
     /// Each fault, from the start of the command. Among those of one kind, faults that requests depend on come first.
-    pub(crate) fn new(baseline: &Baseline, services: &[String]) -> Self {
+    pub(crate) fn new(baseline: &Baseline) -> Self {
         let effects = [Effect::Hang, Effect::Reset, Effect::Delay];
-        let of_links = baseline.links.iter().flat_map(|link| effects.map(|effect| (effect, link.to_vec())));
-        let crashes = services.iter().map(|service| (Effect::Crash, vec![service.clone()]));
+        // The cluster refuses faults between a replica with a primary and a service that is no replica.
+        let is_possible = |link: &&ServicePair| {
+            !matches!(
+                link.each_ref().map(|name| baseline.replicas.get(name)),
+                [Some(true), None] | [None, Some(true)]
+            )
+        };
+        let of_links = baseline
+            .links
+            .iter()
+            .filter(is_possible)
+            .flat_map(|link| effects.map(|effect| (effect, link.to_vec())));
+        let crashes = baseline.services.iter().map(|service| (Effect::Crash, vec![service.clone()]));
         let trials = of_links.chain(crashes).map(|(effect, services)| Trial { effect, services, at: None });
         let mut queue = Vec::from_iter(trials.map(|trial| (trial.effect as u32, trial)));
-        queue.sort_by_key(|(rank, trial)| (*rank, !baseline.routes.iter().any(|route| trial.breaks(route))));
+        queue.sort_by_key(|(rank, trial)| {
+            (*rank, !baseline.routes.iter().any(|route| trial.breaks(baseline, route)))
+        });
         Self { queue, ..Self::default() }
     }
 
@@ -104,7 +119,9 @@ impl Plan {
         has_invariant: bool,
     ) {
         let covered = self.covered.entry(trial.fault_name()).or_default();
-        covered.extend(run.under_fault().map(|one| baseline.route_name(one)).chain(trial.at.clone()));
+        // After a failed login, requests are rejected before they meet the fault.
+        let met = run.under_fault().filter(|one| !baseline.is_rejected(one));
+        covered.extend(met.map(|one| baseline.route_name(one)).chain(trial.at.clone()));
         let is_telling = |route: &&Route| has_invariant || trial.services != [&*route.service];
         if let Some(route) =
             baseline.routes.iter().filter(is_telling).find(|route| !covered.contains(&route.name))

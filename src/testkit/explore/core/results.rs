@@ -32,8 +32,7 @@ pub struct TrialResult {
     #[serde(flatten)]
     pub trial: Trial,
     pub(crate) packets: Option<u64>,
-    /// Whether the fault began, and one of a link has changed a packet.
-    pub(crate) has_hit: bool,
+    pub(crate) validity: Validity,
     /// What happened twice with the fault, and not without it. An earlier trial has not found it.
     pub(crate) findings: Vec<Finding>,
     /// What was seen, but is no new finding, with the reason.
@@ -42,6 +41,19 @@ pub struct TrialResult {
     pub(crate) reproduce: Vec<String>,
     /// That of the first attempt, if it has shown something new.
     pub(crate) timeline: Vec<TimelineEntry>,
+}
+
+/// Whether a trial without findings shows that the project copes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Validity {
+    Valid,
+    /// The fault did not begin, or has changed no packet.
+    HitNothing,
+    /// Something failed only once, or also without the fault.
+    Inconclusive,
+    /// The trial could not be run.
+    Error,
 }
 
 /// A request, a line of a log, or a step of the trial.
@@ -63,9 +75,12 @@ impl TrialResult {
     }
 
     pub(crate) fn summary(&self) -> String {
-        let texts = self.findings.iter().map(|finding| &finding.text).chain(&self.notes);
-        let usual = if self.has_hit { "no finding" } else { "the fault hit nothing" };
-        texts.cloned().reduce(|all, text| format!("{all}; {text}")).unwrap_or_else(|| usual.to_owned())
+        let texts = self.findings.iter().map(|finding| &finding.text).chain(&self.notes).cloned();
+        let missed = (self.validity == Validity::HitNothing).then(|| "the fault hit nothing".to_owned());
+        texts
+            .chain(missed)
+            .reduce(|all, text| format!("{all}; {text}"))
+            .unwrap_or_else(|| "no finding".to_owned())
     }
 
     /// A test for pytest that fails while the trial has findings. Strings of JSON are those of Python, too.
@@ -84,6 +99,16 @@ impl Exploration {
         self.trials.iter().flat_map(|result| result.findings.iter().map(move |finding| (result, finding)))
     }
 
+    pub(crate) fn count(&self, validity: Validity) -> usize {
+        self.trials.iter().filter(|result| result.validity == validity).count()
+    }
+
+    /// Whether a lack of findings means something: some trial is valid, and none has ended with an error.
+    #[must_use]
+    pub fn is_conclusive(&self) -> bool {
+        self.count(Validity::Valid) > 0 && self.count(Validity::Error) == 0
+    }
+
     /// Such as `3 findings in 19 trials`, with what the reader must know to trust that.
     #[must_use]
     pub fn summary(&self) -> String {
@@ -95,7 +120,9 @@ impl Exploration {
         );
         let parts = [
             (self.findings().filter(|(_, finding)| finding.is_accepted).count(), "finding", "accepted"),
-            (self.trials.iter().filter(|result| !result.has_hit).count(), "trial", "hit nothing"),
+            (self.count(Validity::HitNothing), "trial", "hit nothing"),
+            (self.count(Validity::Inconclusive), "trial", "inconclusive"),
+            (self.count(Validity::Error), "trial", "ended with an error"),
             (self.not_tried.len(), "planned trial", "did not run"),
         ];
         let parts = parts.into_iter().filter(|(count, ..)| *count > 0);
@@ -123,7 +150,10 @@ impl Exploration {
         let tried = self.trials.iter().map(|result| {
             let element = match result.findings.iter().any(|finding| !finding.is_accepted) {
                 true => Some("failure"),
-                false => (!result.has_hit || !result.findings.is_empty()).then_some("skipped"),
+                false if result.validity == Validity::Error => Some("error"),
+                false => {
+                    (result.validity != Validity::Valid || !result.findings.is_empty()).then_some("skipped")
+                }
             };
             (result.trial.name(), element, result.summary(), result.shell_line())
         });
@@ -132,8 +162,8 @@ impl Exploration {
             .iter()
             .map(|name| (name.clone(), Some("skipped"), "not tried".to_owned(), String::new()));
         let (cases, project) = (Vec::from_iter(tried.chain(left)), escaped(&self.project));
-        let [failures, skipped] =
-            ["failure", "skipped"].map(|name| cases.iter().filter(|case| case.1 == Some(name)).count());
+        let [failures, errors, skipped] = ["failure", "error", "skipped"]
+            .map(|name| cases.iter().filter(|case| case.1 == Some(name)).count());
         let count = cases.len();
         let cases = String::from_iter(cases.iter().map(|(name, element, message, line)| {
             let [name, message, line] = [name, message, line].map(|text| escaped(text));
@@ -143,7 +173,7 @@ impl Exploration {
         }));
         format!(
             "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites><testsuite name=\"{project}\" tests=\"{count}\" \
-             failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\">\n{cases}</testsuite></testsuites>\n"
+             failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\">\n{cases}</testsuite></testsuites>\n"
         )
     }
 }

@@ -9,7 +9,7 @@ use super::baseline::{Baseline, Exchange, Run, ServicePair};
 use super::http::{StatusReader, replace_port, request_line};
 use super::judge::{Finding, Observation, control_length, has_recovered, judge};
 use super::plan::{Plan, Trial, may_heal};
-use super::results::{Exploration, TimelineEntry, TrialResult, accepted_ids};
+use super::results::{Exploration, TimelineEntry, TrialResult, Validity, accepted_ids};
 
 const NOTHING: [&str; 0] = [];
 const USUAL: [&str; 3] = ["GET /notes 200 web>db", "POST /notes 201 web>db", "GET /about 200"];
@@ -46,6 +46,7 @@ fn faulty(requests: &[&str]) -> Run {
 fn learned(runs: &[Run]) -> Baseline {
     let mut baseline = Baseline::default();
     (baseline.patience, baseline.is_repeatable) = (Duration::from_secs(10), true);
+    baseline.services = ["db", "web", "worker"].map(String::from).into();
     baseline.learn(runs, &links("web>db worker>db"));
     baseline
 }
@@ -55,7 +56,7 @@ fn shop() -> Baseline {
 }
 
 fn plan() -> Plan {
-    Plan::new(&shop(), &["db", "web", "worker"].map(String::from))
+    Plan::new(&shop())
 }
 
 fn trial(name: &str) -> Trial {
@@ -160,7 +161,7 @@ fn a_crash_is_reported_without_the_failures_that_follow_from_it() {
     let seen = Observation {
         crashed: ["web".to_owned()].into(),
         unhealthy: Some("web has exited with 1".into()),
-        invariant: Some(run(1, &[])),
+        invariant: Some(run(1, &["GET /notes breaks"])),
         ..observed(faulty(&["GET /about breaks"]))
     };
     assert_eq!(
@@ -216,8 +217,53 @@ fn an_invariant_that_fails_or_never_ends_is_reported_with_the_failed_request() {
 #[test]
 fn the_control_run_stops_where_the_command_has_failed() {
     let requests = ["POST /notes 201", "GET /notes 500", "GET /notes 500"];
-    let runs = [run(1, &requests), run(0, &requests), run(1, &USUAL)];
-    assert_eq!(runs.each_ref().map(control_length), [Some(1), None, Some(2)]);
+    assert_eq!(control_length(&faulty(&requests)), Some(1));
+    assert_eq!(control_length(&Run { code: Some(0), ..faulty(&requests) }), None);
+    assert_eq!(control_length(&faulty(&[])), None);
+    let polling = faulty(&["GET /about 502", "POST /notes 201", "GET /notes 200", "GET /notes 200"]);
+    assert_eq!(control_length(&Run { fault_time: Some(at(1)..at(9)), ..polling }), Some(2));
+}
+
+#[test]
+fn a_lasting_failure_hides_no_broken_invariant_that_has_seen_the_data() {
+    let kinds = |request| {
+        let (invariant, rerun) = (Some(run(1, &[request])), Some(run(1, &["POST /notes 500"])));
+        let seen = Observation { invariant, rerun, ..Observation::default() };
+        Vec::from_iter(judge(&shop(), &trial("reset web db"), &seen).iter().map(|one| one.kind))
+    };
+    assert_eq!(kinds("GET /notes 200"), ["no-recovery", "invariant"]);
+    assert_eq!(kinds("GET /notes 500"), ["no-recovery"]);
+}
+
+#[test]
+fn the_crash_of_a_worker_excuses_no_page() {
+    let seen = Observation { crashed: ["worker".to_owned()].into(), ..observed(faulty(&["GET /about 500"])) };
+    assert_eq!(
+        texts(&shop(), "crash db", &seen),
+        ["GET web/about answered 500, although it does not need db", "worker crashed"]
+    );
+}
+
+#[test]
+fn any_route_may_need_a_service_whose_clients_take_no_link() {
+    let (mut baseline, seen) = (shop(), observed(faulty(&["GET /about 502"])));
+    assert_eq!(texts(&baseline, "crash worker", &seen), NOTHING);
+    baseline.replicas = [("db".into(), true), ("worker".into(), false)].into();
+    assert_eq!(texts(&baseline, "crash db", &seen), NOTHING);
+    let is_planned = |name| Plan::new(&baseline).find(&baseline, name).is_some();
+    assert_eq!(["hang web db", "hang worker db", "crash db"].map(is_planned), [false, true, true]);
+}
+
+#[test]
+fn an_error_or_a_lack_of_valid_trials_keeps_an_exploration_from_passing() {
+    use Validity::{Error, HitNothing, Inconclusive, Valid};
+    let of = |all: [Validity; 2]| {
+        exploration(all.map(|validity| TrialResult { validity, ..result("crash db", "", &[]) }).into())
+    };
+    assert!(of([Valid, HitNothing]).is_conclusive() && of([Valid, Inconclusive]).is_conclusive());
+    assert!(!of([Valid, Error]).is_conclusive() && !of([HitNothing, Inconclusive]).is_conclusive());
+    let [_, (_, junit), ..] = of([Inconclusive, Error]).files();
+    assert!(junit.contains(r#"tests="2" failures="0" errors="1" skipped="1""#), "{junit}");
 }
 
 #[test]
@@ -244,6 +290,8 @@ fn a_fault_begins_again_at_each_route_that_the_command_has_not_reached() {
     };
     assert_eq!(starts("hang web db", &USUAL, false), NOTHING);
     assert_eq!(starts("hang web db", &["GET /notes 500"], false), ["POST web/notes", "GET web/about"]);
+    let without_login = ["GET /notes 500", "POST /notes 401", "GET /about 200"];
+    assert_eq!(starts("hang web db", &without_login, false), ["POST web/notes"]);
     assert_eq!(starts("crash web", &[], false), NOTHING);
     assert_eq!(starts("crash web", &[], true).len(), 3);
 }
@@ -298,7 +346,7 @@ fn result(name: &str, text: &str, accepted: &[bool]) -> TrialResult {
     TrialResult {
         trial: trial(name),
         packets: Some(1),
-        has_hit: true,
+        validity: Validity::Valid,
         findings: accepted.iter().map(finding).collect(),
         notes: Vec::new(),
         reproduce: vec!["mesita".into(), text.into()],
@@ -334,7 +382,7 @@ fn a_trial_that_hit_nothing_or_did_not_run_never_looks_passed() {
         result("hang web db", "a", &[true, false]),
         result("reset web db", "b", &[]),
         result("crash db", "c", &[true]),
-        TrialResult { has_hit: false, ..result("hang worker db", "d", &[]) },
+        TrialResult { validity: Validity::HitNothing, ..result("hang worker db", "d", &[]) },
     ]);
     found.not_tried.push("crash web".into());
     assert_eq!(
