@@ -204,5 +204,5 @@ fn a_crash_outlasts_the_restart_policy_and_a_slow_invariant_gets_its_time() {
     let mut command = shop.command(&flags, script);
     command.env("MESITA", env!("CARGO_BIN_EXE_mesita"));
     shop.expect(command, 0, &["crash web: no finding", r#""validity":"valid""#]);
-    assert!(shop.read("states").contains(r#""stopped""#), "{}", shop.read("states"));
+    assert!(shop.read("states").contains("suspended"), "{}", shop.read("states"));
 }
