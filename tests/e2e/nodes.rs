@@ -774,3 +774,22 @@ fn a_node_with_an_agent_only_joins_works_comes_back_and_is_removed() {
     assert!(!output.status.success() && said.contains("removed from the cluster"), "{said}");
     wait_running(&base, "/sleep", 1);
 }
+
+#[test]
+fn an_agent_only_node_follows_masters_that_joined_after_it() {
+    let (folder, data, first) = found();
+    let (peer, own) = (first.peer(), folder.path().join("agent"));
+    let _agent = agent_node(&own, &["--join", &peer, "--token-file", &token(&data[0], "agent")]);
+    let wait_alive = |asked: &Node| {
+        wait_for("the agent", || agent_nodes_of(asked).into_iter().find(|node| node["is_alive"] == true))
+    };
+    wait_alive(&first);
+    let join = ["--join", &peer, "--token-file", &token(&data[0], "master")];
+    let mut nodes = [first, Node::start(&data[1], &join), Node::start(&data[2], &join)];
+    wait_voters(&nodes[0], 3);
+    wait_for("the agent to learn of all masters", || {
+        (std::fs::read_to_string(own.join("identity/masters")).ok()?.lines().count() == 3).then_some(())
+    });
+    nodes[0].kill();
+    wait_alive(&nodes[wait_leader(&nodes, &[1, 2])]);
+}

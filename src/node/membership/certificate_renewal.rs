@@ -13,7 +13,7 @@ use mesita_base::clock::SystemClock;
 use mesita_base::spawn::Fatal;
 use mesita_base::time::Clock;
 use mesita_os::{disk, files};
-use mesita_transport::{Credentials, Dialler, Digest, KeyRequest, Role, hex};
+use mesita_transport::{Credentials, Dialler, Digest, KeyRequest, Leader, Role, hex};
 use tokio::time::Instant;
 
 use super::identity::{secrets, token_file};
@@ -39,6 +39,8 @@ pub(super) struct CertificateRenewal<L, A> {
     pub(super) leader: L,
     /// Returns the digest of the cluster's authorities; None on agent-only nodes, which ask the leader for it.
     pub(super) authorities: A,
+    /// Receives what the leader answers to each report.
+    pub(super) on_answer: Box<dyn Fn(&Leader) + Send + Sync>,
     /// The proxy of this node, once that runs.
     pub(super) proxy: Arc<OnceLock<Arc<dyn OwnTasks>>>,
     pub(super) dialler: Dialler,
@@ -72,7 +74,10 @@ where
                 let disk = disk::space(&self.directory);
                 let disk = disk.map(|space| DiskStatus::new(space.free, space.total));
                 match self.dialler.report(&leader, NodeReport { disk, silent_nodes }).await {
-                    Ok(answer) => authorities = authorities.or(answer.authorities_digest),
+                    Ok(answer) => {
+                        (self.on_answer)(&answer);
+                        authorities = authorities.or(answer.authorities_digest);
+                    }
                     Err(error) => {
                         tracing::debug!(%error, "the leader does not say which authorities there are")
                     }

@@ -170,6 +170,7 @@ impl PeerEndpoint {
         let renewing = CertificateRenewal {
             leader: move || registry_for_leader.leader_entry().map(|leader| leader.peer_address),
             authorities: move || authority::digest(&registry_for_authorities.view()),
+            on_answer: Box::new(|_| ()),
             proxy: Arc::new(local.tasks.into()),
             dialler: dialler.clone(),
             credentials: self.credentials,

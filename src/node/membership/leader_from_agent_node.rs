@@ -1,7 +1,7 @@
 //! Connects an agent-only node to the leading master.
 //!
-//! The node learns the addresses of the masters when it joins, and again from each master that it asks. It keeps them in
-//! its data directory for the next start. Other nodes connect only to its tasks.
+//! The node learns the addresses of the masters when it joins, from each master that it asks, and with each report to the
+//! leader. It keeps them in its data directory for the next start. Other nodes connect only to its tasks.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -105,11 +105,12 @@ impl LeaderFromAgentNode {
                 connector.directory.join(MASTERS_FILE).display()
             )));
         }
-        let connector_for_renewal = Arc::clone(&connector);
+        let (connector_for_renewal, learner) = (Arc::clone(&connector), Arc::clone(&connector));
         let renewing = CertificateRenewal {
             leader: move || connector_for_renewal.known().leader.clone(),
             // An agent-only node asks the leader.
             authorities: || None,
+            on_answer: Box::new(move |answer| learner.learn_from(answer)),
             proxy: Arc::clone(&connector.proxy),
             dialler,
             credentials,
@@ -176,18 +177,22 @@ impl LeaderFromAgentNode {
         written.map_err(|error| format!("{}: {error}", self.directory.join(MASTERS_FILE).display()))
     }
 
+    fn learn_from(&self, answer: &Leader) {
+        self.requires_api_tokens.store(answer.requires_api_tokens, Ordering::Relaxed);
+        if let Err(problem) = self.note(answer.masters.clone()) {
+            tracing::warn!(%problem, "where the masters are is not kept for the next start");
+        }
+    }
+
     /// Asks the masters one after another which of them leads, beginning with the last leader.
     async fn find_leader(&self) -> Result<String, CallError> {
         let addresses = self.known().addresses();
         let mut problem = CallError::Refused(PeerRefusal::NotLeader { leader: None });
         for address in addresses {
             match self.dialler.leader(&address).await {
-                Ok(Leader { peer_address, masters, requires_api_tokens, .. }) => {
-                    self.requires_api_tokens.store(requires_api_tokens, Ordering::Relaxed);
-                    if let Err(problem) = self.note(masters) {
-                        tracing::warn!(%problem, "where the masters are is not kept for the next start");
-                    }
-                    if let Some(leader) = peer_address {
+                Ok(answer) => {
+                    self.learn_from(&answer);
+                    if let Some(leader) = answer.peer_address {
                         self.known().leader = Some(leader.clone());
                         return Ok(leader);
                     }
