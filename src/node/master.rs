@@ -234,12 +234,7 @@ impl RunningMaster {
         let data = environment.data_of(number);
         let mut jobs = BackgroundJobs::of_part(environment.failures.clone(), data.registry_name());
         let listeners = environment.bind(number).await?;
-        let addresses = match &listeners {
-            Some((master, marathon)) => {
-                Some((listen::address_of(master, "master")?, listen::address_of(marathon, "marathon")?))
-            }
-            None => None,
-        };
+        let addresses = listeners.as_ref().map(addresses_of).transpose()?;
         if let Some(addresses) = addresses {
             environment.bound.lock().unwrap_or_else(PoisonError::into_inner).insert(number, addresses);
         }
@@ -300,6 +295,12 @@ impl RunningMaster {
         }
         Ok(Self { jobs, registry, leader, addresses, peer, access, proxy })
     }
+}
+
+fn addresses_of(
+    (master, marathon): &(TcpListener, TcpListener),
+) -> Result<(SocketAddr, SocketAddr), StartError> {
+    Ok((listen::address_of(master, "master")?, listen::address_of(marathon, "marathon")?))
 }
 
 /// Starts the job that writes snapshots of the registry, if the node keeps its data.

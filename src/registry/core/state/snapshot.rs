@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mesita_api::registry as wire;
-use mesita_base::id::{FrameworkId, NodeId};
+use mesita_base::id::{AgentId, FrameworkId, NodeId};
 use mesita_base::shared_map::SharedMap;
 use mesita_base::time::Timestamp;
 use prost::Message as _;
@@ -83,18 +83,8 @@ impl State {
         }
         let mut agents = SharedMap::default();
         for agent in snapshot.agents {
-            let standing = match wire::agent::Standing::try_from(agent.standing) {
-                Ok(wire::agent::Standing::Admitted) => Standing::Admitted,
-                Ok(wire::agent::Standing::Unreachable) => Standing::Unreachable,
-                Ok(wire::agent::Standing::Gone) => Standing::Gone,
-                Err(_) => return Err(DecodeError("the status of an agent is not known".to_owned())),
-            };
-            let since = Timestamp::from_nanos(agent.since_ns);
-            let info = Arc::new(agent.agent_info);
-            let id = agent_id(&info).ok_or_else(|| DecodeError("an agent has no id".to_owned()))?;
-            let (node, deactivation) = (optional_node(agent.node_id)?, agent.deactivation);
-            let deactivation = deactivation.map(Deactivation::from_wire);
-            agents.insert(id, AgentEntry { info, standing, since, node, deactivation });
+            let (id, entry) = agent_from_wire(agent)?;
+            agents.insert(id, entry);
         }
         let mut frameworks = SharedMap::default();
         for framework in snapshot.frameworks {
@@ -141,4 +131,19 @@ impl State {
             )),
         })
     }
+}
+
+fn agent_from_wire(agent: wire::Agent) -> Result<(AgentId, AgentEntry), DecodeError> {
+    let standing = match wire::agent::Standing::try_from(agent.standing) {
+        Ok(wire::agent::Standing::Admitted) => Standing::Admitted,
+        Ok(wire::agent::Standing::Unreachable) => Standing::Unreachable,
+        Ok(wire::agent::Standing::Gone) => Standing::Gone,
+        Err(_) => return Err(DecodeError("the status of an agent is not known".to_owned())),
+    };
+    let since = Timestamp::from_nanos(agent.since_ns);
+    let info = Arc::new(agent.agent_info);
+    let id = agent_id(&info).ok_or_else(|| DecodeError("an agent has no id".to_owned()))?;
+    let (node, deactivation) = (optional_node(agent.node_id)?, agent.deactivation);
+    let deactivation = deactivation.map(Deactivation::from_wire);
+    Ok((id, AgentEntry { info, standing, since, node, deactivation }))
 }
