@@ -23,6 +23,7 @@ const PURE: &[&str] = &[
     "base/text",
     "base/time",
     "base/variables",
+    "client/escape",
     "crypto/signature",
     "proto",
     "api",

@@ -199,7 +199,7 @@ fn a_project_that_no_longer_starts_is_an_error_in_the_report() {
 fn a_crash_outlasts_the_restart_policy_and_a_slow_invariant_gets_its_time() {
     let Some(shop) = Shop::with(&[("about", "true")]) else { return };
     // The sleep is the invariant's work. It takes longer than the command may.
-    let flags = ["--patience", "3s", "--invariant", "sleep 5", "--json"];
+    let flags = ["--patience", "5s", "--invariant", "sleep 7", "--json"];
     let script = r#"until get about; do "$MESITA" ps --json >> states; done"#;
     let mut command = shop.command(&flags, script);
     command.env("MESITA", env!("CARGO_BIN_EXE_mesita"));

@@ -2,14 +2,15 @@
 //!
 //! [`explore`] takes this way:
 //!
-//! 1. `stack::Stack::learn` runs the command without a fault, and counts the packets between the services during each request
+//! 1. `learn` runs the command without a fault, and counts the packets between the services during each request
 //!    that passes through the `ports`. From that, `core::baseline` knows the links, the routes, and what each route needs.
 //! 2. `core::plan::Plan` lists the trials.
 //! 3. `trial::TrialRunner::run` returns to the checkpoint, and has `run::run` run the command under the fault.
 //!    `core::judge::judge` names the findings, which must repeat, and must not show in a control run.
-//! 4. `core::results::Exploration::files` is written after each trial, so an interrupted exploration has its report.
+//! 4. The `core::report_files` are written after each trial, so an interrupted exploration has its report.
 
 mod core;
+mod learn;
 mod ports;
 mod process;
 mod run;
@@ -102,11 +103,10 @@ pub async fn explore(cluster: &TestCluster, options: &ExploreOptions) -> Result<
             plan.follow_up(&stack.baseline, (rank, trial), &run, options.invariant.is_some());
         }
         let (done, left) = (found.trials.len() + 1, plan.queue.len());
-        let time = rough_duration(
-            clock.now().mono.since(began).mul_f64(left as f64 / done as f64).min(budget_left()),
-        );
+        let mean = clock.now().mono.since(began).div_f64(done as f64);
+        let time = rough_duration(core::plan::time_left(mean, left, budget_left()));
         reporter.note(&format!(
-            "[{done}/{}, {time} left] {}: {}",
+            "[{done}/{}, about {time} left] {}: {}",
             done + left,
             result.trial.name(),
             result.summary().lines().next().unwrap_or_default()

@@ -2,24 +2,22 @@
 
 use std::time::Duration;
 
-use mesita_base::time::Timestamp;
 use mesita_project::containers::LogRange;
 
 use super::ExploreOptions;
 use super::core::baseline::Run;
-use super::core::judge::{Finding, Observation, control_length, has_recovered, judge};
+use super::core::judge::{Finding, Observation, control_length, has_recovered, judge, transient_failure};
 use super::core::plan::Trial;
-use super::core::results::{Exploration, TimelineEntry, TrialResult, Validity};
+use super::core::results::{Exploration, TrialResult, Validity};
+use super::core::timeline::{Timeline, TimelineEntry};
 use super::run::{RunMode, run};
-use super::stack::{BACKGROUND_TIME, Stack, used_links};
+use super::stack::{Stack, used_links};
 use crate::{Checkpoint, ProjectError};
 
 /// Pause before a failed command or invariant gets another try after the heal.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Lines at the end of a container's log that are read.
 const MAX_READ_LINES: usize = 10_000;
-/// Entries of a timeline from each log and from each run. The first ones after the fault stay.
-const MAX_ENTRIES: usize = 100;
 
 pub(super) struct TrialRunner<'a> {
     pub(super) stack: &'a Stack,
@@ -63,6 +61,7 @@ impl TrialRunner<'_> {
             let control = judge(baseline, trial, &Box::pin(self.observe(mode)).await?);
             dismiss(&mut findings, "also without the fault", &|id| control.iter().any(|one| one.id == id));
         }
+        result.notes.extend(transient_failure(baseline, &first));
         result.validity = match first.run.fault_time.is_some() && first.run.packets != Some(0) {
             false => Validity::HitNothing,
             true if is_suspect && findings.is_empty() => Validity::Inconclusive,
@@ -106,6 +105,7 @@ impl TrialRunner<'_> {
             seen.invariant = Some(self.retry(invariant, limit, &|run| run.code == Some(0)).await?);
         }
         let mut rerun = run(stack, command, RunMode::Plain, stack.command_limit()).await?;
+        seen.late_failure = rerun.exchanges.iter().find(|one| one.has_failed()).cloned();
         // A pool may have to drop its broken connections first.
         if !has_recovered(&stack.baseline, &rerun) {
             let counter = stack.count("@all", "@all").await?;
@@ -138,31 +138,7 @@ impl TrialRunner<'_> {
     }
 
     async fn timeline(&self, trial: &Trial, seen: &Observation) -> Result<Vec<TimelineEntry>, ProjectError> {
-        let fault_time = seen.run.fault_time.clone().unwrap_or(seen.run.began..seen.run.began);
-        let is_recent = |time: Timestamp| time.after(BACKGROUND_TIME) >= fault_time.start;
-        let mut entries = Vec::new();
-        let mut add = |time: Timestamp, kind, source: &str, text| {
-            let ms = (time.nanos() - fault_time.start.nanos()) / 1_000_000;
-            entries.push(TimelineEntry { ms, kind, source: source.to_owned(), text });
-        };
-        add(fault_time.start, "step", "fault", trial.fault_name());
-        add(fault_time.end, "step", "fault", "healed".to_owned());
-        for (name, run) in [
-            ("command", Some(&seen.run)),
-            ("invariant", seen.invariant.as_ref()),
-            ("rerun", seen.rerun.as_ref()),
-        ] {
-            let Some(run) = run else { continue };
-            for one in run.exchanges.iter().filter(|one| is_recent(one.began)).take(MAX_ENTRIES) {
-                let took = one.took.map(|took| format!(" after {} ms", took.as_millis())).unwrap_or_default();
-                let is_bad = one.has_failed() || one.took > Some(self.options.patience);
-                let text = format!("{} {}{} {}{took}", one.method, one.service, one.target, one.outcome());
-                add(one.began, if is_bad { "failure" } else { "request" }, name, text);
-            }
-            let end =
-                run.code.map_or_else(|| "took too long".to_owned(), |code| format!("exited with {code}"));
-            add(run.began.after(run.took), "step", name, format!("{end}\n{}", run.output));
-        }
+        let mut timeline = Timeline::new(trial, seen, self.options.patience);
         for service in self.stack.project.services() {
             let lines =
                 match service.lines(LogRange { tail: Some(MAX_READ_LINES), ..LogRange::default() }).await {
@@ -170,11 +146,9 @@ impl TrialRunner<'_> {
                     Err(ProjectError::NotRunning { .. }) => continue,
                     lines => lines?.into_iter().filter_map(|line| Some((line.time?, line.text))),
                 };
-            for (time, text) in lines.filter(|(time, _)| is_recent(*time)).take(MAX_ENTRIES) {
-                add(time, "log", service.name(), format!("{:.500}", String::from_utf8_lossy(&text)));
-            }
+            let text = |bytes: &[u8]| format!("{:.500}", String::from_utf8_lossy(bytes));
+            timeline.add(service.name(), lines.map(|(time, bytes)| (time, "log", text(&bytes))));
         }
-        entries.sort_by_key(|entry| entry.ms);
-        Ok(entries)
+        Ok(timeline.into_entries())
     }
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use mesita_client::escape::plain;
 
-use super::results::{Exploration, TimelineEntry, TrialResult, Validity};
+use super::results::{Exploration, TrialResult, Validity};
+use super::timeline::TimelineEntry;
 
 /// Everything before the content.
 const HEAD: &str = include_str!("head.html");

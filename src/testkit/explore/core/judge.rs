@@ -6,7 +6,7 @@ use mesita_api::config::duration;
 use serde::Serialize;
 
 use super::baseline::{Baseline, Exchange, Run, ServicePair};
-use super::plan::Trial;
+use super::plan::{Effect, Trial};
 
 /// What happened in one attempt of a trial, or in its control run.
 #[derive(Debug, Default)]
@@ -18,6 +18,8 @@ pub(crate) struct Observation {
     pub(crate) unhealthy: Option<String>,
     /// The last run of the invariant.
     pub(crate) invariant: Option<Run>,
+    /// The first request that failed when all services were healthy again.
+    pub(crate) late_failure: Option<Exchange>,
     /// The last run of the command after the heal.
     pub(crate) rerun: Option<Run>,
     /// The links that carried data while that failed.
@@ -56,7 +58,13 @@ pub(crate) fn judge(baseline: &Baseline, trial: &Trial, seen: &Observation) -> V
                 && !trial.breaks(baseline, route)
                 && !seen.crashed.iter().any(|service| route.needs(service))
         });
+        // The start of a crashed service may hold a request up for any time. The check of the recovery covers those.
+        let awaits_start = trial.effect == Effect::Crash
+            && seen.run.fault_time.as_ref().is_some_and(|time| exchange.began.after(patience) > time.end);
         if exchange.took.is_none_or(|took| took > patience) && route.is_none_or(|route| !route.is_endless) {
+            if awaits_start {
+                continue;
+            }
             let usual =
                 route.map(|route| format!(" (usually {}ms)", route.usual.as_millis())).unwrap_or_default();
             add("no-answer", name, format!("{name} gave no answer in {}{usual}", duration::text(patience)));
@@ -77,10 +85,11 @@ pub(crate) fn judge(baseline: &Baseline, trial: &Trial, seen: &Observation) -> V
     if let Some((kind, subject, text)) = &lasting {
         add(*kind, subject, format!("after the heal, {text}"));
     }
-    if seen.invariant.as_ref().is_some_and(|run| run.code != Some(0) && !is_blind(run)) {
+    if let Some(run) = seen.invariant.as_ref().filter(|run| run.code != Some(0) && !is_blind(run)) {
+        let said = run.output.lines().last().map(|line| format!(": {line:.100}")).unwrap_or_default();
         let cause = seen.run.under_fault().find(|one| one.has_failed());
         let cause = cause.map(|one| format!("{} {}, and ", baseline.route_name(one), one.outcome()));
-        add("invariant", "", cause.unwrap_or_default() + "the invariant failed");
+        add("invariant", "", cause.unwrap_or_default() + "the invariant failed" + &said);
     }
     findings
 }
@@ -109,6 +118,14 @@ fn lasting_problem<'a>(
         Some(name) => Some(("idle", name, format!("{name} looks healthy but does no work"))),
         None => no_recovery("all services look healthy but the command still fails".to_owned()),
     }
+}
+
+/// Describes a request that failed after the heal, in a project that then recovered. Stale connections in a pool do that.
+pub(crate) fn transient_failure(baseline: &Baseline, seen: &Observation) -> Option<String> {
+    let failed = seen.late_failure.as_ref()?;
+    let route = baseline.route(failed).filter(|route| route.is_reliable)?;
+    let text = format!("after the heal, {} {} (only at first)", route.name, failed.outcome());
+    has_recovered(baseline, seen.rerun.as_ref()?).then_some(text)
 }
 
 /// Whether a run after the heal shows that the project works. The command may also fail on the data of its earlier run, as when

@@ -110,7 +110,8 @@ impl Plan {
     }
 
     /// A command stops at its first error, so the fault is tried again from the first route that it has not met. The crash of
-    /// a route's own service only stops the command there, which matters to an invariant alone.
+    /// a route's own service only stops the command there, which matters to an invariant alone. If none of the remaining
+    /// routes needs what is broken, the trial waits until each fault has had its first.
     pub(crate) fn follow_up(
         &mut self,
         baseline: &Baseline,
@@ -123,13 +124,20 @@ impl Plan {
         let met = run.under_fault().filter(|one| !baseline.is_rejected(one));
         covered.extend(met.map(|one| baseline.route_name(one)).chain(trial.at.clone()));
         let is_telling = |route: &&Route| has_invariant || trial.services != [&*route.service];
-        if let Some(route) =
-            baseline.routes.iter().filter(is_telling).find(|route| !covered.contains(&route.name))
-        {
-            self.queue.push((rank + 1, Trial { at: Some(route.name.clone()), ..trial }));
+        let left =
+            || baseline.routes.iter().filter(is_telling).filter(|route| !covered.contains(&route.name));
+        if let Some(route) = left().next() {
+            let step =
+                if left().any(|route| trial.breaks(baseline, route)) { 1 } else { Effect::Delay as u32 };
+            self.queue.push((rank + step, Trial { at: Some(route.name.clone()), ..trial }));
             self.queue.sort_by_key(|(rank, _)| *rank);
         }
     }
+}
+
+/// The likely time of the remaining trials. One that begins within the budget runs to its end.
+pub(crate) fn time_left(mean: Duration, trials: usize, budget: Duration) -> Duration {
+    mean.mul_f64(budget.div_duration_f64(mean).ceil().min(trials as f64))
 }
 
 /// Whether a request may still get its answer in time.

@@ -7,9 +7,10 @@ use mesita_base::time::Timestamp;
 
 use super::baseline::{Baseline, Exchange, Run, ServicePair};
 use super::http::{StatusReader, replace_port, request_line};
-use super::judge::{Finding, Observation, control_length, has_recovered, judge};
-use super::plan::{Plan, Trial, may_heal};
-use super::results::{Exploration, TimelineEntry, TrialResult, Validity, accepted_ids};
+use super::judge::{Finding, Observation, control_length, has_recovered, judge, transient_failure};
+use super::plan::{Plan, Trial, may_heal, time_left};
+use super::results::{Exploration, TrialResult, Validity, accepted_ids};
+use super::timeline::{Timeline, TimelineEntry};
 
 const NOTHING: [&str; 0] = [];
 const USUAL: [&str; 3] = ["GET /notes 200 web>db", "POST /notes 201 web>db", "GET /about 200"];
@@ -409,4 +410,100 @@ fn accepted_findings_are_read_as_editors_save_them() {
     let text = "\u{feff}crash db:  crash\u{a0}web \r\n\r\n  # known\r\n\tcrash db: invariant # see 12";
     assert_eq!(Vec::from_iter(accepted_ids(text).unwrap()), ["crash db: crash web", "crash db: invariant"]);
     assert_eq!(accepted_ids("# known\nweb crashed\n"), Err(2));
+}
+
+#[test]
+fn a_request_that_waits_for_the_start_of_a_crashed_service_is_no_finding() {
+    let count = |name, heal| {
+        let run =
+            Run { fault_time: Some(at(0)..at(heal)), ..run(1, &["GET /notes 500", "GET /about hangs"]) };
+        texts(&shop(), name, &observed(run)).len()
+    };
+    assert_eq!([1, 2, 10, 11].map(|heal| count("crash db", heal)), [0, 0, 0, 1]);
+    assert_eq!(count("hang web db", 2), 1);
+}
+
+#[test]
+fn a_failure_after_the_heal_that_passes_is_a_note() {
+    let note = |first, later| {
+        let (late_failure, rerun) = (run(1, &[first]).exchanges.pop(), Some(run(0, &[later])));
+        transient_failure(&shop(), &Observation { late_failure, rerun, ..Observation::default() })
+    };
+    let expected = "after the heal, GET web/notes answered 500 (only at first)";
+    assert_eq!(note("GET /notes 500", "GET /notes 200").as_deref(), Some(expected));
+    assert_eq!(note("GET /notes 500", "GET /notes 500"), None);
+    assert_eq!(note("PUT /unknown 500", "GET /notes 200"), None);
+}
+
+#[test]
+fn a_broken_invariant_is_quoted_briefly_and_keeps_its_id() {
+    let invariant = Some(Run { output: format!("checking\n{}", "ü".repeat(500)), ..run(1, &[]) });
+    let findings = judge(&shop(), &trial("crash db"), &Observation { invariant, ..Observation::default() });
+    assert_eq!(findings[0].id, "crash db: invariant");
+    assert_eq!(findings[0].text, format!("the invariant failed: {}", "ü".repeat(100)));
+}
+
+#[test]
+fn a_fault_at_routes_that_do_not_need_it_waits_for_the_first_trial_of_each_fault() {
+    let position = |requests: &[&str]| {
+        let mut plan = plan();
+        let first = plan.queue.remove(0);
+        plan.follow_up(&shop(), first, &faulty(requests), false);
+        plan.queue.iter().position(|(_, trial)| trial.at.is_some())
+    };
+    assert_eq!([position(&USUAL[..1]), position(&USUAL[..2])], [Some(3), Some(8)]);
+}
+
+#[test]
+fn the_time_left_includes_the_trial_that_outlasts_the_budget() {
+    let left = |mean, budget| time_left(Duration::from_secs(mean), 5, Duration::from_secs(budget)).as_secs();
+    assert_eq!([0, 1, 31, u64::MAX].map(|budget| left(30, budget)), [0, 30, 60, 150]);
+    assert_eq!([left(0, 0), left(0, 9)], [0, 0]);
+}
+
+fn timeline_of(run: Run) -> Timeline {
+    Timeline::new(&trial("hang web db"), &observed(run), Duration::from_secs(10))
+}
+
+fn lines(timeline: Timeline) -> Vec<String> {
+    timeline.into_entries().iter().map(|one| format!("{} {} {}", one.ms, one.kind, one.text.trim())).collect()
+}
+
+#[test]
+fn a_timeline_marks_an_answer_that_came_only_with_the_heal() {
+    let mut run = run(1, &["GET /early 200", "GET /about 200", "GET /notes 200", "POST /notes hangs"]);
+    (run.fault_time, run.took, run.code) = (Some(at(2)..at(13)), Duration::from_secs(20), None);
+    run.exchanges[2].took = Some(Duration::from_secs(12));
+    assert_eq!(
+        lines(timeline_of(run)),
+        [
+            "-1000 request GET web/about answered 200 after 12 ms",
+            "0 step hang web db",
+            "0 failure GET web/notes answered 200 after 12000 ms, when the fault had ended",
+            "1000 failure POST web/notes gave no answer",
+            "11000 step healed",
+            "18000 step took too long",
+        ]
+    );
+}
+
+#[test]
+fn a_timeline_shows_no_fault_that_never_began() {
+    assert_eq!(lines(timeline_of(run(3, &[]))), ["0 step exited with 3"]);
+}
+
+#[test]
+fn a_flood_in_a_log_hides_neither_the_end_of_the_fault_nor_the_recovery() {
+    let mut timeline = timeline_of(Run { fault_time: Some(at(1)..at(9)), ..Run::default() });
+    let flood = |second, count| (0..count).map(move |line| (at(second), "log", format!("line {line}")));
+    timeline.add("web", flood(0, 101).chain(flood(2, 5_000)).chain(flood(10, 102)));
+    let lines = lines(timeline);
+    for part in [
+        ["-1000 log line 49", "-1000 log line 50", "-1000 log line 51"],
+        ["1000 log line 49", "1000 step 4900 lines are left out", "1000 log line 4950"],
+        ["1000 log line 4999", "8000 step healed", "9000 log line 0"],
+        ["9000 log line 49", "9000 step 2 lines are left out", "9000 log line 52"],
+    ] {
+        assert!(lines.windows(3).any(|window| window == part), "{part:?}");
+    }
 }
