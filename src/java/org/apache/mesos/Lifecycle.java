@@ -20,6 +20,8 @@ final class Lifecycle {
     static final Logger LOG = Logger.getLogger("mesita.driver");
     /** Time that a stopping driver waits for its queued calls. The JVM often exits right afterwards. */
     private static final long FLUSH_TIMEOUT_SECONDS = 15;
+    /** Time that {@link #join} waits for the error callback. While Spark starts, its callback waits for the join. */
+    private static final long ERROR_CALLBACK_TIMEOUT_SECONDS = 3;
     private static final long RETRY_INTERVAL_MILLIS = 250;
 
     private final ExecutorService reader = thread("mesita-reader");
@@ -99,6 +101,7 @@ final class Lifecycle {
     void fail(String message) {
         callback(() -> {
             if (leave(Status.DRIVER_ABORTED, () -> {}) == Status.DRIVER_RUNNING) {
+                ended.completeOnTimeout(null, ERROR_CALLBACK_TIMEOUT_SECONDS, TimeUnit.SECONDS);
                 try {
                     onError.accept(message);
                 } finally {

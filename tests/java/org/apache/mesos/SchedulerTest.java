@@ -89,6 +89,12 @@ final class SchedulerTest {
         assertEquals(false, scheduler.has("resourceOffers"));
     }
 
+    public static void joinReturnsWhileTheErrorCallbackWaitsForIt(Fixture fixture) throws Exception {
+        TestScheduler scheduler = fixture.scheduler("", null);
+        scheduler.onCallback = name -> scheduler.driver.join();
+        scheduler.start().expectError("is not an address");
+    }
+
     public static void callsReturnTheStatusOfTheDriver(Fixture fixture) throws Exception {
         TestScheduler scheduler = fixture.scheduler(fixture.closedPort(), null).create();
         assertEquals(Status.DRIVER_NOT_STARTED, scheduler.driver.reviveOffers());
