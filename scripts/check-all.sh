@@ -25,6 +25,10 @@ MESITA_CLUSTERS=500 cargo test --locked --test leaks
 MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 \
     cargo test --locked --test e2e -- --nocapture kills::
 
+step "Spark"
+# Cargo has built the program for the end-to-end tests.
+scripts/spark.sh
+
 step "each feature alone"
 for feature in dns docker tls; do
     cargo check --locked -p mesita --no-default-features --features "$feature"
