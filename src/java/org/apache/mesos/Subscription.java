@@ -69,8 +69,9 @@ final class Subscription implements AutoCloseable {
                 throw new IOException(digit < 0 ? "the stream has ended" : "an event has an invalid length");
             }
         }
-        byte[] event = events.readNBytes(length);
-        if (event.length < length) {
+        // In Java 11, readNBytes(length) blocks until the event after this one arrives.
+        byte[] event = new byte[length];
+        if (events.readNBytes(event, 0, length) < length) {
             throw new IOException("the stream has ended within an event");
         }
         return event;
