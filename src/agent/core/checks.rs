@@ -82,7 +82,7 @@ impl Health {
     /// The time until the next check, after one has ended.
     fn pause(&self, now: Mono) -> Duration {
         if self.is_adaptive {
-            return self.adaptive_pause(now.since(self.probed));
+            return self.adaptive_pause(now);
         }
         if self.has_succeeded {
             return self.schedule.interval;
@@ -93,13 +93,15 @@ impl Health {
         took.saturating_mul(START_PAUSE_FACTOR).min(self.schedule.interval).max(self.start_interval)
     }
 
-    fn adaptive_pause(&self, took: Duration) -> Duration {
-        let (factor, limit) = match self.has_succeeded && self.failures == 0 {
-            true => (PASSED_PAUSE_FACTOR, MAX_ADAPTIVE_PAUSE),
-            false => (START_PAUSE_FACTOR, MAX_ADAPTIVE_RETRY_PAUSE),
+    fn adaptive_pause(&self, now: Mono) -> Duration {
+        let (factor, limit) = match (self.has_succeeded, self.failures) {
+            (true, 0) => (PASSED_PAUSE_FACTOR, MAX_ADAPTIVE_PAUSE),
+            (true, _) => (START_PAUSE_FACTOR, MAX_ADAPTIVE_RETRY_PAUSE),
+            // A service that has its data, as after a reset, is usually ready soon after its first check.
+            (false, _) => (START_PAUSE_FACTOR, MAX_ADAPTIVE_RETRY_PAUSE.min(now.since(self.started) / 2)),
         };
         let usual = if self.has_succeeded { self.schedule.interval } else { self.start_interval };
-        took.saturating_mul(factor).min(limit).max(usual)
+        now.since(self.probed).saturating_mul(factor).min(limit).max(usual)
     }
 }
 

@@ -64,8 +64,10 @@ impl Counters {
     /// Counts a container that started, or failed to start.
     pub(super) fn count_launch(&mut self, spec: &LaunchSpec, failure: Option<&LaunchFailure>) {
         self.launch_errors += u64::from(failure.is_some());
-        // The files are fetched before the container starts.
-        if !spec.command.uris.is_empty() {
+        // The files are fetched before the container starts. A missing image, engine or volume says nothing about them.
+        if !spec.command.uris.is_empty()
+            && matches!(failure, None | Some(LaunchFailure::Prepare(_) | LaunchFailure::Start(_)))
+        {
             self.fetches.add(matches!(failure, None | Some(LaunchFailure::Start(_))));
         }
     }

@@ -295,3 +295,26 @@ fn a_check_reports_changes() {
         env.no_effects();
     }
 }
+
+#[test]
+fn a_slow_adaptive_check_delays_a_quick_start_by_half_at_most() {
+    let mut env = TestEnv::registered();
+    let mut info = with_health();
+    info.health_check.as_mut().expect("a check").delay_seconds = Some(0.2);
+    let settings = r#"{"startInterval":0.2,"retries":9,"adaptive":true}"#;
+    let label = v1::Label { key: "mesita/health".to_owned(), value: Some(settings.to_owned()) };
+    info.labels = Some(v1::Labels { labels: vec![label] });
+    let spec = env.running(info, &[]);
+    env.wait(Duration::from_millis(200));
+    for pause_ms in [400, 900, 1_650, 1_800] {
+        assert!(matches!(env.effects.pop_front(), Some(Effect::Probe { .. })), "before {pause_ms}");
+        env.wait(Duration::from_millis(600));
+        let result = ProbeResult::Tcp(false);
+        env.handle(Input::Probed { container_id: spec.container_id.clone(), health: true, result });
+        env.wait(Duration::from_millis(pause_ms - 1));
+        env.no_effects();
+        env.wait(Duration::from_millis(1));
+    }
+    probed(&mut env, &spec, true, ProbeResult::Tcp(true));
+    expect_health(&mut env, true);
+}

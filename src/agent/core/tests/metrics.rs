@@ -47,6 +47,11 @@ fn failed_launches_are_counted() {
     let mut info = task_info("t");
     let uri = v1::command_info::Uri { value: "http://host/file".to_owned(), ..Default::default() };
     info.command.as_mut().expect("a command").uris.push(uri);
+    let mut without_image = TestEnv::registered();
+    let spec = without_image.launched(info.clone(), &[]);
+    without_image.launch_failed(&spec, LaunchFailure::Image("no such image".to_owned()));
+    without_image
+        .count(&[("slave/container_launch_errors", 1.0), ("containerizer/fetcher/task_fetches_failed", 0.0)]);
     let spec = env.launched(info, &[]);
     env.count(&[("slave/tasks_staging", 1.0), ("slave/container_launch_errors", 0.0)]);
     env.launch_failed(&spec, LaunchFailure::Prepare("no such file".to_owned()));
