@@ -45,7 +45,7 @@ pub(super) async fn check(State(hosts): State<Hosts>, request: Request, next: Ne
 
 /// A refusal in the format of the API at `path`: Marathon's clients expect JSON.
 pub(super) fn refuse(path: &str, status: StatusCode, problem: String) -> Response<Body> {
-    if ["/v2/", SECRETS_PATH, mesita_api::projects::PATH, mesita_api::jobs::PATH]
+    if ["/v2", SECRETS_PATH, mesita_api::projects::PATH, mesita_api::jobs::PATH]
         .iter()
         .any(|api| path.starts_with(api))
     {

@@ -12,16 +12,14 @@ use axum::http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use mesita_api::http_names::FORWARD;
 use mesita_api::interfaces::cluster;
-use mesita_api::secrets::SECRETS_PATH;
 use mesita_transport::{ForwardReply, ForwardRequest};
-use serde_json::json;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::access::{Caller, FORWARDED_FOR, address_of};
 use super::body::whole_body;
 use super::error::text;
-use super::messages::document;
+use super::guard::refuse;
 
 /// How long a request waits while the masters elect a leader.
 const ELECTION_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -85,7 +83,7 @@ async fn forward(State(leader): State<Arc<dyn ToLeader>>, request: Request, next
     let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
     let body = match whole_body(body).await {
         Ok(body) => body,
-        Err((status, problem)) => return no_answer(&path, status, problem),
+        Err((status, problem)) => return refuse(&path, status, problem),
     };
     // This master has authenticated the caller, so the leader needs only the principal and not the token.
     let principal = Caller::of(&parts.extensions).principal;
@@ -103,23 +101,10 @@ async fn forward(State(leader): State<Arc<dyn ToLeader>>, request: Request, next
     let patience = if is_status { Duration::ZERO } else { ELECTION_WAIT_TIMEOUT };
     match leader.forward(request, patience).await {
         Ok(Some(reply)) => answer(reply),
-        Err(reason) if !is_status => no_answer(&path, StatusCode::SERVICE_UNAVAILABLE, reason),
+        Err(reason) if !is_status => refuse(&path, StatusCode::SERVICE_UNAVAILABLE, reason),
         // Either this master leads by now, or there is no leader and it answers with what it knows.
         Ok(None) | Err(_) => next.run(Request::from_parts(parts, Body::from(body))).await,
     }
-}
-
-/// Says why a request was not forwarded, in the format of the API to which the path belongs.
-fn no_answer(path: &str, status: StatusCode, reason: String) -> Response<Body> {
-    if !["/v2", SECRETS_PATH, mesita_api::projects::PATH, mesita_api::jobs::PATH]
-        .iter()
-        .any(|api| path.starts_with(api))
-    {
-        return text(status, reason);
-    }
-    let mut response = document(json!({ "message": reason }).to_string());
-    *response.status_mut() = status;
-    response
 }
 
 /// Whether a header belongs to the connection and not to the request.
