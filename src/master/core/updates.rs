@@ -55,6 +55,12 @@ impl Master {
                 freed = Some(task.resources.clone());
             }
             if !ended && latest != before {
+                // A short task can end before the scheduler has acknowledged TASK_STARTING.
+                let (running, is_late) = (v1::TaskState::TaskRunning, update.status.state() != latest);
+                let was_starting = matches!(before, v1::TaskState::TaskStaging | v1::TaskState::TaskStarting);
+                if was_starting && is_late && update.status.state() == running {
+                    self.monitoring.task_updated(&id, running, &update.status, effects);
+                }
                 let counts = &mut framework.metrics;
                 Arc::make_mut(counts).move_task(before, latest);
                 self.monitoring.task_changed(counts, &id, latest, &update.status, effects);

@@ -132,3 +132,25 @@ fn a_framework_is_updated_and_removed() {
     env.call(&scheduler, CallType::Teardown, |_| ()).expect("accepted");
     assert_eq!(env.seen(), ["TASK_UPDATED t TASK_KILLED", "FRAMEWORK_REMOVED"]);
 }
+
+#[test]
+fn a_task_that_ends_at_once_is_seen_running_once_and_only_if_it_ran() {
+    use State::{TaskFailed, TaskFinished, TaskRunning, TaskStarting};
+    let seen = |updates: &[(State, State)]| {
+        let mut env = TestEnv::new();
+        let agent = env.agent("one", "cpus:1;mem:64");
+        let (conn, stream_id) = env.open(&framework_info(&[]));
+        let scheduler = Scheduler { conn, stream_id, id: env.subscribed(conn) };
+        let offer = env.offer(conn);
+        env.accept(&scheduler, &[offer.id], &[task_info("t", &agent.id, "cpus:1;mem:64")]);
+        env.master.set_operator_subscribers(true);
+        for (state, latest) in updates {
+            env.say(agent.link, update(&scheduler.id, &agent.id, "t", *state, *latest, &[*state as u8; 16]));
+        }
+        env.seen().join(" ").replace("TASK_UPDATED t TASK_", "")
+    };
+    let (starting, late) = ((TaskStarting, TaskStarting), (TaskRunning, TaskFinished));
+    assert_eq!(seen(&[starting, late, late, (TaskFinished, TaskFinished)]), "STARTING RUNNING FINISHED");
+    assert_eq!(seen(&[(TaskRunning, TaskRunning), late]), "RUNNING FINISHED");
+    assert_eq!(seen(&[starting, (TaskStarting, TaskFailed), (TaskFailed, TaskFailed)]), "STARTING FAILED");
+}
