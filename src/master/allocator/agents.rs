@@ -182,7 +182,7 @@ impl Allocator {
     /// Charges a framework for resources that no grant gave it, because an agent reported their use. The resources
     /// carry their allocation to roles.
     pub fn charge(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, resources: &Resources) {
-        self.give(framework_id, agent_id, resources);
+        self.give(framework_id, agent_id, resources, &resources.unallocated());
         if let Some(agent) = self.agents.get_mut(agent_id) {
             agent.on_report();
         }
@@ -194,6 +194,7 @@ impl Allocator {
         framework_id: &FrameworkId,
         agent_id: &AgentId,
         resources: &Resources,
+        unallocated: &Resources,
     ) -> bool {
         let Some(agent) = self.agents.get_mut(agent_id).filter(|_| !resources.is_empty()) else {
             return false;
@@ -202,7 +203,7 @@ impl Allocator {
         // Further copies of a shared volume do not increase the share of the framework.
         let new = resources.without_shared_of(charged);
         charged.add(resources);
-        agent.used.add(&resources.unallocated());
+        agent.used.add(unallocated);
         agent.refresh(&mut self.quota);
         let has_more = !agent.free.is_empty();
         self.account(framework_id, &new, 1);

@@ -22,7 +22,7 @@ impl Allocator {
 
     /// Charges a framework for further copies of shared volumes in its offers, because several of its tasks use them.
     pub fn add_copies(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, shared: &Resources) {
-        self.give(framework_id, agent_id, shared);
+        self.give(framework_id, agent_id, shared, &shared.unallocated());
     }
 
     /// Converts resources that a framework was offered. They stay charged to the framework, in their new form. The

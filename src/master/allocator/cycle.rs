@@ -91,7 +91,7 @@ impl Allocator {
             {
                 shared.add(&resources.shared());
                 let allocated = resources.allocated_to(&role);
-                let has_more = self.give(&framework_id, agent_id, &allocated);
+                let has_more = self.give(&framework_id, agent_id, &allocated, &resources);
                 #[cfg(planted)]
                 if let Some(agent) = self.agents.get_mut(agent_id).filter(|_| planted::has(Bug::OfferTwice)) {
                     agent.free.add(&resources);

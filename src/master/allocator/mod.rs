@@ -29,7 +29,6 @@ mod quota_tests;
 mod roles;
 mod sample;
 mod sharing;
-mod sorter;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -11,8 +11,6 @@ use mesita_api::quota::Quota;
 use mesita_api::resources::{Amounts, Resources, roles};
 use mesita_base::id::Role;
 
-use super::sorter::add;
-
 /// The quota of all roles, and how far they use it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct QuotaUsage {
@@ -46,6 +44,18 @@ pub(super) enum QuotaBound {
 /// The amount of a resource; zero if it has no entry.
 fn amount(amounts: &Amounts, name: &str) -> i64 {
     amounts.get(name).copied().unwrap_or(0)
+}
+
+/// Adds to an amount, or subtracts from it. An amount of zero has no entry.
+fn add(amounts: &mut Amounts, name: &str, milli: i64) {
+    let Some(own) = amounts.get_mut(name) else {
+        amounts.extend((milli != 0).then(|| (name.to_owned(), milli)));
+        return;
+    };
+    *own = own.saturating_add(milli);
+    if *own == 0 {
+        amounts.remove(name);
+    }
 }
 
 impl RoleUsage {

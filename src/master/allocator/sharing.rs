@@ -48,11 +48,16 @@ impl Allocator {
         self.sums.total.get(name, false).milli()
     }
 
-    /// Whether [`Allocator::violates_quota`] can hold for any offer, after the quota of this role has changed.
+    /// Whether a top-level role consumes more than one of its limits, with its offers.
     #[must_use]
-    pub fn may_violate_quota(&self, changed: &Role) -> bool {
-        self.quota.of(changed.as_str()).exceeds_limit()
-            || self.guaranteed().keys().any(|name| self.lacks_headroom(name))
+    pub fn exceeds_limit(&self, role: &Role) -> bool {
+        self.quota.of(role.as_str()).exceeds_limit()
+    }
+
+    /// Whether too little of some resource is free for the guarantees.
+    #[must_use]
+    pub fn lacks_any_headroom(&self) -> bool {
+        self.guaranteed().keys().any(|name| self.lacks_headroom(name))
     }
 
     fn lacks_headroom(&self, name: &str) -> bool {

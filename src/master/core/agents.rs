@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use mesita_api::maintenance::keys_of_agent;
 use mesita_api::resources::Resources;
 use mesita_api::v1;
 use mesita_base::id::{AgentId, FrameworkId, NodeId, OfferId, TaskId};
@@ -24,6 +25,8 @@ pub(super) struct Agents {
     registered: AgentMap,
     /// The registered agents by hostname and port, except for those that report no port.
     by_address: BTreeMap<(String, i32), BTreeSet<AgentId>>,
+    /// The registered agents, each with the keys under which a maintenance schedule can name its machine.
+    by_machine: BTreeSet<(String, AgentId)>,
     awaited: Arc<BTreeMap<AgentId, Arc<v1::AgentInfo>>>,
     unreachable: BTreeMap<AgentId, Timestamp>,
     gone: BTreeMap<AgentId, Timestamp>,
@@ -95,6 +98,12 @@ impl Agents {
         address_of(info).and_then(|address| self.by_address.get(&address)).into_iter().flatten()
     }
 
+    /// The registered agents on a machine of the maintenance schedule.
+    pub(super) fn on_machine(&self, key: &str) -> impl Iterator<Item = &AgentId> {
+        let following = self.by_machine.range((key.to_owned(), AgentId::new(""))..);
+        following.map_while(move |(machine, id)| (machine == key).then_some(id))
+    }
+
     /// The contact with a registered agent. It changes often, but documents do not show it: so their encodings stay.
     pub(super) fn contact_mut(&mut self, id: &AgentId) -> Option<&mut Contact> {
         self.registered.get_mut_keeping_notes(id).map(|agent| &mut agent.contact)
@@ -110,6 +119,7 @@ impl Agents {
         now: Now,
     ) -> &mut Agent {
         self.forget_address(id);
+        self.by_machine.extend(keys_of_agent(&registration.info).map(|key| (key, id.clone())));
         if let Some(address) = address_of(&registration.info) {
             self.by_address.entry(address).or_default().insert(id.clone());
         }
@@ -124,8 +134,11 @@ impl Agents {
     }
 
     fn forget_address(&mut self, id: &AgentId) {
-        let address = self.registered.get(id).and_then(|agent| address_of(&agent.info));
-        let Some(address) = address else { return };
+        let Some(agent) = self.registered.get(id) else { return };
+        for key in keys_of_agent(&agent.info) {
+            self.by_machine.remove(&(key, id.clone()));
+        }
+        let Some(address) = address_of(&agent.info) else { return };
         if let Some(agents) = self.by_address.get_mut(&address) {
             agents.remove(id);
             if agents.is_empty() {

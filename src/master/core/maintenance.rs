@@ -4,6 +4,7 @@
 //! that they carry the new one. `watch_maintenance` then sends inverse offers, and removes the agents of machines that are
 //! down. Nothing happens by itself when a window begins or ends.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,8 +64,9 @@ impl Master {
         // This cannot fail, because the registry has applied the same change to the same state.
         let new = Arc::new(self.maintenance.after(change).map_err(ApiError::Internal)?);
         let old = std::mem::replace(&mut self.maintenance, Arc::clone(&new));
-        let agents = self.agents.iter().map(|(id, agent)| (id.clone(), Arc::clone(&agent.info)));
-        for (id, info) in agents.collect::<Vec<_>>() {
+        let agents = old.changed_machines(&new).flat_map(|key| self.agents.on_machine(key));
+        let agents = agents.filter_map(|id| Some((id.clone(), Arc::clone(&self.agents.get(id)?.info))));
+        for (id, info) in BTreeMap::from_iter(agents) {
             let is_changed = old.window_of(&info) != new.window_of(&info);
             if is_changed {
                 self.rescind_all(&id, now, effects);

@@ -92,7 +92,7 @@ impl Master {
             return Ok(());
         }
         let mut offered: BTreeMap<(&str, &str), i64> = BTreeMap::new();
-        for (_, offer) in self.offers.iter() {
+        for offer in self.offers_of(quotas).iter().filter_map(|id| self.offers.get(id)) {
             for (name, milli) in offer.resources.open_scalars() {
                 *offered.entry((roles::top_level(offer.role.as_str()), name)).or_default() += milli;
             }
@@ -154,19 +154,40 @@ impl Master {
                 .any(|framework| framework.roles.iter().any(|role| roles::serves(weighted, role)))
         };
         let reorders_all = change.set.weights.keys().any(is_in_use);
-        let mut changed = change.set.quotas.keys().chain(&change.removed_quotas);
-        if !reorders_all && !changed.any(|role| self.allocator.may_violate_quota(role)) {
-            return Ok(());
+        if change.set.quotas.keys().any(|role| self.allocator.exceeds_limit(role)) {
+            for id in self.offers_of(&change.set.quotas) {
+                self.rescind_for_quota(&id, now, effects);
+            }
         }
-        for id in self.offers.iter().map(|(id, _)| id.clone()).collect::<Vec<OfferId>>() {
-            let offer = self.offers.get(&id);
-            if reorders_all
-                || offer.is_some_and(|offer| self.allocator.violates_quota(&offer.role, &offer.resources))
-            {
-                self.rescind(&id, None, now, effects);
+        let changes_quota = !(change.set.quotas.is_empty() && change.removed_quotas.is_empty());
+        // The copy shares its content, so the loop costs only as much as it reads.
+        for (id, _) in self.offers.clone().iter() {
+            if reorders_all {
+                self.rescind(id, None, now, effects);
+            } else if changes_quota && self.allocator.lacks_any_headroom() {
+                self.rescind_for_quota(id, now, effects);
+            } else {
+                break;
             }
         }
         Ok(())
+    }
+
+    /// The offers of the frameworks in these top-level roles and below them.
+    fn offers_of(&self, quotas: &BTreeMap<Role, Quota>) -> Vec<OfferId> {
+        let is_changed = |role: &Role| quotas.contains_key(roles::top_level(role.as_str()));
+        let frameworks = self.frameworks.values().filter(|framework| framework.roles.iter().any(is_changed));
+        frameworks.flat_map(|framework| framework.offers.iter().cloned()).collect()
+    }
+
+    fn rescind_for_quota(&mut self, id: &OfferId, now: Now, effects: &mut Vec<Effect>) {
+        if self
+            .offers
+            .get(id)
+            .is_some_and(|offer| self.allocator.violates_quota(&offer.role, &offer.resources))
+        {
+            self.rescind(id, None, now, effects);
+        }
     }
 }
 

@@ -63,6 +63,14 @@ impl Maintenance {
         !self.down.is_empty() && keys_of_agent(agent).any(|key| self.down.contains(&key))
     }
 
+    /// The machines that have another window or mode in `other`, or are only in one of the two. Some come twice.
+    pub fn changed_machines<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+        let scheduled = self.windows.keys().chain(other.windows.keys());
+        scheduled
+            .filter(|key| self.windows.get(*key) != other.windows.get(*key))
+            .chain(self.down.symmetric_difference(&other.down))
+    }
+
     /// The state after a change.
     ///
     /// # Errors

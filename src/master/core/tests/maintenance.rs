@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::deactivation::env;
 use super::sharing::{operate, read};
 use super::support::*;
+use crate::core::Effect;
 
 fn schedule(env: &mut TestEnv, machines: &Value, start: i64) -> Result<(), ApiError> {
     let window = json!({ "machine_ids": machines, "unavailability": { "start": { "nanoseconds": start } } });
@@ -117,4 +118,29 @@ fn schedulers_learn_that_the_tasks_of_an_agent_have_outlived_the_maintenance() {
     env.master_update(scheduler.conn, "t", v1::TaskState::TaskRunning, reason);
     env.silence();
     assert_eq!((tasks(&mut env, "tasks"), tasks(&mut env, "completed_tasks")), (1, 0));
+}
+
+#[test]
+fn a_new_schedule_touches_only_the_machines_whose_windows_differ() {
+    let mut env = env(VERSION);
+    for host in ["Rack", "rack-2", "other"] {
+        env.agent(host, "cpus:1");
+    }
+    env.subscribe(&framework_info(&[]));
+    let mut offered_anew = |hosts: &[&str], start| {
+        env.effects.clear();
+        schedule(&mut env, &hosts.iter().map(|host| json!({ "hostname": host })).collect(), start)
+            .expect("set");
+        let offers = env.effects.drain(..).filter_map(|effect| match effect {
+            Effect::SendToScheduler { event, .. } => event.offers,
+            _ => None,
+        });
+        let mut hosts = Vec::from_iter(offers.flat_map(|all| all.offers).map(|offer| offer.hostname));
+        hosts.sort();
+        hosts
+    };
+    assert_eq!(offered_anew(&["rack", "absent"], 1), ["Rack"]);
+    assert_eq!(offered_anew(&["rack", "rack-2"], 1), ["rack-2"]);
+    assert_eq!(offered_anew(&["rack", "rack-2"], 2), ["Rack", "rack-2"]);
+    assert_eq!(offered_anew(&["rack-2"], 2), ["Rack"]);
 }

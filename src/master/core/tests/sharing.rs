@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::deactivation::env;
 use super::support::*;
-use crate::core::{Input, ReplyId};
+use crate::core::{Effect, Input, ReplyId};
 
 fn call_of(kind: &str, member: &Value) -> Call {
     json::from_slice(json!({ "type": kind, kind.to_lowercase(): member }).to_string().as_bytes())
@@ -111,4 +111,24 @@ fn wrong_calls_change_nothing() {
     env.silence();
     env.master.set_command_version(SHARES_BY_QUOTA - 1);
     assert!(matches!(set(&mut env, "a", "limits", 1.0, true), Err(ApiError::Conflict(_))));
+}
+
+#[test]
+fn a_change_of_quota_rescinds_no_more_offers_than_it_needs() {
+    for (role, kind, cpus, expected) in [
+        ("batch", "limits", 12.0, 2),
+        ("batch", "limits", 20.0, 0),
+        ("web", "limits", 1.0, 0),
+        ("web", "guarantees", 5.0, 2),
+    ] {
+        let mut env = env(VERSION);
+        for host in ["a", "b", "c", "d", "e"] {
+            env.agent(host, "cpus:4");
+        }
+        let scheduler = env.subscribe(&in_role("batch/spark"));
+        assert_eq!(env.offers(scheduler.conn).len(), 5);
+        set(&mut env, role, kind, cpus, false).expect("offers are no use");
+        let rescinds = |effect: &&Effect| matches!(effect, Effect::SendToScheduler { event, .. } if event.rescind.is_some());
+        assert_eq!(env.effects.iter().filter(rescinds).count(), expected, "{role} {kind} {cpus}");
+    }
 }
