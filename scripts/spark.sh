@@ -111,6 +111,7 @@ stage_dev() {
         --conf=spark.dynamicAllocation.{enabled=true,shuffleTracking.timeout=3s,executorIdleTimeout=3s} \
         "$job" "$(gate growing)" "$(gate growing-again)"
     wait_until "two executors" has_executors growing 2
+    [[ $(on dev logs shuffle) == *"shuffle 1 | "* ]] || fail "mesita logs does not show the executors"
     complete_run growing wait_for_release growing
     complete_run growing-again
     finish || fail "the job has failed"

@@ -6,7 +6,9 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesita_api::tasks::instance_of;
+use mesita_api::v1::FrameworkInfo;
 use mesita_base::time::Timestamp;
+use mesita_client::escape::plain;
 use mesita_client::logs::reader::{EndedTask, Line, LineTimes, LogReader, NewOutput, Source, Stream};
 use mesita_client::logs::stream_merger::StreamMerger;
 use mesita_client::services::client::MarathonClient;
@@ -22,15 +24,18 @@ use crate::output::{LogText, Paint, Printer, Tint};
 /// Interval between two reads with `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Interval between two attempts with `--follow` while no service has run yet, or while the cluster does not answer.
+/// Interval between two attempts with `--follow` while no service has run yet, while the cluster does not answer, or
+/// if each needs the list of all tasks.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of rounds between two requests for the list of ended tasks.
 const ROUNDS_PER_ENDED_CHECK: u32 = 5;
 
 /// The instances whose output is printed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Selection {
+    /// Another framework, all of whose tasks are printed.
+    pub(crate) framework: Option<FrameworkInfo>,
     /// IDs of the services all of whose instances are printed.
     pub(crate) services: BTreeSet<String>,
     /// Task IDs of single instances, with the IDs of their services.
@@ -40,7 +45,7 @@ pub(crate) struct Selection {
 impl Selection {
     /// All instances of these services.
     pub(crate) fn of_services(ids: impl IntoIterator<Item = String>) -> Self {
-        Self { services: ids.into_iter().collect(), instances: BTreeMap::new() }
+        Self { services: ids.into_iter().collect(), ..Self::default() }
     }
 
     fn includes(&self, service: &str, task_id: &str) -> bool {
@@ -107,7 +112,7 @@ pub(crate) async fn follow(
                 log_printer.reader.reconnect(cluster.services().target());
             }
         }
-        let is_idle = log_printer.reader.framework_id.is_empty();
+        let is_idle = log_printer.reader.framework_id.is_empty() || selection.framework.is_some();
         tokio::time::sleep(if is_idle { IDLE_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
@@ -251,7 +256,7 @@ impl LogPrinter {
         selection: &mut Selection,
         new_services: NewServices,
     ) -> Result<(), LogError> {
-        if self.reader.framework_id.is_empty() {
+        if self.reader.framework_id.is_empty() && selection.framework.is_none() {
             let registered = services.framework_id().await.map_err(LogError::Cluster)?;
             let Some(framework_id) = registered else { return Ok(()) };
             self.reader.framework_id = framework_id;
@@ -275,6 +280,12 @@ impl LogPrinter {
         selection: &Selection,
         last: bool,
     ) -> Result<(), LogError> {
+        if let Some(framework) = &selection.framework {
+            for (source, is_complete) in self.reader.sources_of(framework).await.map_err(LogError::Cluster)? {
+                if is_complete { self.ended(&source).await? } else { self.instance(&source, last).await? }
+            }
+            return Ok(());
+        }
         let ids = selection.all_services().into_iter().filter(|id| !self.unattached.contains(*id));
         let widths = ids.map(|id| display_name(id, self.project.as_deref()).len());
         self.name_width = widths.max().unwrap_or(0);
@@ -377,7 +388,13 @@ impl LogPrinter {
         let next = self.colours.len();
         let colour = *self.colours.entry(source.service.clone()).or_insert(next);
         let name = display_name(&source.service, self.project.as_deref());
-        let text = format!("{name:<width$} {} | ", shown_id(&source.task_id), width = self.name_width);
+        // The task IDs of other frameworks have no short form.
+        let id = Some(shown_id(&source.task_id)).filter(|id| !id.is_empty());
+        let text = plain(&format!(
+            "{name:<width$} {} | ",
+            id.as_ref().unwrap_or(&source.task_id),
+            width = self.name_width
+        ));
         self.paint.text(Tint::Service(colour), &text)
     }
 }

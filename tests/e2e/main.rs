@@ -56,6 +56,7 @@ mod fatal_inputs;
 mod faults;
 mod fetch;
 mod formats;
+mod framework_tasks;
 mod groups;
 mod harness;
 mod http;

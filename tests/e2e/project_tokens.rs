@@ -106,6 +106,8 @@ fn the_token_of_a_project_reaches_that_project_only() {
     works("deploy", "deployed");
     works("ps", "web");
     wait_for("the output", || typed("logs web").1.contains("ready").then_some(()));
+    let (is_shown, refusal) = typed("logs marathon");
+    assert!(!is_shown && refusal.contains("no service"), "{refusal}");
     works("exec web cat /page /run/secrets/key", "a pagea page");
     works("compose exec web cat /page", "a page");
     works("compose cp web:/page copy", "Copied");

@@ -22,7 +22,7 @@ use crate::service_logs::{LogPrinter, NewServices, Selection, every_service, fol
 /// Arguments of `logs`.
 #[derive(Debug, Args)]
 pub(crate) struct Logs {
-    /// Services or instances; a unique prefix is enough [default: all services of the project in this folder].
+    /// Services or instances; a unique prefix is enough. Or the name or ID of one framework [default: all services of the project in this folder].
     services: Vec<String>,
     /// Print the output of all instances, also of those that ended earlier.
     #[arg(short, long)]
@@ -77,8 +77,14 @@ pub(crate) async fn logs(mut arguments: Logs, global: &Global, target: &Target) 
     }
     let framework_id = services.framework_id().await?;
     let mut reader = LogReader::new(target, framework_id.unwrap_or_default());
-    let selection = select(&services, &mut reader, &arguments).await?;
-    if reader.framework_id.is_empty() && !arguments.follow {
+    let selection = match (select(&services, &mut reader, &arguments).await, &arguments.services[..]) {
+        (Err(error), [name]) if error.exit == Exit::NotFound => Selection {
+            framework: Some(reader.find_framework(name).await?.ok_or(error)?),
+            ..Selection::default()
+        },
+        (selection, _) => selection?,
+    };
+    if reader.framework_id.is_empty() && selection.framework.is_none() && !arguments.follow {
         return Err(ClientError::not_found("no service has run yet"));
     }
     find_stored(&services, &mut reader, &selection, arguments.all).await?;

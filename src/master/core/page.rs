@@ -109,14 +109,18 @@ impl Snapshot {
         });
     }
 
-    fn find_task(&self, task_id: &str) -> Option<(&Framework, &Task)> {
-        let id = TaskId::from(task_id);
-        let live = self.all_frameworks().find_map(|framework| {
+    /// Finds `TASK` in any framework, or `FRAMEWORK/TASK`.
+    fn find_task(&self, name: &str) -> Option<(&Framework, &Task)> {
+        let (owner, id) = name.split_once('/').map_or((None, name), |(owner, id)| (Some(owner), id));
+        let is_owner =
+            |one: &&Framework| owner.is_none() || owner == one.info.id.as_ref().map(|id| &*id.value);
+        let id = TaskId::from(id);
+        let live = self.all_frameworks().filter(is_owner).find_map(|framework| {
             let task = framework.tasks.get(&id).or_else(|| framework.unreachable.get(&id))?;
             Some((framework, task))
         });
         live.or_else(|| {
-            self.all_frameworks().find_map(|framework| {
+            self.all_frameworks().filter(is_owner).find_map(|framework| {
                 let ended = framework.completed.values().filter(|task| task.id == id);
                 Some((framework, ended.last()?))
             })

@@ -20,6 +20,7 @@ use crate::services::state::Instance;
 use crate::{HttpAgent, Result};
 
 mod cursor;
+mod frameworks;
 mod stored;
 
 /// Maximum number of bytes that one call reads from a file. The next call continues from there.

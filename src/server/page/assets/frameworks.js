@@ -3,12 +3,14 @@
 import { get } from "./api.js";
 import { resourceCell } from "./charts.js";
 import { h } from "./dom.js";
-import { plural } from "./format.js";
+import { plural, stateName } from "./format.js";
 import { badge } from "./overview.js";
 import { store } from "./store.js";
 
 /** Interval in milliseconds between two explanations for an open framework. */
 const REFRESH_INTERVAL = 3_000;
+/** Number of the latest tasks that an open framework lists. */
+const MAX_TASKS = 50;
 
 function refusalText(refusal, agentCount) {
   const others = refusal.agents - refusal.names.length;
@@ -24,7 +26,8 @@ export function frameworks(redraw) {
 
   async function explain(id) {
     try {
-      open.set(id, { refusals: await get(`/ui/frameworks/${encodeURIComponent(id)}/refusals`, controller.signal) });
+      const { tasks } = await get(`/tasks?limit=${MAX_TASKS}&framework_id=${encodeURIComponent(id)}`, controller.signal);
+      open.set(id, { tasks, refusals: await get(`/ui/frameworks/${encodeURIComponent(id)}/refusals`, controller.signal) });
     } catch (error) {
       if (error.name === "AbortError") return;
       open.set(id, { problem: error.message });
@@ -41,10 +44,17 @@ export function frameworks(redraw) {
     return h("ul", null, refusals.map((refusal) => h("li", null, refusalText(refusal, active + inactive))));
   }
 
+  function taskList(framework) {
+    const { tasks, problem } = open.get(framework.id) ?? {};
+    if (!tasks?.length) return h("p", { class: problem ? "problem" : "quiet" }, problem ?? (tasks ? "None yet." : "…"));
+    return h("ul", null, tasks.map(({ id, name, state }) => h("li", null,
+      h("a", { href: `#/task/${encodeURIComponent(`${framework.id}/${id}`)}` }, name || id), " ", badge(stateName(state)))));
+  }
+
   function card(framework) {
     const { total } = store.overview;
     const toggle = (event) => {
-      if (!event.target.open) open.delete(framework.id);
+      if (!event.target.parentElement.querySelector("details[open]")) open.delete(framework.id);
       else if (!open.has(framework.id)) explain(framework.id);
     };
     return h("article", { "data-key": framework.id, class: "framework" },
@@ -56,6 +66,7 @@ export function frameworks(redraw) {
         [["cpus", "CPU"], ["mem", "Memory"]].map(([name, title]) => resourceCell(name, framework, total, title)),
         h("span", null, plural(framework.tasks, "task")),
         h("span", null, framework.offers > 0 ? plural(framework.offers, "open offer") : "no open offers")),
+      h("details", { ontoggle: toggle }, h("summary", null, "Latest tasks"), taskList(framework)),
       h("details", { ontoggle: toggle }, h("summary", null, "Why does it get no more offers?"), explanation(framework)));
   }
 

@@ -18,7 +18,7 @@ const ENDED = new Set(["TASK_FINISHED", "TASK_FAILED", "TASK_KILLED", "TASK_ERRO
 /** The statistics of the container in which the task runs. */
 function statisticsOf(containers, task) {
   const executor = task.executor_id?.value ?? task.task_id.value;
-  const found = containers.find((container) => container.executor_id?.value === executor);
+  const found = containers.find((one) => one.executor_id?.value === executor && one.framework_id?.value === task.framework_id.value);
   return found?.resource_statistics;
 }
 

@@ -1,0 +1,60 @@
+//! Finds the output of frameworks other than the service framework, such as the executors of Spark.
+
+use std::collections::BTreeMap;
+
+use mesita_api::tasks::sandbox;
+use mesita_api::v1::FrameworkInfo;
+use mesita_api::v1::master::call::Type;
+
+use super::{LogReader, Source};
+use crate::services::{instances, lookup};
+use crate::{Exit, Result};
+
+impl LogReader {
+    /// The framework with this name or ID. If none runs, the one that has ended last.
+    ///
+    /// # Errors
+    /// Several with this name run, or the cluster does not answer.
+    pub async fn find_framework(&self, name: &str) -> Result<Option<FrameworkInfo>> {
+        let all = match self.target.ask(Type::GetFrameworks).await {
+            // The token of a project sees no frameworks.
+            Err(error) if error.exit == Exit::NotAuthorized => return Ok(None),
+            answer => answer?.get_frameworks.unwrap_or_default(),
+        };
+        let is_named =
+            |info: &FrameworkInfo| info.name == name || info.id.as_ref().is_some_and(|id| id.value == name);
+        let [mut running, mut ended] = [all.frameworks, all.completed_frameworks]
+            .map(|list| Vec::from_iter(list.into_iter().map(|one| one.framework_info).filter(is_named)));
+        if running.len() > 1 {
+            let ids = running.iter().filter_map(|info| Some(&*info.id.as_ref()?.value));
+            return Err(lookup::ambiguous(name, ids).hint("name the framework by its ID"));
+        }
+        Ok(running.pop().or_else(|| ended.pop()))
+    }
+
+    /// The tasks of a framework, each with whether its output is complete. Tasks that write to the files of their executor are
+    /// one source with its ID.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub async fn sources_of(&mut self, framework: &FrameworkInfo) -> Result<Vec<(Source, bool)>> {
+        let (all, mut sources) = (instances::all_tasks(&self.target).await?, BTreeMap::new());
+        let live = all.unreachable_tasks.into_iter().chain(all.tasks).map(|task| (task, false));
+        for (task, has_ended) in all.completed_tasks.into_iter().map(|task| (task, true)).chain(live) {
+            let Some(path) = sandbox(&task).filter(|_| Some(task.framework_id) == framework.id) else {
+                continue;
+            };
+            let (executor, agent_id) =
+                (task.executor_id.filter(|_| path.ends_with("/latest")), task.agent_id.value);
+            let is_complete = has_ended && executor.is_none();
+            // Each agent can have an executor with this ID.
+            let task_id = executor.map_or(task.task_id.value, |id| format!("{}@{agent_id}", id.value));
+            self.sandboxes.insert(task_id.clone(), path);
+            sources.insert(
+                task_id.clone(),
+                (Source { task_id, agent_id, service: framework.name.clone() }, is_complete),
+            );
+        }
+        Ok(sources.into_values().collect())
+    }
+}

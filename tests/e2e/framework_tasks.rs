@@ -1,0 +1,111 @@
+//! `mesita logs` and the page show the tasks of other frameworks. As in Spark, each of these numbers its tasks from 0.
+
+use std::process::Stdio;
+use std::sync::Arc;
+
+use mesita::api::{json, v1};
+use mesita::client::http::{HttpClient, HttpScheduler};
+use mesita::client::{Framework, scalar_resource};
+use serde_json::json;
+use tokio::runtime::Runtime;
+
+use crate::browser::Browser;
+use crate::support::{DEADLINE, Dev, Foreground, lines_of, program, wait_for};
+
+struct BatchJob {
+    framework: Framework,
+    runtime: Runtime,
+}
+
+impl BatchJob {
+    fn subscribe(dev: &Dev, name: &str) -> Self {
+        let (runtime, info) = (
+            Runtime::new().expect("a runtime"),
+            v1::FrameworkInfo { name: name.to_owned(), ..Default::default() },
+        );
+        let subscribing = async {
+            Framework::subscribe(
+                Arc::new(HttpScheduler::new(HttpClient::new(&dev.master(), DEADLINE).expect("an address"))),
+                info,
+            )
+            .await
+        };
+        Self { framework: runtime.block_on(subscribing).expect("subscribed"), runtime }
+    }
+
+    /// Launches a task that prints its name and keeps running.
+    fn launch(mut self, name: &str) -> Self {
+        self.runtime.block_on(async {
+            let offer = loop {
+                if let Some(mut all) = self.framework.next_event().await.expect("an event").offers {
+                    break all.offers.remove(0);
+                }
+            };
+            let command = json!({ "value": format!("echo 'output of {name}'; exec sleep 1000") });
+            let task = json!({ "name": name, "task_id": { "value": "0" }, "agent_id": { "value": offer.agent_id.value }, "command": command });
+            let mut task: v1::TaskInfo = json::from_slice(task.to_string().as_bytes()).expect("a task");
+            task.resources = vec![scalar_resource("cpus", 0.1), scalar_resource("mem", 32.0)];
+            self.framework.launch(&offer, vec![task], Some(v1::Filters { refuse_seconds: Some(3_600.0) })).await.expect("launched");
+        });
+        self
+    }
+
+    fn id(&self) -> String {
+        self.framework.id().expect("an id").value.clone()
+    }
+
+    fn end(self) {
+        self.runtime.block_on(self.framework.teardown()).expect("ended");
+    }
+}
+
+#[test]
+fn logs_tell_frameworks_of_one_name_apart_and_outlast_them() {
+    let (dev, name) = (Dev::start(&[]), "job\x1b[2J");
+    let [first, second] = ["one", "two"].map(|task| BatchJob::subscribe(&dev, name).launch(task));
+    let wait_for_log = |typed: &str, task| {
+        let expected = format!("job\\u{{1b}}[2J 0 | output of {task}\n");
+        wait_for(&expected, || {
+            String::from_utf8_lossy(&dev.cli(&["logs", typed]).stdout).contains(&expected).then_some(())
+        });
+    };
+    wait_for_log(&first.id(), "one");
+    wait_for_log(&second.id(), "two");
+    for (typed, text) in [(name, &*second.id()), ("job", "no service or instance is called /job")] {
+        let output = dev.cli(&["logs", typed]);
+        assert!(
+            !output.status.success() && String::from_utf8_lossy(&output.stderr).contains(text),
+            "{output:?}"
+        );
+    }
+    second.end();
+    wait_for_log(name, "one");
+    first.end();
+    wait_for_log(name, "one");
+}
+
+#[test]
+fn logs_follow_a_framework_that_has_no_task_yet() {
+    let dev = Dev::start(&[]);
+    let job = BatchJob::subscribe(&dev, "job");
+    wait_for("the framework", || dev.cli(&["logs", "job"]).status.success().then_some(()));
+    let mut command = program();
+    command.args(["logs", "-f", "job", "--addr", &dev.master()]).stdout(Stdio::piped());
+    let mut follower = Foreground(command.spawn().expect("it starts"));
+    let (lines, _job) = (lines_of(&mut follower.0), job.launch("late"));
+    assert_eq!(lines.recv_timeout(DEADLINE).expect("a line"), "job 0 | output of late");
+}
+
+#[test]
+fn the_page_leads_from_each_framework_to_the_output_of_its_own_task() {
+    let (dev, names) = (Dev::start(&[]), ["<b>one", "two"]);
+    let Some(mut browser) = Browser::open(dev.ready["ui"].as_str().expect("an address")) else { return };
+    let _jobs = names.map(|name| BatchJob::subscribe(&dev, &format!("job {name}")).launch(name));
+    for name in names {
+        browser.click("Frameworks");
+        browser.wait_for_text(&["job <b>one", "job two", "Latest tasks"]);
+        browser.evaluate("document.querySelectorAll('details').forEach((one) => { one.open = true; })");
+        browser.click(name);
+        browser.wait_for_text(&[&format!("job {name} started it"), &format!("output of {name}")]);
+    }
+}
