@@ -5,6 +5,7 @@
 #![expect(clippy::unwrap_used, reason = "a benchmark that cannot go on must end")]
 
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 #[path = "../support/dev.rs"]
@@ -19,15 +20,15 @@ mod workload;
 
 use master_core::{ALLOCATED_AGENTS, ROLES};
 use support::framework::Framework;
-use support::process::proportional_size;
+use support::process::{own_peak_size, proportional_size};
 use support::{header, row, runtime};
 use workload::{ReplicatedTimes, TASKS_PER_AGENT};
 
 const DEFAULT_AGENTS: u32 = 45_000;
 /// Agents in the comparison with Nomad, which needs about a minute for their tasks.
 const COMPARED_AGENTS: u32 = 500;
-/// The most agents of three masters. With ten times as many, the process needs more than 24 GB.
-const REPLICATED_AGENTS: u32 = 4_500;
+/// The argument that runs only the three masters with all agents. They get a process of their own, whose peak is their memory.
+const ONLY_REPLICATED: &str = "--only-replicated";
 /// How long a cluster rests before its size is measured.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 
@@ -82,7 +83,7 @@ fn replicated_rows(parent: &Path, agents: u32, nomad: Option<&ReplicatedTimes>) 
     let count = f64::from(agents * TASKS_PER_AGENT);
     let work = |what: &str| format!("three masters, {count} tasks: {what}");
     let rate = |times: &ReplicatedTimes| count / times.launch.as_secs_f64();
-    compare(&work("accepted and running"), rate(&ours), nomad.map(rate), per_second, "≥ 20,000/s");
+    compare(&work("accepted and running"), rate(&ours), nomad.map(rate), per_second, "≥ 25,000/s");
     let first = |times: &ReplicatedTimes| times.first_change.as_secs_f64();
     compare(
         &work("leader killed, until a change is committed"),
@@ -118,6 +119,11 @@ fn main() {
     }
     let agents = std::env::var("MESITA_BENCH_AGENTS").map_or(DEFAULT_AGENTS, |text| text.parse().unwrap());
     let (agents, parent) = (agents.next_multiple_of(100), Path::new(env!("CARGO_TARGET_TMPDIR")));
+    if std::env::args().any(|argument| argument == ONLY_REPLICATED) {
+        replicated_rows(parent, agents, None);
+        let work = format!("three masters, {} tasks: peak memory of the run", agents * TASKS_PER_AGENT);
+        return row(&work, "", &format!("{:.1} GB", own_peak_size() * 1_024.0 / 1e9), "", "≤ 8 GB");
+    }
     let compared = COMPARED_AGENTS.min(agents);
     header();
     let nomad = nomad::measure(parent, compared, IDLE_TIME);
@@ -133,7 +139,5 @@ fn main() {
     allocator_rows(agents);
     core_rows(agents, &master_core::run_tasks(agents), nomad.as_ref());
     replicated_rows(parent, compared, nomad.as_ref().map(|nomad| &nomad.times));
-    if agents > compared {
-        replicated_rows(parent, REPLICATED_AGENTS.min(agents), None);
-    }
+    assert!(Command::new(std::env::current_exe().unwrap()).arg(ONLY_REPLICATED).status().unwrap().success());
 }

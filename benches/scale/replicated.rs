@@ -12,7 +12,8 @@ use mesita::api::agent_protocol::{
 use mesita::api::marathon::{Mode, Request};
 use mesita::api::v1::scheduler::call;
 use mesita::api::v1::{self, TaskState, master};
-use mesita::client::{Framework, MasterConnector};
+use mesita::client::{Framework, LocalConnector};
+use prost::Message as _;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,9 +26,22 @@ const MAX_STARTING_TASKS: u32 = 2_000;
 /// Acknowledgements that the framework sends together.
 const ACKNOWLEDGEMENT_BATCH: usize = 256;
 
+/// What an agent tells a new leader. Its tasks are encoded, as on the wire.
+struct AgentReport {
+    agent_info: v1::AgentInfo,
+    tasks: Vec<Vec<u8>>,
+}
+
+impl AgentReport {
+    fn decode(&self) -> Reregister {
+        let tasks = self.tasks.iter().map(|bytes| v1::Task::decode(&bytes[..]).unwrap()).collect();
+        Reregister { agent_info: self.agent_info.clone(), tasks, ..Default::default() }
+    }
+}
+
 /// What the agents share.
 struct Agents {
-    connector: Arc<dyn MasterConnector>,
+    connector: Arc<dyn LocalConnector>,
     /// The number of elections that they have heard of.
     elections: watch::Sender<u32>,
     registrations: AtomicU32,
@@ -37,16 +51,16 @@ struct Agents {
 impl Agents {
     /// Runs an agent under two leaders. It answers pings, and reports each task as running at once.
     async fn run(self: Arc<Self>, number: u32) {
-        let mut report = Reregister { agent_info: agent_info(number), ..Default::default() };
+        let mut report = AgentReport { agent_info: agent_info(number), tasks: Vec::new() };
         for election in 1..=2 {
             self.elections.subscribe().wait_for(|count| *count == election).await.unwrap();
-            let mut link = self.connector.connect(None).await.unwrap();
+            let mut link = self.connector.connect_boxed(None).await.unwrap();
             let mut next = Some(match election {
                 1 => from_agent::Message::Register(Register {
                     agent_info: agent_info(number),
                     ..Default::default()
                 }),
-                _ => from_agent::Message::Reregister(std::mem::take(&mut report)),
+                _ => from_agent::Message::Reregister(report.decode()),
             });
             while next.is_none() || link.to_master.send(FromAgent { message: next }).await.is_ok() {
                 let Some(message) = link.from_master.recv().await else { break };
@@ -55,12 +69,12 @@ impl Agents {
         }
     }
 
-    fn answer(&self, message: to_agent::Message, report: &mut Reregister) -> Option<from_agent::Message> {
+    fn answer(&self, message: to_agent::Message, report: &mut AgentReport) -> Option<from_agent::Message> {
         match message {
             to_agent::Message::Ping(_) => return Some(from_agent::Message::Pong(Pong {})),
             to_agent::Message::RunTask(run) => {
                 let framework_id = run.framework.id?;
-                report.tasks.push(reported(&framework_id, &run.task));
+                report.tasks.push(reported(&framework_id, &run.task).encode_to_vec());
                 let status = running(run.task.task_id, run.task.agent_id);
                 let update = StatusUpdate { framework_id, latest_state: status.state, status };
                 return Some(from_agent::Message::Update(update));

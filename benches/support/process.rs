@@ -28,8 +28,17 @@ pub(crate) fn usage(pid: u32) -> (u64, u64) {
 
 /// The proportional set size of a process in KiB: each page counts once, divided among the processes that share it.
 pub(crate) fn proportional_size(pid: u32) -> f64 {
-    let sums = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap();
-    let size = sums.lines().find_map(|line| line.strip_prefix("Pss:")?.strip_suffix("kB"));
+    read_size(&format!("/proc/{pid}/smaps_rollup"), "Pss:")
+}
+
+/// The largest resident size of this process so far, in KiB.
+pub(crate) fn own_peak_size() -> f64 {
+    read_size("/proc/self/status", "VmHWM:")
+}
+
+fn read_size(path: &str, key: &str) -> f64 {
+    let sums = std::fs::read_to_string(path).unwrap();
+    let size = sums.lines().find_map(|line| line.strip_prefix(key)?.strip_suffix("kB"));
     size.unwrap().trim().parse().unwrap()
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc as blocking};
 use std::time::Duration;
 
 use mesita_api::config::NodeConfig;
-use mesita_api::interfaces::{DirectoryApi, MarathonApi, MasterConnector, OperatorApi, SchedulerApi};
+use mesita_api::interfaces::{DirectoryApi, LocalConnector, MarathonApi, OperatorApi, SchedulerApi};
 use mesita_api::marathon::{Mode, Request};
 use mesita_base::future::BoxFuture;
 use mesita_node::{Addresses, BoundListeners, Failure, FaultInjector, Node, Part};
@@ -149,8 +149,8 @@ impl Cluster {
 
     /// Connects agents that exist only as messages, for `benches/scale`.
     #[doc(hidden)]
-    pub async fn connector(&self) -> Result<Arc<dyn MasterConnector>, ClusterError> {
-        self.ask(|node| Box::pin(async { node.connector() })).await
+    pub async fn connector(&self) -> Result<Arc<dyn LocalConnector>, ClusterError> {
+        self.ask(|node| Box::pin(async { node.local_connector() })).await
     }
 
     /// Calls `ask` with the node, on the cluster's thread, and returns the result.

@@ -14,9 +14,9 @@ use mesita_api::interfaces::cluster::{
     JoinTokenRequest, NodeSelection,
 };
 use mesita_api::interfaces::{
-    AgentLink, DirectorySource, EventStream, HistoryApi, LeaderReports, MarathonApi, MasterConnector,
-    OperatorApi, Origin, Principal, ReadinessReporter, RecordStream, SchedulerApi, SubscriptionStream,
-    TaskReporter,
+    AgentLink, BoxedAgentLink, DirectorySource, EventStream, HistoryApi, LeaderReports, LocalConnector,
+    MarathonApi, MasterConnector, OperatorApi, Origin, Principal, ReadinessReporter, RecordStream,
+    SchedulerApi, SubscriptionStream, TaskReporter,
 };
 use mesita_api::marathon::{MarathonError, Request, Response};
 use mesita_api::metrics::MarathonMetrics;
@@ -34,7 +34,7 @@ pub(super) struct MasterApis {
     pub(super) registry: Registry,
     pub(super) scheduler: Arc<dyn SchedulerApi>,
     pub(super) operator: Arc<dyn OperatorApi>,
-    pub(super) connector: Arc<dyn MasterConnector>,
+    pub(super) connector: Arc<dyn LocalConnector>,
     pub(super) marathon: Arc<dyn MarathonApi>,
     pub(super) cluster: Arc<dyn ClusterApi>,
     pub(super) tasks: Arc<dyn TaskReporter>,
@@ -168,6 +168,13 @@ impl HistoryApi for InProcessLeader {
 impl MasterConnector for InProcessLeader {
     async fn connect(&self, node: Option<NodeId>) -> Result<AgentLink, ApiError> {
         self.leader()?.1.connector.connect(node).await
+    }
+}
+
+#[async_trait]
+impl LocalConnector for InProcessLeader {
+    async fn connect_boxed(&self, node: Option<NodeId>) -> Result<BoxedAgentLink, ApiError> {
+        self.leader()?.1.connector.connect_boxed(node).await
     }
 }
 

@@ -356,6 +356,12 @@ impl Node {
 
     /// Connects further agents to the leading master of this node, without a socket.
     pub fn connector(&self) -> Arc<dyn mesita_api::interfaces::MasterConnector> {
+        self.local_connector()
+    }
+
+    /// The same, with the links that agents of other nodes get.
+    #[doc(hidden)]
+    pub fn local_connector(&self) -> Arc<dyn mesita_api::interfaces::LocalConnector> {
         Arc::new(self.environment.leading.clone())
     }
 

@@ -68,7 +68,7 @@ pub struct Joined {
 #[derive(Debug)]
 pub struct AgentStream {
     /// Messages to the agent, in order.
-    pub to_agent: mpsc::Sender<ToAgent>,
+    pub to_agent: mpsc::Sender<Box<ToAgent>>,
     /// Messages from the agent. The channel ends with the connection.
     pub from_agent: mpsc::Receiver<FromAgent>,
 }

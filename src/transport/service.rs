@@ -134,7 +134,7 @@ impl Wire for Service {
         let (incoming, from_agent) = mpsc::channel(AGENT_QUEUE);
         self.handler.agent(name, AgentStream { to_agent, from_agent }).await?;
         tokio::spawn(forward_messages(request.into_inner(), incoming));
-        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing).map(Ok))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing).map(|message| Ok(*message)))))
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Answer<JoinReply> {

@@ -31,9 +31,10 @@ pub use services::{
     ServiceNetwork, TaskConnection, TaskNetwork,
 };
 pub use traits::{
-    AgentApi, AgentDocument, AgentLink, ContainerApi, ContainerInput, ContainerOutput, EventStream,
-    ExecutorApi, FileChunk, FileEntry, LaunchOutcome, MarathonApi, MasterConnector, MetricsApi, OperatorApi,
-    Origin, Principal, RecordStream, SchedulerApi, SubscriptionStream,
+    AgentApi, AgentDocument, AgentLink, BoxedAgentLink, ContainerApi, ContainerInput, ContainerOutput,
+    EventStream, ExecutorApi, FileChunk, FileEntry, LaunchOutcome, LocalConnector, MarathonApi,
+    MasterConnector, MetricsApi, OperatorApi, Origin, Principal, RecordStream, SchedulerApi,
+    SubscriptionStream,
 };
 
 pub use crate::ApiError;

@@ -164,11 +164,11 @@ pub trait MetricsApi: Send + Sync {
 
 /// One agent's connection to the leading master. Dropping either half breaks it.
 #[derive(Debug)]
-pub struct AgentLink {
+pub struct AgentLink<M = agent_protocol::ToAgent> {
     /// Messages from the agent.
     pub to_master: mpsc::Sender<agent_protocol::FromAgent>,
     /// Messages from the master, in order.
-    pub from_master: mpsc::Receiver<agent_protocol::ToAgent>,
+    pub from_master: mpsc::Receiver<M>,
 }
 
 /// Connects agents to the leading master.
@@ -177,6 +177,18 @@ pub trait MasterConnector: Send + Sync {
     /// Opens the connection. The agent then sends Register or Reregister. `node` is the node that the agent's
     /// certificate names, if the agent has one.
     async fn connect(&self, node: Option<NodeId>) -> Result<AgentLink, ApiError>;
+}
+
+/// The kind of link of which a leader can hold many. A channel keeps room for up to 64 messages, and one to an agent takes 7 KB.
+#[doc(hidden)]
+pub type BoxedAgentLink = AgentLink<Box<agent_protocol::ToAgent>>;
+
+/// A master in this process, which also serves the agents of other nodes.
+#[doc(hidden)]
+#[async_trait]
+pub trait LocalConnector: MasterConnector {
+    /// As [`MasterConnector::connect`].
+    async fn connect_boxed(&self, node: Option<NodeId>) -> Result<BoxedAgentLink, ApiError>;
 }
 
 /// One entry of a directory in a sandbox.

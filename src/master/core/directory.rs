@@ -33,6 +33,10 @@ const MAX_PORTS: usize = 100;
 /// have been unreachable for longer.
 const MAX_UNREACHABLE: usize = 256;
 
+/// Maximum number of batch tasks that the directory knows. Each entry costs every node several kilobytes, so further ones get no
+/// names.
+const MAX_BATCH_TASKS: usize = if cfg!(test) { 2 } else { 10_000 };
+
 /// What has changed since the last report.
 #[derive(Debug, Default)]
 pub(super) struct DirectoryReports {
@@ -44,6 +48,8 @@ pub(super) struct DirectoryReports {
     is_complete: bool,
     tasks: BTreeSet<TaskKey>,
     agents: BTreeSet<AgentId>,
+    /// The batch tasks that the directory knows.
+    batch_tasks: BTreeSet<TaskKey>,
     /// The masters in the last report.
     masters: Arc<[MasterAddress]>,
     /// The unreachable agents in the last report, the latest first.
@@ -146,17 +152,26 @@ impl Master {
                 None => DirectoryChange::AgentEnded(id),
             });
         }
-        for (framework_id, task_id) in std::mem::take(&mut self.monitoring.directory.tasks) {
-            changes.push(match self.endpoint(&framework_id, &task_id) {
-                Some(endpoint) => DirectoryChange::Task(Arc::new(endpoint)),
-                None => DirectoryChange::TaskEnded(framework_id, task_id),
-            });
-        }
+        let tasks = std::mem::take(&mut self.monitoring.directory.tasks);
+        changes.extend(tasks.into_iter().map(|key| self.task_change(key)));
         if !self.monitoring.directory.is_complete && self.agents.awaited().is_empty() {
             self.monitoring.directory.is_complete = true;
             changes.push(DirectoryChange::Complete);
         }
         changes
+    }
+
+    fn task_change(&mut self, key: TaskKey) -> DirectoryChange {
+        let task = self.frameworks.get(&key.0).and_then(|framework| framework.tasks.get(&key.1));
+        let (is_batch, listed) =
+            (task.is_some_and(|task| task.is_batch), &mut self.monitoring.directory.batch_tasks);
+        listed.remove(&key);
+        let has_room = !is_batch || listed.len() < MAX_BATCH_TASKS;
+        let Some(endpoint) = has_room.then(|| self.endpoint(&key.0, &key.1)).flatten() else {
+            return DirectoryChange::TaskEnded(key.0, key.1);
+        };
+        self.monitoring.directory.batch_tasks.extend(is_batch.then_some(key));
+        DirectoryChange::Task(Arc::new(endpoint))
     }
 
     /// The masters by their node ids. The registry has none if only this one exists.

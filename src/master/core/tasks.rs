@@ -48,6 +48,8 @@ pub(super) struct Task {
     pub(super) resources: Resources,
     /// Whether the framework is still charged for the resources.
     pub(super) charged: bool,
+    /// Whether it has no DiscoveryInfo, port, container or label, and so shows no sign that clients look for it.
+    pub(super) is_batch: bool,
     /// The latest KILL call of the scheduler for this task.
     pub(super) kill: Option<Box<call::Kill>>,
     /// The encoded message, without the statuses and the update.
@@ -96,6 +98,10 @@ impl Task {
             state: message.state,
             update_state: message.status_update_state.take(),
             update_uuid: message.status_update_uuid.take(),
+            is_batch: message.discovery.is_none()
+                && message.container.is_none()
+                && message.labels.as_ref().is_none_or(|labels| labels.labels.is_empty())
+                && resources.ranges("ports").is_empty(),
             resources,
             charged: !is_terminal(message.state()),
             kill: None,

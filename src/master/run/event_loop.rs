@@ -14,20 +14,16 @@ use mesita_base::spawn::Shutdown;
 use mesita_base::time::Clock;
 use mesita_registry::core::{Command, Reply};
 use mesita_registry::run::{LeadEnd, LeaderComponent, LeadingTerm, Registry, start_proposer};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
 use super::metrics::{LeaderMetrics, LoopMeasurements};
 use super::operator_streams::{OperatorStreams, Subscription};
 use super::outbox::{CutOff, MAX_TOTAL_WAITING_BYTES, Outbox, TotalWaiting};
+use super::registration_queue::RegistrationQueue;
 use crate::core::{Config, ConnId, Effect, Input, LinkId, Master, ReplyId};
 
 /// Maximum number of requests or messages that the loop handles before it makes offers.
 const MAX_BATCH_SIZE: usize = 512;
-/// Maximum size of the registrations in the loop's queue, in tasks. Further ones wait outside of it. After an election all
-/// agents return at once, and commits and calls must not wait behind them. This many take a few milliseconds.
-const MAX_WAITING_REGISTRATION_SIZE: u32 = 1_000;
-/// An agent costs as much as this many tasks.
-const AGENT_SIZE: usize = 5;
 
 /// Receives the encoded answer of an agent to an API call.
 type AgentAnswer = oneshot::Sender<Result<Vec<u8>, ApiError>>;
@@ -35,6 +31,12 @@ type AgentAnswer = oneshot::Sender<Result<Vec<u8>, ApiError>>;
 type DirectoryAnswer = oneshot::Sender<Result<Vec<DirectoryChange>, ApiError>>;
 /// Gets the state of the term, or the reason why this master has none.
 type Reader = Box<dyn FnOnce(Result<&Term, ApiError>) + Send>;
+
+/// The channel to an agent of this process, or to one of another node.
+pub(super) enum AgentSender {
+    Plain(mpsc::Sender<agent_protocol::ToAgent>),
+    Boxed(mpsc::Sender<Box<agent_protocol::ToAgent>>),
+}
 
 /// A request to the master's loop.
 pub(super) enum Request {
@@ -68,14 +70,14 @@ pub(super) enum Request {
     Connect {
         node: Option<NodeId>,
         from_agent: mpsc::Receiver<agent_protocol::FromAgent>,
-        to_agent: mpsc::Sender<agent_protocol::ToAgent>,
+        to_agent: AgentSender,
         answer: oneshot::Sender<Result<(), ApiError>>,
     },
 }
 
 /// An event for the master's loop, except requests.
 pub(super) enum LoopEvent {
-    /// A registration holds its part of [`MAX_WAITING_REGISTRATION_SIZE`] until the loop has handled it.
+    /// A registration holds its room in the [`RegistrationQueue`] until the loop has handled it.
     Agent(LinkId, Box<agent_protocol::FromAgent>, Option<OwnedSemaphorePermit>),
     AgentGone(LinkId),
     SchedulerGone(ConnId),
@@ -101,7 +103,7 @@ pub(super) struct Term {
     measurements: LoopMeasurements,
     events: mpsc::UnboundedSender<LoopEvent>,
     /// The room for registrations among `events`.
-    registrations: Arc<Semaphore>,
+    registrations: RegistrationQueue,
     proposals: mpsc::UnboundedSender<(u64, Command)>,
 }
 
@@ -140,8 +142,8 @@ impl Term {
         let _ = asker.send(outcome);
     }
 
-    fn tell(&mut self, link: LinkId, message: agent_protocol::to_agent::Message) {
-        let message = agent_protocol::ToAgent { term: self.term, message: Some(message) };
+    fn tell(&mut self, link: LinkId, content: agent_protocol::to_agent::Message) {
+        let message = Box::new(agent_protocol::ToAgent { term: self.term, message: Some(content) });
         if let Some(Err(_)) = self.agents.get(&link).map(|agent| agent.send(message)) {
             self.lose_agent(link);
         }
@@ -301,7 +303,7 @@ impl MasterLoop {
             directory: None,
             measurements: LoopMeasurements::new(self.clock.now().mono.since(now.mono)),
             events,
-            registrations: Arc::new(Semaphore::new(MAX_WAITING_REGISTRATION_SIZE as usize)),
+            registrations: RegistrationQueue::new(),
             proposals,
         }
     }
@@ -373,13 +375,17 @@ impl MasterLoop {
                 if answer.send(Ok(())).is_err() {
                     return;
                 }
-                forward_agent(link, from_agent, term.events.clone(), Arc::clone(&term.registrations));
+                forward_agent(link, from_agent, term.events.clone(), term.registrations.clone());
                 let name =
                     node.map_or_else(|| "an agent".to_owned(), |node| format!("the agent of node {node}"));
                 let gone = term.events.clone();
                 // This fails when the term is over.
                 let stalled = move || drop(gone.send(LoopEvent::AgentGone(link)));
-                term.agents.insert(link, Outbox::start(name, to_agent, &term.waiting, stalled));
+                let outbox = match to_agent {
+                    AgentSender::Plain(channel) => Outbox::start(name, channel, &term.waiting, stalled),
+                    AgentSender::Boxed(channel) => Outbox::start(name, channel, &term.waiting, stalled),
+                };
+                term.agents.insert(link, outbox);
                 Input::AgentConnected { link, node }
             }
             Request::AskAgent { agent_id, call, answer } => return term.ask(number, &agent_id, call, answer),
@@ -406,7 +412,7 @@ impl MasterLoop {
                     }
                 }
                 Effect::SendToScheduler { conn, event } => {
-                    let sent = term.schedulers.get(&conn).map(|events| events.send(*event));
+                    let sent = term.schedulers.get(&conn).map(|events| events.send(event));
                     if let Some(Err(_)) = sent {
                         term.lose_scheduler(conn);
                     }
@@ -465,17 +471,17 @@ fn forward_agent(
     link: LinkId,
     mut from_agent: mpsc::Receiver<agent_protocol::FromAgent>,
     events: mpsc::UnboundedSender<LoopEvent>,
-    registrations: Arc<Semaphore>,
+    registrations: RegistrationQueue,
 ) {
     tokio::spawn(async move {
         while let Some(message) = from_agent.recv().await.map(Box::new) {
-            let mut room = None;
-            if let Some(agent_protocol::from_agent::Message::Reregister(agent)) = &message.message {
-                let size = u32::try_from(AGENT_SIZE + agent.tasks.len()).unwrap_or(u32::MAX);
-                let turn =
-                    Arc::clone(&registrations).acquire_many_owned(size.min(MAX_WAITING_REGISTRATION_SIZE));
-                room = turn.await.ok();
-            }
+            let (message, room) = match registrations.admit(message).await {
+                Ok(admitted) => admitted,
+                Err(error) => {
+                    tracing::warn!(%error, "the registration of an agent cannot be decoded");
+                    break;
+                }
+            };
             if events.send(LoopEvent::Agent(link, message, room)).is_err() {
                 return;
             }

@@ -8,8 +8,8 @@ use mesita_api::agent_protocol::{self, AgentCall};
 use mesita_api::discovery::DirectoryChange;
 use mesita_api::documents::{Document, StateCall};
 use mesita_api::interfaces::{
-    AgentLink, Diagnostics, MasterConnector, OperatorApi, Principal, RecordStream, SchedulerApi,
-    SubscriptionStream, TaskReporter,
+    AgentLink, BoxedAgentLink, Diagnostics, LocalConnector, MasterConnector, OperatorApi, Principal,
+    RecordStream, SchedulerApi, SubscriptionStream, TaskReporter,
 };
 use mesita_api::negotiate::Encoding;
 use mesita_api::page::OfferRefusal;
@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::diagnostics;
 use super::documents::Documents;
-use super::event_loop::{MasterLoop, Request, Term};
+use super::event_loop::{AgentSender, MasterLoop, Request, Term};
 use super::metrics::ProcessMeasurements;
 use crate::core::{Config, History, Snapshot, changes_cluster};
 
@@ -266,13 +266,31 @@ impl OperatorApi for Handle {
     }
 }
 
+impl Handle {
+    async fn link<M>(
+        &self,
+        node: Option<NodeId>,
+        wrap: fn(mpsc::Sender<M>) -> AgentSender,
+    ) -> Result<AgentLink<M>, ApiError> {
+        let (to_agent, from_master) = mpsc::channel(TO_AGENT_CHANNEL_CAPACITY);
+        let (to_master, from_agent) = mpsc::channel::<agent_protocol::FromAgent>(FROM_AGENT_CHANNEL_CAPACITY);
+        let to_agent = wrap(to_agent);
+        self.ask(|answer| Request::Connect { node, from_agent, to_agent, answer }).await??;
+        Ok(AgentLink { to_master, from_master })
+    }
+}
+
 #[async_trait]
 impl MasterConnector for Handle {
     async fn connect(&self, node: Option<NodeId>) -> Result<AgentLink, ApiError> {
-        let (to_agent, from_master) = mpsc::channel(TO_AGENT_CHANNEL_CAPACITY);
-        let (to_master, from_agent) = mpsc::channel::<agent_protocol::FromAgent>(FROM_AGENT_CHANNEL_CAPACITY);
-        self.ask(|answer| Request::Connect { node, from_agent, to_agent, answer }).await??;
-        Ok(AgentLink { to_master, from_master })
+        self.link(node, AgentSender::Plain).await
+    }
+}
+
+#[async_trait]
+impl LocalConnector for Handle {
+    async fn connect_boxed(&self, node: Option<NodeId>) -> Result<BoxedAgentLink, ApiError> {
+        self.link(node, AgentSender::Boxed).await
     }
 }
 

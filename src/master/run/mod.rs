@@ -8,6 +8,7 @@ mod history;
 mod metrics;
 mod operator_streams;
 mod outbox;
+mod registration_queue;
 mod stream_groups;
 #[cfg(test)]
 mod tests;

@@ -68,6 +68,23 @@ impl TotalWaiting {
     }
 }
 
+/// What a client's channel carries: a message, or its box. Messages are large, so they stay in their boxes as long as they can.
+pub(super) trait FromBox<T> {
+    fn from_box(message: Box<T>) -> Self;
+}
+
+impl<T> FromBox<T> for T {
+    fn from_box(message: Box<T>) -> Self {
+        *message
+    }
+}
+
+impl<T> FromBox<T> for Box<T> {
+    fn from_box(message: Box<T>) -> Self {
+        message
+    }
+}
+
 /// A message in the form in which it waits.
 enum MessageContent<T> {
     Plain(Box<T>),
@@ -76,20 +93,20 @@ enum MessageContent<T> {
 
 impl<T: prost::Message + Default> MessageContent<T> {
     /// Stores a message behind others with a size of `waiting` bytes. Also returns its own size in memory.
-    fn new(message: T, waiting: usize) -> (Self, usize) {
+    fn new(message: Box<T>, waiting: usize) -> (Self, usize) {
         if waiting < ENCODE_FROM_BYTES {
             let bytes = size_of::<T>() + message.encoded_len() * TEXT_OVERHEAD;
-            return (Self::Plain(Box::new(message)), bytes);
+            return (Self::Plain(message), bytes);
         }
         let encoded = message.encode_to_vec().into_boxed_slice();
         let bytes = encoded.len();
         (Self::Encoded(encoded), bytes)
     }
 
-    fn into_message(self) -> Result<T, CutOff> {
+    fn into_message(self) -> Result<Box<T>, CutOff> {
         match self {
-            Self::Plain(message) => Ok(*message),
-            Self::Encoded(encoded) => T::decode(&*encoded).map_err(|_| CutOff::Undecodable),
+            Self::Plain(message) => Ok(message),
+            Self::Encoded(encoded) => T::decode(&*encoded).map(Box::new).map_err(|_| CutOff::Undecodable),
         }
     }
 }
@@ -133,7 +150,7 @@ impl<T: prost::Message + Default + 'static> Outbox<T> {
     /// waiting message cannot be decoded, the outbox ends the stream and calls `stalled`.
     pub(super) fn start(
         reader: String,
-        channel: mpsc::Sender<T>,
+        channel: mpsc::Sender<impl FromBox<T> + Send + 'static>,
         total: &TotalWaiting,
         stalled: impl FnOnce() + Send + 'static,
     ) -> Self {
@@ -143,7 +160,7 @@ impl<T: prost::Message + Default + 'static> Outbox<T> {
 
     fn with_limits(
         reader: String,
-        channel: mpsc::Sender<T>,
+        channel: mpsc::Sender<impl FromBox<T> + Send + 'static>,
         total: &TotalWaiting,
         limit: usize,
         timeouts: Timeouts,
@@ -172,8 +189,8 @@ impl<T: prost::Message + Default + 'static> Outbox<T> {
     ///
     /// # Errors
     /// The client is too far behind or has closed the stream. The waiting messages are dropped.
-    pub(super) fn send(&self, message: T) -> Result<(), CutOff> {
-        let (message, content_bytes) = MessageContent::new(message, self.waiting());
+    pub(super) fn send(&self, message: impl Into<Box<T>>) -> Result<(), CutOff> {
+        let (message, content_bytes) = MessageContent::new(message.into(), self.waiting());
         let bytes = size_of::<QueuedMessage<T>>() + content_bytes;
         self.total.0.fetch_add(bytes, Ordering::Relaxed);
         let before = self.waiting.fetch_add(bytes, Ordering::Relaxed);
@@ -203,7 +220,7 @@ impl<T: prost::Message + Default + 'static> Outbox<T> {
 /// Forwards messages to the client until the queue ends.
 async fn forward<T: prost::Message + Default>(
     mut messages: mpsc::UnboundedReceiver<QueuedMessage<T>>,
-    channel: mpsc::Sender<T>,
+    channel: mpsc::Sender<impl FromBox<T>>,
     stall: Duration,
 ) -> Result<(), CutOff> {
     while let Some(mut waiting) = messages.recv().await {
@@ -216,7 +233,7 @@ async fn forward<T: prost::Message + Default>(
         };
         let place = place.map_err(|_| CutOff::Gone)?;
         if let Some(message) = waiting.message.take() {
-            place.send(message.into_message()?);
+            place.send(FromBox::from_box(message.into_message()?));
         }
     }
     Ok(())
@@ -306,7 +323,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_reader_that_takes_nothing_is_cut_off_and_its_memory_is_free_again() {
-        let (sender, reader) = mpsc::channel(1);
+        let (sender, reader) = mpsc::channel::<mesita_api::v1::TaskId>(1);
         let (total, (cut, is_cut)) = (TotalWaiting::default(), oneshot::channel());
         let timeouts = Timeouts { stall: Duration::from_millis(20), drain: SOON };
         let stalled = move || cut.send(()).expect("the test waits");
@@ -327,7 +344,7 @@ mod tests {
     async fn a_reader_that_is_cut_off_counts_no_more_at_once() {
         let total = TotalWaiting::default();
         let start = || {
-            let (sender, reader) = mpsc::channel(1);
+            let (sender, reader) = mpsc::channel::<Box<mesita_api::v1::TaskId>>(1);
             let outbox =
                 Outbox::with_limits("f".to_owned(), sender, &total, MAX_WAITING_BYTES, LONG_TIMEOUTS, || {});
             (0..100).for_each(|number| outbox.send(message(number)).expect("room"));

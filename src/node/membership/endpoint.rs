@@ -15,7 +15,7 @@ use mesita_api::config::Begin;
 use mesita_api::interfaces::sessions::OwnSessions;
 use mesita_api::interfaces::tunnels::OwnTasks;
 use mesita_api::interfaces::volumes::OwnWorker;
-use mesita_api::interfaces::{DirectoryApi, DirectorySource, MasterConnector};
+use mesita_api::interfaces::{DirectoryApi, DirectorySource, LocalConnector};
 use mesita_base::clock::SystemClock;
 use mesita_base::id::NodeId;
 use mesita_base::spawn::{BackgroundJobs, Fatal};
@@ -64,7 +64,7 @@ pub(crate) struct PeerEndpoint {
 /// What other nodes use of this one.
 pub(crate) struct LocalApis {
     /// The master of this node.
-    pub(crate) master: Arc<dyn MasterConnector>,
+    pub(crate) master: Arc<dyn LocalConnector>,
     /// What that master reports while it leads.
     pub(crate) reports: Arc<dyn DirectorySource>,
     /// The directory of this node.

@@ -12,7 +12,7 @@ use http_body_util::BodyExt as _;
 use mesita_api::ApiError;
 use mesita_api::archives::ArchiveId;
 use mesita_api::discovery::DirectoryChange;
-use mesita_api::interfaces::{AgentLink, DirectoryApi, MasterConnector};
+use mesita_api::interfaces::{BoxedAgentLink, DirectoryApi, LocalConnector};
 use mesita_api::node_health::NodeReport;
 use mesita_base::address::is_loopback;
 use mesita_base::clock::{SystemClock, sleep_until};
@@ -52,7 +52,7 @@ const DIRECTORY_SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct PeerService {
     pub(super) registry: Registry,
     /// The master of this node.
-    pub(super) local_master: Arc<dyn MasterConnector>,
+    pub(super) local_master: Arc<dyn LocalConnector>,
     /// The directory of this node.
     pub(super) directory: Arc<dyn DirectoryApi>,
     /// The archives on the disk of this node.
@@ -254,10 +254,11 @@ impl mesita_transport::PeerHandler for PeerService {
     }
 
     async fn agent(&self, peer: PeerName, stream: AgentStream) -> Result<(), PeerRefusal> {
-        let link = self.local_master.connect(Some(peer.node_id)).await.map_err(|error| match error {
-            ApiError::NotLeader { .. } => PeerRefusal::NotLeader { leader: self.leader_address() },
-            error => PeerRefusal::Unavailable(error.to_string()),
-        })?;
+        let link =
+            self.local_master.connect_boxed(Some(peer.node_id)).await.map_err(|error| match error {
+                ApiError::NotLeader { .. } => PeerRefusal::NotLeader { leader: self.leader_address() },
+                error => PeerRefusal::Unavailable(error.to_string()),
+            })?;
         let known = (self.registry.clone(), Arc::clone(&self.clock));
         tokio::spawn(relay_remote_agent(peer.node_id, known, stream, link));
         Ok(())
@@ -415,7 +416,7 @@ async fn relay_remote_agent(
     peer: NodeId,
     (registry, clock): (Registry, Arc<SystemClock>),
     mut stream: AgentStream,
-    mut link: AgentLink,
+    mut link: BoxedAgentLink,
 ) {
     let mut applied = registry.watch();
     let (mut is_removed, mut closes_at) = (false, None);

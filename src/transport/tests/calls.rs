@@ -143,7 +143,7 @@ async fn agent_and_leader_exchange_messages_and_notice_a_disconnect() {
     let (peer, mut stream) = soon("the agent", agents.recv()).await.expect("it came");
     assert_eq!(peer, name(Role::Agent, 2));
     let ping = ToAgent { term: 5, message: Some(to_agent::Message::Ping(Ping {})) };
-    stream.to_agent.send(ping.clone()).await.expect("it reads");
+    stream.to_agent.send(Box::new(ping.clone())).await.expect("it reads");
     assert_eq!(soon("a ping", call.from_master.recv()).await, Some(ping));
     let pong = FromAgent { message: Some(from_agent::Message::Pong(Pong {})) };
     call.to_master.send(pong.clone()).await.expect("it reads");

@@ -2,6 +2,7 @@
 //! random sequences that are checked against a model of the cluster.
 
 mod agents;
+mod batch_tasks;
 mod deactivation;
 mod executors;
 mod failover;

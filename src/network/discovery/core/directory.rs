@@ -60,6 +60,9 @@ impl Directory {
         };
         let agents: BTreeSet<AgentId> = changes.iter().filter_map(agent).collect();
         changes.into_iter().for_each(|change| self.apply(change));
+        if agents.is_empty() {
+            return;
+        }
         let is_of_these =
             |key: &&TaskKey| self.tasks.get(*key).is_some_and(|task| agents.contains(&task.agent_id));
         let ended: Vec<TaskKey> = self.unconfirmed.tasks.iter().filter(is_of_these).cloned().collect();
