@@ -139,7 +139,7 @@ async fn bulk() {
         &format!("{floor:.0}/s (spawn and wait, one by one)"),
         &format!("{ours:.0}/s"),
         &format!("{:.2}×", ours / floor),
-        "≥ 0.8× of the floor; Apache Mesos: 10/s",
+        "≥ 0.85× of the floor; Apache Mesos: 10/s",
     );
 }
 
