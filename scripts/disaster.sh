@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a shop with PostgreSQL, uploads, a secret, a built image and HTTPS on three hosts, and backs it up to SeaweedFS while a client
 # writes. Then it erases the hosts and the project's folder, and brings the shop back on three new hosts with the five commands of
-# docs/backups.md. No request may fail during the backups, and no row or file of the last ones may be missing.
+# docs/guides/backups.md. No request may fail during the backups, and no row or file of the last ones may be missing.
 #
 # Needs root, weed, age, zstd, psql, jq, openssl, and Docker with the images postgres:15 and python:3.11. KEEP_LOGS=FOLDER saves the logs.
 set -euo pipefail

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the recipes of docs/backups.md. For each database, it makes a backup while a client writes, verifies it, writes more and
+# Tests the recipes of docs/guides/backups.md. For each database, it makes a backup while a client writes, verifies it, writes more and
 # restores it. No write may fail, and the restored data must be of a moment during the backup.
 #
 # Needs root, and Docker with postgres:15, mariadb:10.11, redis:7 and any image with the program sqlite3, tagged as sqlite:local.

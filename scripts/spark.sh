@@ -120,7 +120,7 @@ stage_dev() {
 stage_cluster() {
     local port
     # The dispatcher writes `--driver-cores 1.0`, which spark-submit refuses. The manual has the remedy.
-    grep -F -- '!= --driver-cores' docs/frameworks.md >"$work/spark-env.sh"
+    grep -F -- '!= --driver-cores' docs/guides/frameworks.md >"$work/spark-env.sh"
     serve dev dev --agents 2
     SPARK_DAEMON_CLASSPATH=$jar start dispatcher "$SPARK_HOME/bin/spark-class" \
         org.apache.spark.deploy.mesos.MesosClusterDispatcher --master "mesos://$(master dev)" \

@@ -60,5 +60,5 @@ pub mod node {
 
 /// The manual's example must compile.
 #[cfg(doctest)]
-#[doc = include_str!("../docs/testing.md")]
+#[doc = include_str!("../docs/guides/testing.md")]
 struct Manual;

@@ -37,7 +37,7 @@ fn the_page_of_commands_is_current() {
 #[test]
 fn the_page_of_keys_is_current() {
     let mut page = format!(
-        "# Configuration keys\n\n<!-- Generated: {UPDATE} -->\n\n[Reference](reference.md#configuration) says where you \
+        "# Configuration keys\n\n<!-- Generated: {UPDATE} -->\n\n[Reference](conventions.md#configuration) says where you \
          can set them.\n\n| key, variable, flag | meaning | values | default | commands |\n|---|---|---|---|---|\n"
     );
     for key in KEYS {
@@ -82,7 +82,7 @@ fn the_table_of_compose_keys_is_current() {
 
 #[test]
 fn the_reference_lists_every_exit_code() {
-    let page = std::fs::read_to_string(docs().join("reference.md")).expect("readable");
+    let page = std::fs::read_to_string(docs().join("conventions.md")).expect("readable");
     let failures = [Exit::Error, Exit::Usage, Exit::CannotBePlaced, Exit::DeploymentFailed, Exit::TimedOut];
     let others = [Exit::Ok, Exit::NotFound, Exit::NotAuthorized, Exit::NoLeader, Exit::RunFailed];
     for exit in failures.into_iter().chain(others) {
@@ -91,7 +91,7 @@ fn the_reference_lists_every_exit_code() {
 }
 
 fn docs() -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference")
 }
 
 fn compare(name: &str, wanted: &str) {
@@ -100,7 +100,7 @@ fn compare(name: &str, wanted: &str) {
         std::fs::write(&path, &wanted).expect("writable");
     }
     let is_current = std::fs::read_to_string(&path).is_ok_and(|present| present == wanted);
-    assert!(is_current, "docs/{name} does not match the code; run {UPDATE}");
+    assert!(is_current, "docs/reference/{name} does not match the code; run {UPDATE}");
 }
 
 fn describe(command: &Command, parent: &str, page: &mut String) {

@@ -24,9 +24,16 @@ struct Step {
 
 /// The README and the pages of the manual, with their paths.
 fn pages() -> Vec<(PathBuf, String)> {
-    let docs = std::fs::read_dir(file("docs")).expect("a folder").map(|entry| entry.expect("a page").path());
-    let paths = docs.chain([file("README.md"), file("CHANGELOG.md")]);
-    paths.map(|path| (path.clone(), std::fs::read_to_string(path).expect("text"))).collect()
+    ["docs", "README.md", "CHANGELOG.md"].map(file).into_iter().flat_map(pages_at).collect()
+}
+
+fn pages_at(path: PathBuf) -> Vec<(PathBuf, String)> {
+    if path.is_dir() {
+        let entries = std::fs::read_dir(path).expect("a folder");
+        return entries.flat_map(|entry| pages_at(entry.expect("a page").path())).collect();
+    }
+    let text = std::fs::read_to_string(&path).expect("text");
+    vec![(path, text)]
 }
 
 fn page_with(marker: &str) -> String {

@@ -131,7 +131,7 @@ fn it_ends_with_its_parent() {
 
 /// Writes an example of `with` from the manual to a file.
 fn example(kind: &str, name: &str) -> tempfile::TempDir {
-    let text = std::fs::read_to_string(file("docs/testing.md")).expect("a page");
+    let text = std::fs::read_to_string(file("docs/guides/testing.md")).expect("a page");
     let (_, after) = text.split_once(&format!("<!-- with: {kind} -->")).expect("its example");
     let block = after.split("```").nth(1).expect("a block");
     let (_, body) = block.split_once('\n').expect("its language");

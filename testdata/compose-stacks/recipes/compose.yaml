@@ -1,4 +1,4 @@
-# The recipes of docs/backups.md, which scripts/recipes.sh tests.
+# The recipes of docs/guides/backups.md, which scripts/recipes.sh tests.
 name: recipes
 
 x-store: &store {to: "node:one:${STORE:-/backups}", schedule: "@yearly"}
