@@ -1,59 +1,101 @@
 #!/usr/bin/env bash
-# The checks that take too long for each change, or whose inputs differ from run to run. Run .ci/run first: it installs
-# what the tests need.
+# Runs the checks of a release, and prints a table of their results: check-all.sh [--again | --table] [NAME…]
+#
+# It runs each check that has not yet passed on this commit, and goes on after a failure. A name chooses a check, or a group
+# such as `seeds`. --again also runs checks that have passed, and --table runs none.
+# Exit codes: 0 if all have passed, 3 if the others were skipped, 2 for an unknown name, else 1.
+#
+#   MESITA_BIN      the program for the checks that need `mesita` (default: they build the release)
+#   MESITA_CASES    a directory of further cases; its `run.sh FOLDER` checks each of its folders, except `lib`
+#   MESITA_ENGINES  further Docker engines, as addresses with spaces between them
+# shellcheck disable=SC2016 # The shell of each check expands its variables.
 set -euo pipefail
+# Relative paths start at the caller's directory.
+MESITA_BIN=${MESITA_BIN:+$(realpath -e "$MESITA_BIN")}
+MESITA_CASES=${MESITA_CASES:+$(realpath -e "$MESITA_CASES")}
 cd "$(dirname "$0")/.."
+# shellcheck source=scripts/check-runner.sh
+. scripts/check-runner.sh
 
-step() { printf '\n== %s (after %s s)\n' "$*" "$SECONDS"; }
+SEED_BATCHES=10
+SEEDS_PER_BATCH=200
 
-export RUSTFLAGS="-D warnings"
-export RUSTDOCFLAGS="-D warnings"
+export RUSTFLAGS=${RUSTFLAGS--D warnings} RUSTDOCFLAGS="-D warnings"
+# The check `ci` installs programs there.
+export PATH="$PATH:/usr/sbin:$PWD/target/programs"
+# With these, a script would check only a part, or another program.
+unset STAGES ROUNDS ROWS COMPOSE MESITA_PREVIOUS MESITA_BUG MESITA_WITHOUT_E2E
 
-step "the two commands of the README on a new machine"
-scripts/check-readme.sh
-
-step "lints of the benchmarks, and the documentation"
-cargo clippy --locked --benches
-cargo doc --no-deps --locked
-
-step "no feature, with a project outside of this one"
-cargo test --locked --manifest-path examples/batch/Cargo.toml --target-dir target
-
-step "long repetitions"
-MESITA_CLUSTERS=500 cargo test --locked --test leaks
-# scripts/chaos.sh kills ten times as many leaders.
-MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 \
-    cargo test --locked --test e2e -- --nocapture kills::
-
-step "Spark"
-# Cargo has built the program for the end-to-end tests.
-scripts/spark.sh
-
-step "each feature alone"
-for feature in dns docker tls; do
-    cargo check --locked -p mesita --no-default-features --features "$feature"
+# The source.
+check ci 'root docker' .ci/run
+check readme 'root docker curl' scripts/check-readme.sh
+check bench-lints '' 'cargo clippy --locked --benches'
+check rustdoc '' 'cargo doc --no-deps --locked'
+check feature-none '' 'cargo test --locked --manifest-path examples/batch/Cargo.toml --target-dir target'
+for feature in compose dns docker tls; do
+    check "feature-$feature" '' "cargo check --locked -p mesita --no-default-features --features $feature"
 done
+check portable-targets micromamba 'scripts/check-portable.sh targets'
+check portable-fallback lsof 'scripts/check-portable.sh fallback'
+check crates '' 'cargo package --workspace --locked --exclude=mesita-{sim,testing,test-attribute,features}'
 
-step "a cluster with one node on the previous version"
-MESITA_PREVIOUS=$(scripts/previous.sh)
-MESITA_PREVIOUS=$MESITA_PREVIOUS MESITA_REQUIRE_PREVIOUS=1 cargo test --locked --test e2e mixed::
+# The tests, at greater length and in other settings.
+e2e='MESITA_REQUIRE_ROOT=1 MESITA_REQUIRE_DOCKER=1 cargo test --locked --test e2e --'
+check leaks '' 'MESITA_CLUSTERS=500 cargo test --locked --test leaks'
+check kills 'root docker' "MESITA_KILLS=50 MESITA_CHAOS_KILLS=20 $e2e --nocapture kills::"
+check mixed 'root docker' 'previous=$(scripts/previous.sh); MESITA_PREVIOUS=$previous MESITA_REQUIRE_PREVIOUS=1 '"$e2e mixed::"
+check engines 'root variable=MESITA_ENGINES' 'for engine in $MESITA_ENGINES; do DOCKER_HOST=$engine '"$e2e ownership:: addresses::; done"
+check chaos 'root ip nft' scripts/chaos.sh
 
-step "other engines"
-for engine in ${MESITA_ENGINES:-}; do
-    DOCKER_HOST=$engine MESITA_REQUIRE_DOCKER=1 cargo test --locked --test e2e -- ownership:: addresses::
+# The program on one machine.
+packaging='mesita cargo python3 javac dpkg-shlibdeps readelf strip'
+check packages "$packaging" "scripts/release.sh $results/packages"
+check spark 'mesita javac jq' scripts/spark.sh
+check explore 'mesita curl image=busybox' scripts/explore.sh
+check link-faults 'mesita root nft image=busybox' 'PYTHONPATH=src/python python3 scripts/compare_faults.py'
+for mode in app compose; do
+    check "database-$mode" 'mesita psql curl image=postgres:15' "scripts/database.sh 50 $mode"
 done
-[ -n "${MESITA_ENGINES:-}" ] || echo "skipped: MESITA_ENGINES names none"
+check two-writers 'mesita docker-compose image=postgres:15' scripts/two_writers.py
+check kubernetes 'mesita root ip openssl etcd kube-apiserver kube-controller-manager kubectl' \
+    "rm -rf $results/odd; scripts/odd_projects.py $results/odd; scripts/check_kubernetes.py $results/odd/*"
 
-step "macOS, arm64 and the portable fallback"
-scripts/check-portable.sh
+# The program on hosts of its own.
+hosts='mesita root ip dockerd curl jq'
+shop="$hosts psql openssl image=postgres:15 image=python:3.11"
+check recipes "$hosts image=postgres:15 image=mariadb:10.11 image=redis:7 image=sqlite:local" scripts/recipes.sh
+check production "$shop" scripts/production.sh
+check disaster "$shop weed age zstd" scripts/disaster.sh
+check migration-kills "$shop" 'STAGES=kills scripts/migration.sh'
+check migration-loss "$shop weed" 'STAGES=loss scripts/migration.sh'
+check failover-faults "$hosts image=patroni:3" 'STAGES=faults scripts/failover.sh'
+check failover-operations "$hosts image=patroni:3" 'STAGES="image drains upgrade backup replace" scripts/failover.sh'
+for previous in cb493cc1 50f317f; do
+    check "upgrade-$previous" "$shop" "scripts/upgrade.sh $previous"
+    check "upgrade-laptop-$previous" "$hosts image=busybox" "scripts/upgrade-laptop.sh $previous"
+done
+check tutorial "$hosts openssl pebble weed image=patroni:3" scripts/tutorial.sh
+check server "$packaging root ip debootstrap qemu-system-x86_64 qemu-img ssh psql curl jq image=postgres:15 image=busybox" \
+    "scripts/release.sh $results/packages; scripts/server.sh $results/packages"
 
-step "the published crates"
-cargo package --workspace --exclude mesita-sim --locked
+if [ -z "$MESITA_CASES" ]; then
+    check cases variable=MESITA_CASES false
+else
+    for folder in "$MESITA_CASES"/*/; do
+        name=$(basename "$folder")
+        [ "$name" = lib ] || check "cases-$name" 'mesita root docker' \
+            'PYTHONPATH=$PWD/src/python MESITA_UNIT=$PWD/scripts/mesita.service "$MESITA_CASES/run.sh" "$MESITA_CASES"/'"${name@Q}"
+    done
+fi
 
-step "the simulator: fresh seeds, and bugs that are planted on purpose"
-# Without a chosen bug, the build with planted bugs behaves as any other one, so both runs share it. A seed that fails is
-# printed, and belongs into testdata/sim/seeds.txt.
-MESITA_PLANTED=1 MESITA_SEED=$(date +%s) scripts/sim.sh 300
-scripts/sim.sh planted
+# The commit determines the seeds, so each commit gets fresh ones, and a failed batch fails again. A seed that fails belongs
+# into testdata/sim/seeds.txt. Without a chosen bug, the build with planted bugs behaves as any other, so all runs share it.
+for batch in $(seq "$SEED_BATCHES"); do
+    first=$(((0x${commit:0:8} * SEED_BATCHES + batch) * SEEDS_PER_BATCH))
+    # The seeds of seeds.txt simulate hours, so only the first batch repeats them.
+    if [ "$batch" -eq 1 ]; then filter=; else filter='--skip what_failed_once'; fi
+    check "seeds-$batch" '' "MESITA_PLANTED=1 MESITA_SEED=$first scripts/sim.sh $SEEDS_PER_BATCH 60 $filter"
+done
+check planted-bugs '' 'scripts/sim.sh planted'
 
-printf '\nall passed\n'
+run_checks "$@"

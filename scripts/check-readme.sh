@@ -64,9 +64,9 @@ run_second_command() {
 }
 
 break_a_test_with_containers() {
-    local name=the_compose_file_of_the_readme_runs
-    sed -i "/fn $name/,/Image::make/ s/.*Image::make.*/&\n    assert!(image.name.is_empty(), \"broken on purpose\");/" \
-        "$work/mesita/tests/e2e/readme.rs"
+    local name=a_shop_behind_a_proxy_runs_and_leaves_only_its_named_volume file=$work/mesita/tests/e2e/compose_stacks.rs
+    sed -i "/fn $name/,/Image::make/ s/.*Image::make.*/&\n    assert!(image.name.is_empty(), \"broken on purpose\");/" "$file"
+    grep -q 'broken on purpose' "$file" || fail "$file no longer has the test $name"
     if (as_new_user "$1") >"$work/broken" 2>&1; then fail "the second command passes with a broken test"; fi
     sed '1,/^== summary/d' "$work/broken" | grep "$name ... FAILED" || fail "$(cat "$work/broken")"
     echo "$case: the second command fails with a broken test"

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the simulator at length, optimised: sim.sh WORLDS [SECONDS], or without arguments what is run before a
+# Runs the simulator at length, optimised: sim.sh WORLDS [SECONDS [TEST_FILTER…]], or without arguments what is run before a
 # release: 10,000 worlds of a minute and 50 of an hour. MESITA_SEED sets the first seed.
 # sim.sh build: only builds it.
 # sim.sh planted: each bug that is planted on purpose must be found. With MESITA_PLANTED=1, the other runs use the same
@@ -11,7 +11,7 @@ run() {
     [ "${MESITA_PLANTED:-}" != 1 ] || flags+=" --cfg planted"
     RUSTFLAGS=$flags cargo test --locked --profile sim -p mesita-sim --no-default-features --test sim "$@"
 }
-worlds() { MESITA_SIM_SEEDS="$1" MESITA_SIM_SECONDS="$2" run -- --nocapture --test-threads 1 --skip planted_bugs; }
+worlds() { MESITA_SIM_SEEDS="$1" MESITA_SIM_SECONDS="$2" run -- --nocapture --test-threads 1 --skip planted_bugs "${@:3}"; }
 case "${1:-}" in
 build) run --no-run ;;
 planted)
@@ -23,5 +23,5 @@ planted)
     worlds 10000 60
     worlds 50 3600
     ;;
-*) worlds "$1" "${2:-60}" ;;
+*) worlds "$1" "${2:-60}" "${@:3}" ;;
 esac
