@@ -96,11 +96,12 @@ build_archive() {
     local content="$work/archive/$name"
     mkdir -p "$content"
     cp -R "$program" "$generated"/{completions,man,mesita-driver.jar} "$generated"/doc/* scripts/mesita.service "$content"
-    tar --sort=name --owner=0 --group=0 --numeric-owner -C "$work/archive" -cf - "$name" | gzip -9n >"$work/$name.tar.gz"
+    tar --sort=name --owner=0 --group=0 --numeric-owner -C "$work/archive" -cf - "$name" | gzip -n >"$work/$name.tar.gz"
 }
 
 build_deb() {
-    CARGO_TARGET_DIR=$work cargo-deb --package mesita --no-build --no-strip --locked --output "$work/"
+    # The system's xz is several times faster than the one in a debug build of cargo-deb.
+    CARGO_TARGET_DIR=$work cargo-deb --package mesita --no-build --no-strip --locked --compress-system --output "$work/"
     dpkg-deb --extract "$work"/*.deb "$work/deb"
     check_content "Debian package" "$work"/deb/usr/{bin/mesita,share/doc/mesita,share/java}
 }
