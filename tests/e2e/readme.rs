@@ -1,19 +1,20 @@
-//! Runs every command in the `console` blocks of the manual, and compares the output with every line that the manual
-//! shows. Also runs its compose file, with an image that the test makes, and its app file.
+//! Follows the tutorials for a laptop and for a framework: saves their files, gives each command of their `console` blocks to a
+//! shell, and compares the output with the page. `scripts/tutorial.sh` follows the tutorial for three servers.
 //!
-//! The test masks what differs between runs (ids, ports, times, the temporary directory) on both sides. A line of the
-//! manual that ends in `…` is only the beginning of the real line. The cluster of the first command listens on free
-//! ports, and the test directs the other commands to it.
+//! The tests replace the ports and the image of a page, and mask what differs between runs (ids, ports, times) on both sides. In a
+//! page, `…` stands for the rest of a line.
 
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::process::{Command, Stdio};
 
+use crate::compose_folder::ComposeFolder;
 use crate::docker_stacks::free_port;
-use crate::engine::{ContainerCleanup, Image};
+use crate::harness::busybox::busybox;
 use crate::harness::needs::has_python;
 use crate::support::{
-    DEADLINE, Dev, end, file, lines_of, own_run_id, program, request, signal_process, wait_for,
+    DEADLINE, Dev, Foreground, file, lines_of, output_of, own_run_id, program, request, signal_process,
+    wait_for,
 };
 
 /// A command of the manual, and the output that the manual shows.
@@ -52,14 +53,18 @@ fn block(beginning: &str) -> String {
     block.to_owned()
 }
 
-/// The commands from this marker to the next section.
-fn steps(marker: &str) -> Vec<Step> {
-    let text = page_with(marker);
-    let (_, part) = text.split_once(marker).expect("the marker");
-    let part = part.split("\n## ").next().unwrap_or_default();
+/// Saves each block that follows a line `<!-- file: NAME -->`.
+fn save_files(page: &str, folder: &Path) {
+    let files = regex::Regex::new(r"(?s)<!-- file: (\S+) -->\n```\w+\n(.*?)```").expect("a pattern");
+    for (_, [name, content]) in files.captures_iter(page).map(|found| found.extract()) {
+        std::fs::write(folder.join(name), content).expect("written");
+    }
+}
+
+fn steps(page: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
     let mut inside = false;
-    for line in part.lines() {
+    for line in page.lines() {
         match (inside, line) {
             (false, "```console") => inside = true,
             (true, "```") => inside = false,
@@ -73,20 +78,6 @@ fn steps(marker: &str) -> Vec<Step> {
     steps
 }
 
-/// Splits a command into words, as a shell does for the commands of this manual.
-fn words(command: &str) -> Vec<String> {
-    let (mut words, mut word, mut quoted) = (Vec::new(), String::new(), false);
-    for letter in command.chars() {
-        match letter {
-            '\'' => quoted = !quoted,
-            ' ' if !quoted => words.push(std::mem::take(&mut word)),
-            other => word.push(other),
-        }
-    }
-    words.push(word);
-    words
-}
-
 /// Masks everything in a line that differs between runs.
 fn masked(line: &str) -> String {
     let mut line = line.to_owned();
@@ -98,9 +89,8 @@ fn masked(line: &str) -> String {
         (r"/\S*/mesita-\S+", "DIRECTORY"),
         (r"UUID-O\d+", "OFFER"),
         (r"UUID-\d{4}", "FRAMEWORK"),
-        (r"\d+[smh] ago", "AGE"),
         (r"after \d+\.\d s", "after TIME"),
-        (r"[\d.]+ offered", "SOME offered"),
+        (r"usually \d+ms", "usually TIME"),
         (r"\s+", " "),
     ] {
         line = regex::Regex::new(pattern).expect("a pattern").replace_all(&line, blot).into_owned();
@@ -130,91 +120,45 @@ fn compare(command: &str, shown: &[String], printed: &str) {
     );
 }
 
-/// The cluster that the first command of a part starts.
-struct Tour {
-    child: Child,
-    /// Where all commands run.
-    folder: PathBuf,
-    lines: mpsc::Receiver<String>,
-    master: String,
-    marathon: String,
-    last_code: Option<i32>,
+/// The shell of a reader, with an empty home and the program on its `PATH`.
+struct Terminal {
+    home: tempfile::TempDir,
+    /// A command of the program, whose folder and variables the shell gets.
+    template: Command,
 }
 
-impl Drop for Tour {
-    fn drop(&mut self) {
-        end(&mut self.child);
-    }
-}
-
-impl Tour {
-    fn start(arguments: &[String], folder: &Path) -> Self {
-        let free = "127.0.0.1:0";
-        let mut child = program()
-            .args(arguments)
-            .args(["--master-addr", free, "--agent-addr", free, "--marathon-addr", free])
-            .env("MESITA_RUN_ID", own_run_id())
-            .current_dir(folder)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the program starts");
-        let lines = lines_of(&mut child);
-        let (folder, master, marathon) = (folder.to_owned(), String::new(), String::new());
-        Self { child, folder, lines, master, marathon, last_code: None }
+impl Terminal {
+    fn like(template: Command) -> Self {
+        let home = tempfile::tempdir().expect("a directory");
+        symlink(template.get_program(), home.path().join("mesita")).expect("linked");
+        Self { home, template }
     }
 
-    /// Reads as many lines as the manual shows for the first command, and compares them.
-    fn first(&mut self, step: &Step) {
-        let mut printed = String::new();
-        for _ in &step.shown {
-            let line = self.lines.recv_timeout(DEADLINE);
-            let line = line.unwrap_or_else(|_| panic!("only this within {DEADLINE:?}:\n{printed}"));
-            let url = |name: &str| line.trim().strip_prefix(name).map(|rest| rest.trim().to_owned());
-            if let Some(url) = url("Mesos API") {
-                self.master = url;
-            }
-            if let Some(url) = url("Marathon API") {
-                self.marathon = url;
-            }
-            printed.push_str(&line);
-            printed.push('\n');
+    fn command(&self, line: &str) -> Command {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("PATH=$HOME:$PATH; {line}")]).stdin(Stdio::null());
+        shell.current_dir(self.template.get_current_dir().unwrap_or(self.home.path()));
+        shell.env("HOME", self.home.path()).env("EXAMPLES", file("examples")).env_remove("http_proxy");
+        for (name, value) in self.template.get_envs() {
+            match value {
+                Some(value) => shell.env(name, value),
+                None => shell.env_remove(name),
+            };
         }
-        compare(&step.command, &step.shown, &printed);
+        shell
     }
 
-    fn run(&mut self, command: &str) -> String {
-        let mut words = words(command);
-        let name = words.remove(0);
-        let output = match name.as_str() {
-            "mesita" => {
-                program().args(&words).env("MESITA_ADDR", &self.master).current_dir(&self.folder).output()
-            }
-            "python3" => Command::new(name)
-                .args(&words)
-                .args(["--master", &self.master])
-                .current_dir(&self.folder)
-                .output(),
-            "echo" => return format!("{}\n", self.last_code.expect("a command before")),
-            "curl" => return self.curl(&words),
-            other => panic!("the manual runs {other}, which this test does not know"),
-        };
-        let output = output.unwrap_or_else(|error| panic!("{command}: {error}"));
-        self.last_code = output.status.code();
-        String::from_utf8_lossy(&output.stdout).into_owned()
-    }
-
-    fn curl(&self, words: &[String]) -> String {
-        let url = words.iter().find(|word| word.starts_with("http://")).expect("a URL");
-        let (base, path) = url.split_at(url[7..].find('/').expect("a path") + 7);
-        let base = if base.ends_with(":5050") { &self.master } else { &self.marathon };
-        let after = |flag: &str| words.iter().skip_while(|word| *word != flag).nth(1);
-        let headers: Vec<(&str, &str)> =
-            after("-H").and_then(|header| header.split_once(": ")).into_iter().collect();
-        let body = after("-d").map(String::as_bytes);
-        let method = if body.is_some() { "POST" } else { "GET" };
-        let (_, answer) = request(base, method, path, &headers, body.unwrap_or_default());
-        String::from_utf8_lossy(&answer).into_owned()
+    /// Each command must succeed, unless the page shows its exit code.
+    fn follow(&self, steps: &[Step]) {
+        assert!(!steps.is_empty());
+        let mut steps = steps.iter().peekable();
+        while let Some(step) = steps.next() {
+            let echo = steps.next_if(|next| next.command == "echo $?");
+            let code = echo.map_or(0, |echo| echo.shown[0].parse().expect("an exit code"));
+            let output = output_of(&mut self.command(&step.command));
+            assert_eq!(output.status.code(), Some(code), "{}: {output:?}", step.command);
+            compare(&step.command, &step.shown, &String::from_utf8_lossy(&output.stdout));
+        }
     }
 }
 
@@ -254,51 +198,42 @@ fn the_app_file_of_the_readme_runs() {
     }
 }
 
-/// Runs the commands from a marker to the next section, in this folder. The first one starts the cluster.
-fn follow(marker: &str, folder: &Path) {
-    let steps = steps(marker);
-    let (first, rest) = steps.split_first().expect("a first command");
-    let command = first.command.trim_start_matches("cargo run --release -- ").trim_start_matches("mesita ");
-    let mut tour = Tour::start(&words(command), folder);
-    tour.first(first);
-    for step in rest {
-        // `explain` has no reasons until the first offer has come.
-        if step.command.contains(" explain ") {
-            let wanted = masked(step.shown.last().expect("a reason"));
-            wait_for("the explanation", || {
-                tour.run(&step.command).lines().any(|line| masked(line) == wanted).then_some(())
-            });
-        }
-        let printed = tour.run(&step.command);
-        compare(&step.command, &step.shown, &printed);
-    }
-    signal_process(tour.child.id(), "INT");
-    let ended = wait_for("the end of the cluster", || tour.child.try_wait().expect("our own child"));
-    assert_eq!(ended.code(), Some(0));
+#[test]
+fn the_tutorial_for_a_laptop_finds_and_fixes_its_bug() {
+    let Some(folder) = ComposeFolder::new() else { return };
+    let page = std::fs::read_to_string(file("docs/getting-started/laptop.md")).expect("text");
+    // The project and its image have one name.
+    let page = page.replace("8000", &free_port().to_string());
+    let page = page.replace("shop", &folder.name).replace("busybox", &folder.name);
+    save_files(&page, &folder.path());
+    let terminal = Terminal::like(folder.command(&[]));
+    symlink(busybox().expect("the image has it"), terminal.home.path().join("wget")).expect("linked");
+    terminal.follow(&steps(&page));
+    assert!(folder.path().join("mesita-report/index.html").exists());
 }
 
 #[test]
-fn the_tour_is_true() {
-    follow("<!-- tour -->", &file(""));
-}
-
-#[test]
-fn the_example_framework_runs_tasks_on_the_example_executor() {
+fn the_tutorial_for_a_framework_runs_its_tasks() {
     if !has_python() {
         return;
     }
-    follow("<!-- framework -->", &file(""));
-}
+    let page = std::fs::read_to_string(file("docs/getting-started/framework.md")).expect("text");
+    let addresses = ["MESITA_MASTER_ADDR", "MESITA_AGENT_ADDR", "MESITA_MARATHON_ADDR"];
+    let mut template = program();
+    template.env("MESITA_RUN_ID", own_run_id()).envs(addresses.map(|name| (name, "127.0.0.1:0")));
+    let terminal = Terminal::like(template);
+    save_files(&page, terminal.home.path());
 
-#[test]
-fn the_compose_file_of_the_readme_runs() {
-    let Some(image) = Image::make() else { return };
-    let _sweep = ContainerCleanup;
-    let compose = block("<!-- compose -->\n```yaml\n");
-    // No registry is asked, and another program may use the port.
-    let compose = compose.replace("image: busybox", &format!("image: {}", image.name));
-    let compose = compose.replace("8000:", &format!("{}:", free_port()));
-    let folder = tempfile::tempdir().expect("a directory");
-    std::fs::write(folder.path().join("compose.yaml"), compose).expect("written");
-    follow("<!-- compose -->", folder.path());
+    let first = &steps(&page)[0];
+    let mut cluster = Foreground::start(terminal.command(&format!("exec {}", first.command)));
+    let lines = lines_of(&mut cluster.0);
+    let next_line = |_| lines.recv_timeout(DEADLINE).expect("as many lines as the page shows");
+    let printed: Vec<String> = first.shown.iter().map(next_line).collect();
+    compare(&first.command, &first.shown, &printed.join("\n"));
+
+    let (_, master) = printed[1].split_once("http://").expect("the address of the master");
+    terminal.follow(&steps(&page.replace("127.0.0.1:5050", master))[1..]);
+    signal_process(cluster.0.id(), "INT");
+    let ended = wait_for("the end of the cluster", || cluster.0.try_wait().expect("our own child"));
+    assert_eq!(ended.code(), Some(0));
 }
