@@ -100,7 +100,8 @@ build_archive() {
 }
 
 build_deb() {
-    # The system's xz is several times faster than the one in a debug build of cargo-deb.
+    # The system's xz is several times faster than the one in a debug build of cargo-deb. cargo-deb warns that it finds no
+    # libraries for the scripts of the examples, which is harmless.
     CARGO_TARGET_DIR=$work cargo-deb --package mesita --no-build --no-strip --locked --compress-system --output "$work/"
     dpkg-deb --extract "$work"/*.deb "$work/deb"
     check_content "Debian package" "$work"/deb/usr/{bin/mesita,share/doc/mesita,share/java}
