@@ -1,9 +1,12 @@
 //! Tests the rules of the architecture that Cargo cannot check: no side effects in pure modules, no import cycles in the
-//! command line, and the sizes of files and functions.
+//! command line, typed errors between crates, and the sizes of files and functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use regex::Regex;
 
 /// Crates and modules without clock, sockets, disk, randomness, async or randomly ordered collections, as paths below
 /// `src/`. They import only each other.
@@ -79,6 +82,31 @@ const BANNED: &[(&str, &str)] = &[
     ("async fn", "a core is synchronous"),
     (".await", "a core is synchronous"),
     ("tracing::", "a core has effects, not logs"),
+];
+
+/// The functions that the crate `mesita` has released with a `String` as their error, by module. This list must not grow.
+const RELEASED_STRING_ERRORS: &[(&str, &[&str])] = &[
+    ("api/access", &["check_path", "check_call", "check_roles"]),
+    ("api/config/duration", &["parse"]),
+    ("api/config/log_receiver", &["parse"]),
+    ("api/cron", &["new"]),
+    ("api/docker/parameter", &["parse"]),
+    ("api/docker/reference", &["check_image"]),
+    ("api/fetch", &["source"]),
+    ("api/host_power", &["check_app", "check_pod", "check_call"]),
+    ("api/jobs", &["parse", "timetable"]),
+    ("api/maintenance", &["check_schedule", "checked_keys"]),
+    ("api/marathon/selector", &["parse"]),
+    ("api/mesos_duration", &["parse"]),
+    ("api/project_scope", &["check_app"]),
+    ("api/quota", &["from_config", "from_guarantee", "from_info", "check_role"]),
+    ("api/resources/ranges", &["new"]),
+    ("api/resources/value", &["from_f64"]),
+    ("api/task_labels", &["of", "health", "networks", "selinux_labels", "host_address", "forward_logs"]),
+    // The only one that is not released. It should return an `EngineError`.
+    ("docker/containerizer/task_container", &["attach"]),
+    ("node/membership/snapshots", &["decode"]),
+    ("node/sessions", &["find_task"]),
 ];
 
 /// Lines of a file without its tests.
@@ -341,6 +369,28 @@ fn only_the_linux_module_knows_linux() {
     assert!(wrong.is_empty(), "move these into src/os/linux, with a fallback:\n{}", wrong.join("\n"));
 }
 
+/// The names of the `pub` functions of a file whose error is a `String`. `unreachable_pub` ensures that other crates see them.
+fn string_errors(source: &Source) -> Vec<String> {
+    let text = source.lines.iter().map(|(_, line)| line.as_str()).collect::<Vec<_>>().join("\n");
+    let signature = r"pub (?:async |const )?fn (\w+)(?:[^{;]|; )*-> [\w:<]*Result<(?:[^{;]|; )*,\s+String,?\s*>\s+(?:\{|where)";
+    static PATTERN: OnceLock<Regex> = OnceLock::new();
+    let pattern = PATTERN.get_or_init(|| Regex::new(signature).expect("a valid pattern"));
+    pattern.captures_iter(&text).map(|found| found[1].to_owned()).collect()
+}
+
+#[test]
+fn errors_that_cross_a_crate_are_types() {
+    let mut wrong = Vec::new();
+    for source in sources().iter().filter(|source| !is_below(&source.module, "sim")) {
+        let released = RELEASED_STRING_ERRORS.iter().find(|(module, _)| *module == source.module);
+        let (found, released) = (string_errors(source), released.map_or(&[][..], |(_, names)| names));
+        if found != released {
+            wrong.push(format!("{}: {found:?}, but released are {released:?}", source.path));
+        }
+    }
+    assert!(wrong.is_empty(), "give these an error type, or make them pub(crate):\n{}", wrong.join("\n"));
+}
+
 #[test]
 fn files_and_functions_stay_small() {
     let mut wrong = Vec::new();
@@ -414,6 +464,12 @@ fn the_rules_bite() {
         ["api/interfaces/A", "api/interfaces/B", "api/v1", "master/run/Handle", "master/core/Y"]
     );
     assert_eq!(found.iter().map(|path| is_pure(path)).collect::<Vec<_>>(), [false, false, true, false, true]);
+    let signatures = [
+        "pub async fn a(\n    x: [u8; 4],\n) -> Result<(), String> {",
+        "pub(crate) fn b() -> Result<(), String> {",
+        "pub fn c() -> Result<BTreeMap<u8, String>> {",
+    ];
+    assert_eq!(string_errors(&lines(&signatures.join("\n"))), ["a"]);
     let long = format!("fn long() {{\n{}}}\n", "    work();\n".repeat(80));
     assert_eq!(functions(&lines(&long)), [("long".to_owned(), 82)]);
     assert_eq!(code_lines("a();\n#[cfg(test)]\nmod tests {\n    use tokio;\n}\n").len(), 1);

@@ -170,7 +170,7 @@ impl From<Period> for String {
 }
 
 /// A time that JSON has in the form of RFC 3339, with milliseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time(pub Timestamp);
 
@@ -178,7 +178,7 @@ impl TryFrom<String> for Time {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        Timestamp::parse_rfc3339(&text).map(Self)
+        Timestamp::parse_rfc3339(&text).map(Self).map_err(|error| error.to_string())
     }
 }
 

@@ -72,9 +72,9 @@ impl Timestamp {
     ///
     /// # Errors
     /// The text is no date-time, or out of range.
-    pub fn parse_rfc3339(text: &str) -> Result<Self, String> {
-        let stamp: jiff::Timestamp = text.parse().map_err(|error: jiff::Error| error.to_string())?;
-        i64::try_from(stamp.as_nanosecond()).map(Self).map_err(|_| format!("time out of range: {text}"))
+    pub fn parse_rfc3339(text: &str) -> Result<Self, jiff::Error> {
+        let nanos = i64::try_from(text.parse::<jiff::Timestamp>()?.as_nanosecond());
+        nanos.map(Self).map_err(|_| jiff::Error::from_args(format_args!("time out of range: {text}")))
     }
 
     /// `later` after this reading, saturating.

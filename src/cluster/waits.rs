@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesita_api::interfaces::AgentApi;
-use mesita_api::marathon::{Embed, Request};
+use mesita_api::marathon::{Embed, Explanation, Request};
 use mesita_api::tasks::sandbox;
 use mesita_api::v1::master;
-use serde_json::Value;
+use mesita_definitions::listed::{ListedApp, ListedFailure, readable_part};
 
 use super::logs::TASK_LINES;
 use super::{Cluster, ClusterError, Part, events};
@@ -159,11 +159,10 @@ impl Cluster {
         let embed = Embed { last_failure: true, tasks: true, pods_as_apps: true, ..Embed::default() };
         let found = self.marathon().call(Request::GetApp { id: id.to_owned(), embed }, None).await;
         let Ok(found) = found else { return Vec::new() };
-        let app = &found.body["app"];
-        let running =
-            app["tasks"].as_array().into_iter().flatten().map(|task| &task["id"]).take(REPORTED_TASKS);
-        let tasks = std::iter::once(&app["lastTaskFailure"]["taskId"]).chain(running);
-        let files = tasks.filter_map(Value::as_str).flat_map(|task| [(task, "stdout"), (task, "stderr")]);
+        let app: ListedApp = readable_part(&found.body["app"]);
+        let running = app.tasks.iter().map(|task| task.id.as_str()).take(REPORTED_TASKS);
+        let tasks = app.last_task_failure.iter().map(|failure| failure.task_id.as_str()).chain(running);
+        let files = tasks.flat_map(|task| [(task, "stdout"), (task, "stderr")]);
         let mut words = Vec::new();
         for (task, file) in files {
             // Tasks of the fake executor have no output files.
@@ -180,24 +179,17 @@ impl Cluster {
         let marathon = self.marathon();
         let found = marathon.call(Request::GetApp { id: id.to_owned(), embed }, None).await;
         let answer = found.map_err(|refusal| vec![refusal.to_string()])?.body;
-        let app = &answer["app"];
-        let count = |name: &str| app[name].as_u64().unwrap_or(0);
-        let (wanted, running) = (count("instances"), count("tasksRunning"));
-        let has_checks = app["healthChecks"].as_array().is_some_and(|checks| !checks.is_empty());
-        let healthy = if has_checks { count("tasksHealthy") } else { running };
-        let deployments = app["deployments"].as_array().map_or(0, Vec::len);
-        if deployments == 0 && running == wanted && healthy == wanted {
+        let app: ListedApp = readable_part(&answer["app"]);
+        let (wanted, running) = (app.instances, app.tasks_running);
+        let healthy = if app.health_checks.is_empty() { running } else { app.tasks_healthy };
+        if app.deployments.is_empty() && running == wanted && healthy == wanted {
             return Ok(());
         }
         let mut reasons = vec![format!("{running} of {wanted} instances run, {healthy} are healthy")];
-        let explained = marathon.call(Request::Explain { id: id.to_owned() }, None).await;
-        if let Ok(explained) = explained {
-            let told = explained.body["reasons"].as_array().cloned().unwrap_or_default();
-            reasons.extend(told.iter().filter_map(Value::as_str).map(str::to_owned));
+        if let Ok(explained) = marathon.call(Request::Explain { id: id.to_owned() }, None).await {
+            reasons.extend(readable_part::<Explanation>(&explained.body).reasons);
         }
-        let failure = &app["lastTaskFailure"];
-        if let Some(state) = failure["state"].as_str() {
-            let message = failure["message"].as_str().unwrap_or_default();
+        if let Some(ListedFailure { state, message, .. }) = app.last_task_failure {
             reasons.push(format!("its last task ended as {state}: {message}"));
         }
         Err(reasons)

@@ -21,6 +21,7 @@ mod instance_volumes;
 pub mod jobs;
 mod labels;
 mod legacy;
+pub mod listed;
 mod merge;
 mod operations;
 mod owners;

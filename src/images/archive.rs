@@ -23,7 +23,8 @@ const IGNORE_FILES: [&str; 2] = [".containerignore", ".dockerignore"];
 pub(super) fn pack(context: &Path, dockerfile: &Path) -> Result<File, String> {
     let unwritable =
         |error: io::Error| format!("the build context cannot be packed into a temporary file: {error}");
-    let selection = Selection::new(context, Vec::new(), &[], &excluded(context, dockerfile)?)?;
+    let selection = Selection::new(context, Vec::new(), &[], &excluded(context, dockerfile)?)
+        .map_err(|error| error.to_string())?;
     let mut archive = Builder::new(BufWriter::new(tempfile::tempfile().map_err(unwritable)?));
     let mut files = Vec::new();
     let mut note = |file| {

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::links;
-use super::patterns::Patterns;
+use super::patterns::{PatternError, Patterns};
 use super::proto::FileDescription;
 
 /// Bits of Go's `os.FileMode` that differ from those of Unix.
@@ -52,7 +52,7 @@ impl Selection {
         included: Vec<String>,
         followed: &[String],
         excluded: &[String],
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PatternError> {
         let is_all = included.is_empty() && followed.is_empty();
         let followed = if is_all { None } else { links::follow(folder, followed) };
         let wanted = followed.map(|paths| Patterns::new(included.into_iter().chain(paths))).transpose()?;

@@ -55,7 +55,7 @@ use mesita_compose::reader::model::{PullPolicy, Service};
 use mesita_docker::engine::{Engine, find_image_for};
 pub use on_cluster::described_by_cluster;
 pub use options::{BuildOverrides, BuildPurpose, BuilderChoice, ImageOptions};
-pub use patterns::Patterns;
+pub use patterns::{PatternError, Patterns};
 pub use preparation::ImageRequest;
 pub use registry::{PullRules, Transfers};
 

@@ -10,6 +10,11 @@ pub(super) const SPECIAL: [char; 5] = ['*', '?', '[', ']', '\\'];
 #[derive(Debug, Default)]
 pub struct Patterns(Vec<Pattern>);
 
+/// A pattern that its author must correct.
+#[derive(Debug, thiserror::Error)]
+#[error("the pattern {0:?} is not valid")]
+pub struct PatternError(String);
+
 #[derive(Debug)]
 struct Pattern {
     /// Without `!` and without the wildcard for everything in a folder.
@@ -25,7 +30,7 @@ impl Patterns {
     ///
     /// # Errors
     /// A pattern is not valid.
-    pub fn new<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Self, String> {
+    pub fn new<T: AsRef<str>>(texts: impl IntoIterator<Item = T>) -> Result<Self, PatternError> {
         let mut patterns = Vec::new();
         for text in texts {
             let text = text.as_ref().trim();
@@ -35,8 +40,7 @@ impl Patterns {
             if text.is_empty() {
                 continue;
             }
-            let regex =
-                Regex::new(&translate(text)).map_err(|_| format!("the pattern {text:?} is not valid"))?;
+            let regex = Regex::new(&translate(text)).map_err(|_| PatternError(text.to_owned()))?;
             let start = text.strip_suffix("/**").or_else(|| text.strip_suffix("/*")).unwrap_or(text);
             patterns.push(Pattern { start: start.to_owned(), is_exception, regex });
         }

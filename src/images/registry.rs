@@ -131,7 +131,7 @@ impl Transfers<'_> {
         check_image(&image).map_err(|problem| PrepareError::Engine { problem })?;
         (self.events)(ImageEvent::Pushing { image: image.clone() });
         if !self.options.is_dry_run
-            && let Err(problem) = push(self.client, &image, self.logins).await
+            && let Err(problem) = push(self.client, &image, self.logins).await.map_err(String::from)
         {
             (self.events)(ImageEvent::TransferFailed {
                 image: image.clone(),

@@ -61,7 +61,8 @@ fn put(packets: &Packets, packet: Packet) -> Result<(), SendError> {
 
 /// Describes all files, and marks the end with an empty description.
 fn describe(files: &Files, paths: &Paths, packets: &Packets) -> Result<(), String> {
-    let selection = Selection::new(&files.folder, files.included.clone(), &files.followed, &files.excluded)?;
+    let selection = Selection::new(&files.folder, files.included.clone(), &files.followed, &files.excluded)
+        .map_err(|error| error.to_string())?;
     let mut send = |file: FileDescription| {
         paths.lock().unwrap_or_else(PoisonError::into_inner).push(file.path.clone());
         put(packets, Packet { file: Some(file), ..Packet::default() })

@@ -169,5 +169,6 @@ fn check_task(task: &SessionTask, scope: ProjectScope<'_>, state: &State) -> Res
     let instance = instance.filter(|_| state.framework_id() == Some(&task.framework));
     let entry = instance.and_then(|instance| state.apps().get(&instance.app_id));
     let app = entry.and_then(|entry| AppSpec::of_version(&entry.current).ok());
-    ProjectAccess::new(scope.0, state).check_app(&app.ok_or_else(|| scope.refusal(&task.task))?)
+    let app = app.ok_or_else(|| scope.refusal(&task.task))?;
+    ProjectAccess::new(scope.0, state).check_app(&app).map_err(|error| error.to_string())
 }

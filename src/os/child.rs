@@ -1,6 +1,7 @@
 //! Prepares a child process before its program runs.
 
 use std::fs::File;
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -43,13 +44,14 @@ pub fn begin_clean_and_die_with_us(command: &mut Command, entrances: Vec<File>, 
 /// Call this before [`begin_clean`], because only root may raise a hard limit.
 ///
 /// # Errors
-/// The name of a limit that this system does not have.
+/// This system does not have one of the limits.
 #[expect(unsafe_code, reason = "code between fork and exec")]
-pub fn limit_resources(command: &mut Command, limits: &[(String, Option<(u64, u64)>)]) -> Result<(), String> {
+pub fn limit_resources(command: &mut Command, limits: &[(String, Option<(u64, u64)>)]) -> io::Result<()> {
     let known = |(name, values): &(String, Option<(u64, u64)>)| {
-        Ok((resource(name).ok_or_else(|| name.clone())?, values.unwrap_or((RLIM_INFINITY, RLIM_INFINITY))))
+        let unknown = || io::Error::other(format!("this system has no limit RLMT_{name}"));
+        Ok((resource(name).ok_or_else(unknown)?, values.unwrap_or((RLIM_INFINITY, RLIM_INFINITY))))
     };
-    let limits = limits.iter().map(known).collect::<Result<Vec<_>, String>>()?;
+    let limits = limits.iter().map(known).collect::<io::Result<Vec<_>>>()?;
     let prepare = move || {
         Ok(limits.iter().try_for_each(|(resource, (soft, hard))| setrlimit(*resource, *soft, *hard))?)
     };

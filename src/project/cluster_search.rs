@@ -19,8 +19,8 @@ use mesita_client::local::record::EngineChoice;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit, Reporter, Result};
 use mesita_compose::apps::app_id;
+use mesita_definitions::listed::{ListedApp, readable_part};
 use mesita_os::host;
-use serde_json::Value;
 
 use super::owners;
 use crate::local::project_state::DeploymentRecord;
@@ -215,8 +215,7 @@ impl Candidate {
             return Ok(Some(true));
         }
         let status = self.status().await?;
-        let has_containers =
-            apps.iter().any(|app| app["container"]["docker"].is_object() && app["tasksRunning"] != 0);
+        let has_containers = apps.iter().any(|app| app.image().is_some() && app.tasks_running > 0);
         let peers: Vec<&str> = status
             .masters
             .iter()
@@ -235,11 +234,10 @@ impl Candidate {
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn apps_of(services: &MarathonClient, project: &str) -> Result<Vec<Value>> {
-    let path = format!("/v2/apps?id={}&embed=apps.counts&embed=apps.lastTaskFailure", app_id(project, ""));
-    let mut body = services.get(&path).await?;
-    let mut apps = body.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default();
-    apps.retain(|app| app["labels"][PROJECT] == project);
+pub async fn apps_of(services: &MarathonClient, project: &str) -> Result<Vec<ListedApp>> {
+    let query = format!("id={}&embed=apps.counts&embed=apps.lastTaskFailure", app_id(project, ""));
+    let mut apps = services.apps(&query, readable_part::<ListedApp>).await?;
+    apps.retain(|app| app.label(PROJECT) == Some(project));
     Ok(apps)
 }
 

@@ -11,7 +11,7 @@ use mesita_api::docker::has_other_owner;
 use mesita_client::cluster::target::{self, Target};
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit, Reporter, Result};
-use serde_json::Value;
+use mesita_definitions::listed::ListedFailure;
 
 use super::cluster_search::apps_of;
 use super::owners::{RunningContainer, containers};
@@ -21,6 +21,9 @@ use crate::local::project_state::ProjectState;
 
 /// Interval between two requests for the failures of tasks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The IDs of apps, each with the task that has failed last.
+type LastFailures = BTreeMap<String, Option<ListedFailure>>;
 
 /// The cluster that is about to start services.
 #[derive(Clone, Copy)]
@@ -96,7 +99,7 @@ pub struct RefusalWatch<'a> {
     client: &'a MarathonClient,
     services: Option<ComposeServices>,
     /// The apps that the cluster had before the command changed anything, each with the task that had failed last.
-    before: BTreeMap<String, Value>,
+    before: LastFailures,
 }
 
 impl<'a> RefusalWatch<'a> {
@@ -106,9 +109,7 @@ impl<'a> RefusalWatch<'a> {
     /// The cluster does not answer.
     pub async fn begin(client: &'a MarathonClient, services: Option<ComposeServices>) -> Result<Self> {
         let mut watch = Self { client, services, before: BTreeMap::new() };
-        let last_failure =
-            |app: &Value| (text(&app["id"]).to_owned(), app["lastTaskFailure"]["taskId"].clone());
-        watch.before = watch.apps().await?.iter().map(last_failure).collect();
+        watch.before = watch.apps().await?;
         Ok(watch)
     }
 
@@ -131,11 +132,11 @@ impl<'a> RefusalWatch<'a> {
         Err(ClientError::with(Exit::DeploymentFailed, refusal))
     }
 
-    async fn apps(&self) -> Result<Vec<Value>> {
-        let Some(services) = &self.services else { return Ok(Vec::new()) };
-        let mut apps = apps_of(self.client, &services.project).await?;
-        apps.retain(|app| services.ids.contains(text(&app["id"])));
-        Ok(apps)
+    async fn apps(&self) -> Result<LastFailures> {
+        let Some(services) = &self.services else { return Ok(BTreeMap::new()) };
+        let apps = apps_of(self.client, &services.project).await?.into_iter();
+        let own = apps.filter(|app| services.ids.contains(&app.id));
+        Ok(own.map(|app| (app.id, app.last_task_failure)).collect())
     }
 
     async fn next_refusal(&self) -> String {
@@ -155,22 +156,17 @@ impl<'a> RefusalWatch<'a> {
     async fn withdraw(&self) -> Result<()> {
         let apps = self.apps().await?;
         let mut new = self.client.list().await?;
-        new.retain(|service| {
-            !self.before.contains_key(&service.id) && apps.iter().any(|app| app["id"] == service.id)
-        });
+        new.retain(|service| !self.before.contains_key(&service.id) && apps.contains_key(&service.id));
         stop::withdraw(self.client, &new).await
     }
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
 /// The refusal of a task that has failed since `before`.
-fn new_refusal<'a>(apps: &'a [Value], before: &BTreeMap<String, Value>) -> Option<&'a str> {
-    let is_new = |app: &&Value| before.get(text(&app["id"])) != Some(&app["lastTaskFailure"]["taskId"]);
-    let mut messages = apps.iter().filter(is_new).map(|app| text(&app["lastTaskFailure"]["message"]));
-    messages.find(|message| has_other_owner(message))
+fn new_refusal<'a>(apps: &'a LastFailures, before: &LastFailures) -> Option<&'a str> {
+    let earlier = |id: &str| Some(&before.get(id)?.as_ref()?.task_id);
+    let new =
+        apps.iter().filter_map(|(id, last)| last.as_ref().filter(|last| earlier(id) != Some(&last.task_id)));
+    new.map(|last| last.message.as_str()).find(|message| has_other_owner(message))
 }
 
 #[cfg(test)]
@@ -184,11 +180,12 @@ mod tests {
     fn only_a_new_refusal_ends_a_command() {
         let refusal =
             format!("the service db of the project shop {OTHER_OWNER}: its container shop-db-1 runs");
-        let before = BTreeMap::from([("/shop/db".to_owned(), json!("old"))]);
-        let is_refused = |task: &str, message: &str| {
-            let app = json!({ "id": "/shop/db", "lastTaskFailure": { "taskId": task, "message": message } });
-            new_refusal(&[app], &before).is_some()
+        let failures = |task: &str, message: &str| {
+            let last = serde_json::from_value(json!({ "taskId": task, "message": message })).expect("valid");
+            LastFailures::from([("/shop/db".to_owned(), last)])
         };
+        let is_refused =
+            |task: &str, message: &str| new_refusal(&failures(task, message), &failures("old", "")).is_some();
         assert!(is_refused("new", &refusal));
         assert!(!is_refused("old", &refusal), "the other owner may have ended since");
         assert!(!is_refused("new", "Container exited with status 1"));

@@ -16,7 +16,7 @@ use mesita_client::services::client::{MarathonClient, if_found};
 use mesita_client::services::instances::active_agents;
 use mesita_client::services::operations::OperationClient;
 use mesita_client::services::state::Service;
-use mesita_client::services::volumes::{self, UnusedVolume, VOLUMES_PATH};
+use mesita_client::services::volumes::{self, ListedVolume, UnusedVolume};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_definitions::AppSpec;
 use serde_json::Value;
@@ -77,7 +77,7 @@ impl ProjectVolumes {
             return Ok(Vec::new());
         }
         // Marathon does not list volumes.
-        let Some(listed) = if_found(self.services.get(VOLUMES_PATH).await)? else { return Ok(Vec::new()) };
+        let Some(listed) = if_found(volumes::list(&self.services).await)? else { return Ok(Vec::new()) };
         let target = self.services.target();
         let unused = UnusedVolume::all(&listed).filter(|volume| unwanted.contains(volume.name));
         let removing = unused.map(|volume| async move { (volume, volume.remove(target).await) });
@@ -93,8 +93,7 @@ impl ProjectVolumes {
             removed.push(name.to_owned());
         }
         self.remove_forgotten(&listed).await?;
-        let mut volumes = listed["volumes"].as_array().into_iter().flatten();
-        if volumes.any(|volume| volume["copies"].as_array().is_some_and(|copies| !copies.is_empty())) {
+        if listed.iter().any(|volume| volume.copies.as_ref().is_some_and(|copies| !copies.is_empty())) {
             let staying = OperationClient::new(target)?.staying_copies(&removed).await?;
             staying.iter().for_each(|warning| reporter.warning(warning));
         }
@@ -103,7 +102,7 @@ impl ProjectVolumes {
 
     /// Removes volumes without a name that the cluster does not list any more: their machine was lost for a while, and
     /// meanwhile their services started elsewhere with new ones.
-    async fn remove_forgotten(&self, listed: &Value) -> Result<()> {
+    async fn remove_forgotten(&self, listed: &[ListedVolume]) -> Result<()> {
         if self.unnamed.is_empty() {
             return Ok(());
         }
@@ -129,11 +128,6 @@ pub struct TemporaryVolumes {
 }
 
 impl TemporaryVolumes {
-    /// Those of the cluster with this ready line.
-    pub fn of(ready: &Value) -> Self {
-        Self::in_directory(ready["data_dir"].as_str().unwrap_or_default().as_ref())
-    }
-
     /// Those of the cluster with this data directory.
     pub fn in_directory(data_dir: &std::path::Path) -> Self {
         Self { id: format!("{:08x}", crc32c::crc32c(data_dir.as_os_str().as_encoded_bytes())) }
@@ -143,7 +137,8 @@ impl TemporaryVolumes {
     pub(crate) fn of_parent(target: &Target) -> Option<Self> {
         let ready: Value = serde_json::from_str(&std::env::var("MESITA_READY").ok()?).ok()?;
         let mut masters = ready["masters"].as_array()?.iter().filter_map(Value::as_str);
-        masters.any(|base| target.is_at(&Target::at(base))).then(|| Self::of(&ready))
+        let own = Self::in_directory(ready["data_dir"].as_str()?.as_ref());
+        masters.any(|base| target.is_at(&Target::at(base))).then_some(own)
     }
 
     /// Gives the apps volumes that no other cluster has.
@@ -226,19 +221,17 @@ fn unnamed_volumes(definition: &Value) -> Vec<String> {
 
 /// Where volumes without a name may be although the cluster does not list them there.
 fn forgotten<'a>(
-    listed: &Value,
+    listed: &[ListedVolume],
     unnamed: &'a BTreeSet<String>,
     agents: &'a [v1::AgentInfo],
 ) -> Vec<UnusedVolume<'a>> {
-    let volumes = listed["volumes"].as_array().into_iter().flatten();
-    let known: BTreeSet<(Option<&str>, Option<&str>)> =
-        volumes.map(|volume| (volume["name"].as_str(), volume["slaveId"].as_str())).collect();
+    let known = BTreeSet::from_iter(listed.iter().map(|one| (one.name.as_str(), one.slave_id.as_str())));
     let places = agents.iter().filter_map(|info| Some((info.hostname.as_str(), info.id.as_ref()?)));
     let places = places.flat_map(move |(host, id)| {
         let agent_id = id.value.as_str();
         unnamed.iter().map(move |name| UnusedVolume { name, host, agent_id })
     });
-    places.filter(|volume| !known.contains(&(Some(volume.name), Some(volume.agent_id)))).collect()
+    places.filter(|volume| !known.contains(&(volume.name, volume.agent_id))).collect()
 }
 
 #[cfg(test)]
@@ -254,7 +247,8 @@ mod tests {
             id: Some(v1::AgentId { value: id.to_owned() }),
             ..Default::default()
         };
-        let listed = json!({ "volumes": [{ "name": "shop_db_1a", "host": "host-S1", "slaveId": "S1" }] });
+        let listed =
+            [serde_json::from_value(json!({ "name": "shop_db_1a", "slaveId": "S1" })).expect("valid")];
         let (unnamed, agents) = (BTreeSet::from(["shop_db_1a".to_owned()]), [agent("S1"), agent("S2")]);
         let lost = UnusedVolume { name: "shop_db_1a", host: "host-S2", agent_id: "S2" };
         assert_eq!(forgotten(&listed, &unnamed, &agents), [lost]);

@@ -314,5 +314,5 @@ fn the_token_of_a_node_does_not_go_to_a_program_of_another_user() {
     let refused = mesita_client::cluster::target::own_token(&format!("http://127.0.0.1:{port}"), &file);
     drop(theirs.stdin.take());
     theirs.wait().expect("it ended");
-    assert!(refused.expect_err("another user listens").contains("may belong to another user"));
+    assert!(refused.expect_err("another user listens").message.contains("may belong to another user"));
 }

@@ -114,7 +114,7 @@ pub type Rlimit = (String, Option<(u64, u64)>);
 ///
 /// # Errors
 /// A limit has no type, only one of its values, or a soft value above the hard one.
-pub fn rlimits(container: &v1::ContainerInfo) -> Result<Vec<Rlimit>, String> {
+pub(crate) fn rlimits(container: &v1::ContainerInfo) -> Result<Vec<Rlimit>, String> {
     let read = |limit: &v1::r_limit_info::RLimit| {
         let kind = limit.r#type().as_str_name();
         let name = kind.strip_prefix("RLMT_").ok_or("a limit in 'rlimit_info' has no type")?;

@@ -100,5 +100,6 @@ pub use operator_io::{
     ContainerAnswer, ContainerCall, OperatorEffect, OperatorInput, RunningContainer, SessionCommand,
     SessionStart,
 };
+pub use recover::CheckpointError;
 pub use state::Agent;
 pub use views::{ContainerMetrics, Snapshot, Statistics};

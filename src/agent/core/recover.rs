@@ -29,8 +29,19 @@ use super::updates::StatusUpdates;
 /// The checkpoints by key.
 type Values<'a> = BTreeMap<&'a [u8], &'a [u8]>;
 
-fn damaged(key: &[u8]) -> String {
-    format!("the checkpoint {:?} cannot be read", String::from_utf8_lossy(key))
+/// Why an agent cannot continue from its checkpoints. Each variant has the key, and the operator must act.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckpointError {
+    /// The value is malformed.
+    #[error("the checkpoint {0:?} cannot be read")]
+    Damaged(String),
+    /// The node was downgraded.
+    #[error("a later version wrote the checkpoint {0:?}: upgrade this node")]
+    LaterVersion(String),
+}
+
+fn damaged(key: &[u8]) -> CheckpointError {
+    CheckpointError::Damaged(String::from_utf8_lossy(key).into_owned())
 }
 
 /// The checkpoints whose keys begin with this prefix.
@@ -38,14 +49,14 @@ fn below<'a>(values: &Values<'a>, prefix: &'static [u8]) -> Vec<(&'a [u8], &'a [
     values.iter().filter(|(key, _)| key.starts_with(prefix)).map(|(key, value)| (*key, *value)).collect()
 }
 
-fn read_updates(values: &Values<'_>, task: &TaskKey) -> Result<StatusUpdates, String> {
+fn read_updates(values: &Values<'_>, task: &TaskKey) -> Result<StatusUpdates, CheckpointError> {
     let key = checkpoint::updates_key(task);
     let Some(value) = values.get(key.as_slice()) else { return Ok(StatusUpdates::default()) };
     let (acknowledged, updates) = checkpoint::read_updates(value).ok_or_else(|| damaged(&key))?;
     Ok(StatusUpdates::recovered(acknowledged, updates))
 }
 
-fn read_times(values: &Values<'_>, owner: &Owner) -> Result<ContainerTimes, String> {
+fn read_times(values: &Values<'_>, owner: &Owner) -> Result<ContainerTimes, CheckpointError> {
     let key = checkpoint::container_times_key(owner);
     let Some(value) = values.get(key.as_slice()) else { return Ok(ContainerTimes::default()) };
     checkpoint::read_container_times(value).ok_or_else(|| damaged(&key))
@@ -57,14 +68,11 @@ impl Agent {
     ///
     /// # Errors
     /// A checkpoint cannot be read; the text names it.
-    pub fn recover(&mut self, pairs: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<LaunchSpec>, String> {
+    pub fn recover(&mut self, pairs: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<LaunchSpec>, CheckpointError> {
         let values: Values<'_> =
             pairs.iter().map(|(key, value)| (key.as_slice(), value.as_slice())).collect();
         if let Some((key, _)) = pairs.iter().find(|(_, value)| checkpoint::is_newer(value)) {
-            return Err(format!(
-                "a later version wrote the checkpoint {:?}: upgrade this node",
-                String::from_utf8_lossy(key)
-            ));
+            return Err(CheckpointError::LaterVersion(String::from_utf8_lossy(key).into_owned()));
         }
         if let Some(value) = values.get(checkpoint::AGENT) {
             let id: v1::AgentId = checkpoint::read(value).ok_or_else(|| damaged(checkpoint::AGENT))?;
@@ -105,7 +113,7 @@ impl Agent {
         Ok(self.containers.iter().map(|container| container.spec().clone()).collect())
     }
 
-    fn recover_operator_containers(&mut self, values: &Values<'_>) -> Result<(), String> {
+    fn recover_operator_containers(&mut self, values: &Values<'_>) -> Result<(), CheckpointError> {
         // The order of the paths puts each container after its parent.
         let mut records = BTreeMap::new();
         for (key, value) in below(values, checkpoint::OPERATOR_CONTAINER) {
@@ -121,7 +129,7 @@ impl Agent {
     }
 
     /// Restores the reservations, the volumes and the unacknowledged operations.
-    fn recover_operations(&mut self, values: &Values<'_>) -> Result<(), String> {
+    fn recover_operations(&mut self, values: &Values<'_>) -> Result<(), CheckpointError> {
         if let Some(value) = values.get(checkpoint::RESOURCES) {
             let converted = checkpoint::read_resources(value);
             let converted = converted.ok_or_else(|| damaged(checkpoint::RESOURCES))?;

@@ -14,6 +14,7 @@ use mesita_api::transfers::Transfer;
 use mesita_api::volume_record::{KEY_PREFIX, VolumeRecord};
 use mesita_base::time::Timestamp;
 use mesita_definitions::jobs::failed_run;
+use mesita_definitions::listed::readable_part;
 use mesita_definitions::{AppSpec, ProjectRecord, ReleaseOrder, State, shown_release};
 use serde_json::Value;
 
@@ -151,20 +152,35 @@ impl Observation {
         let completed = state.instances().values().filter(|one| one.end.iter().any(|end| end.succeeded));
         let completed: BTreeSet<&str> = completed.map(|instance| instance.app_id.as_str()).collect();
         let transferred = std::cell::LazyCell::new(|| transferred_services(state));
-        self.lacks_services = !summaries["services"].is_array();
-        for service in summaries["services"].as_array().into_iter().flatten() {
-            let id = service["id"].as_str().unwrap_or_default();
-            let is_down = service["instances"] != 0 && (service["running"] == 0 || service["healthy"] == 0);
-            if !is_down || service["status"] == "stopped" || completed.contains(id) || is_one_off(id, state) {
+        let services = summaries["services"].as_array();
+        self.lacks_services = services.is_none();
+        for service in services.into_iter().flatten().map(readable_part::<ServiceSummary>) {
+            let id = service.id.as_str();
+            let is_down = service.instances != 0 && (service.running == 0 || service.healthy == Some(0));
+            if !is_down || service.status == "stopped" || completed.contains(id) || is_one_off(id, state) {
                 continue;
             }
-            let delay = if service["status"] == "deploying" { DEPLOYMENT_DELAY } else { RESTART_DELAY };
+            let delay = if service.status == "deploying" { DEPLOYMENT_DELAY } else { RESTART_DELAY };
             let delay = if transferred.contains(id) { TRANSFER_DELAY } else { delay };
-            let reason = service["reasons"].as_array().and_then(|reasons| reasons.last()?.as_str());
-            let reason = service["blocked"].as_str().or(reason).unwrap_or("no instance works");
+            let reason = service.blocked.as_ref().or_else(|| service.reasons.last());
+            let reason = reason.map_or("no instance works", String::as_str);
             self.add_delayed(Kind::Service, id, &format!("{reason}; see `mesita explain {id}`"), delay);
         }
     }
+}
+
+/// What alerts need of a service in the answer to `Request::ServiceSummaries`.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct ServiceSummary {
+    id: String,
+    status: String,
+    instances: u64,
+    running: u64,
+    /// `None` without health checks.
+    healthy: Option<u64>,
+    reasons: Vec<String>,
+    blocked: Option<String>,
 }
 
 fn is_one_off(id: &str, state: &State) -> bool {

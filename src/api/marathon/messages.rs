@@ -392,7 +392,7 @@ impl Response {
 }
 
 /// Errors at one position of a JSON document.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
 pub struct Detail {
     /// Path of the position, such as `/healthChecks(0)/portIndex`.
     pub path: String,

@@ -7,13 +7,12 @@ use clap::Subcommand;
 use mesita_alerts::{Format, MAX_RECEIVERS, RECEIVERS, Receiver, Record, parse_url};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::{MarathonClient, if_found, typed};
-use mesita_client::services::secrets::{path, store};
+use mesita_client::services::secrets::{decoded, path, store};
 use mesita_client::{ClientError, Exit, Result};
 use mesita_definitions::ids::is_label;
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::secret::decoded;
 use crate::output::{Report, Table, say};
 
 /// Time for the outcome of a test. The leader may wait for an earlier request to the same receiver first.

@@ -74,7 +74,7 @@ pub(crate) async fn context(
             Ok(Report::new(json, vec![digest.clone()], vec![digest]))
         }
         ContextCommand::OwnToken { port, file } => {
-            let token = own_token(&format!("http://127.0.0.1:{port}"), &file).map_err(ClientError::new)?;
+            let token = own_token(&format!("http://127.0.0.1:{port}"), &file)?;
             Ok(Report::new(json!(token), vec![token.clone()], vec![token]))
         }
     }

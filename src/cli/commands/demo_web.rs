@@ -12,6 +12,7 @@ use clap::Args;
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
 use mesita_client::{ClientError, Exit, Result};
+use mesita_definitions::listed::{ListedApp, ListedTask, readable_part};
 
 use crate::output::say;
 
@@ -120,19 +121,11 @@ async fn ask_upstream(site: &Site) -> Result<String, String> {
         let problem = tasks["message"].as_str().map_or_else(|| reply.text(), str::to_owned);
         return Err(format!("{name} cannot be found: GET {path} has status {}: {problem}", reply.status()));
     }
-    let tasks = tasks["tasks"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let task = tasks
-        .iter()
-        .find(|task| task["state"] == "TASK_RUNNING")
-        .ok_or_else(|| format!("{name} has no running task"))?;
-    let (host, port) =
-        (task["host"].as_str().unwrap_or_default(), task["ports"][0].as_u64().unwrap_or_default());
+    let task = readable_part::<ListedApp>(&tasks).tasks.into_iter().find(|task| task.state == "TASK_RUNNING");
+    let ListedTask { id, host, ports, .. } = task.ok_or_else(|| format!("{name} has no running task"))?;
+    let port = ports.first().copied().unwrap_or_default();
     let instance = HttpClient::new(&format!("http://{host}:{port}"), UPSTREAM_TIMEOUT)
         .map_err(|error| error.to_string())?;
     let page = instance.get("/").await.map_err(|error| error.to_string())?;
-    Ok(format!(
-        "{} answered with status {} from {host}:{port}\n",
-        task["id"].as_str().unwrap_or_default(),
-        page.status()
-    ))
+    Ok(format!("{id} answered with status {} from {host}:{port}\n", page.status()))
 }

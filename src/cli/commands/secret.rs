@@ -1,20 +1,18 @@
 //! `mesita secret`: manages the secrets that services use.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::PathBuf;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use mesita_client::cluster::target::Target;
 use mesita_client::http::HttpClient;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::secret_value::read_value;
-use mesita_client::services::secrets::{path, store};
+use mesita_client::services::secrets::{decoded, path, store};
 use mesita_client::{ClientError, Exit, Result};
-use serde_json::{Value, json};
+use mesita_definitions::listed::{ListedApp, readable_part};
+use serde_json::json;
 
 use crate::interaction::data_loss;
 use crate::output::{Printer, Report, Table};
@@ -103,13 +101,8 @@ pub(crate) async fn secret(command: SecretCommand, target: &Target, printer: Pri
                 printer.write(decoded(&value)?).await?;
                 return Ok(Exit::Ok);
             }
-            let mut json = json!({ "schema": 1, "name": name });
-            for key in ["value", "base64"] {
-                if let Some(text) = value.get(key) {
-                    json[key] = text.clone();
-                }
-            }
-            Report { json, ..Report::default() }
+            let key = if value.get("base64").is_some() { "base64" } else { "value" };
+            Report { json: json!({ "schema": 1, "name": name, key: value[key] }), ..Report::default() }
         }
     };
     printer.report(&report).map(|()| Exit::Ok)
@@ -120,50 +113,29 @@ fn has_stray_line_break(value: &[u8]) -> bool {
     value.strip_suffix(b"\n").is_some_and(|line| !line.contains(&b'\n'))
 }
 
-/// The opposite of `encoded`.
-pub(super) fn decoded(body: &Value) -> Result<Vec<u8>> {
-    if let Some(text) = body["value"].as_str() {
-        return Ok(text.as_bytes().to_vec());
-    }
-    let data = body["base64"].as_str().and_then(|data| STANDARD.decode(data).ok());
-    data.ok_or_else(|| ClientError::new("the reply of the cluster contains no secret"))
-}
-
-/// The services that use each secret, by its name.
-fn users_of<'a>(apps: impl IntoIterator<Item = &'a Value>) -> BTreeMap<&'a str, Vec<&'a str>> {
-    let mut users: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for app in apps {
-        let Some(id) = app["id"].as_str() else { continue };
-        let secrets = app["secrets"].as_object().into_iter().flatten();
-        for source in secrets.filter_map(|(_, secret)| secret["source"].as_str()) {
-            let own = users.entry(source).or_default();
-            if !own.contains(&id) {
-                own.push(id);
-            }
-        }
-    }
-    users
+/// The services that use a secret.
+fn users_of<'a>(apps: &'a [ListedApp], name: &str) -> Vec<&'a str> {
+    let users = apps.iter().filter(|app| app.secrets.values().any(|secret| secret.source == name));
+    users.map(|app| app.id.as_str()).collect()
 }
 
 impl Secrets {
     /// The definitions of all apps, and what pods have in common with them.
-    async fn apps(&self) -> Result<Vec<Value>> {
-        let mut list = self.services.get("/v2/apps?embed=podsAsApps").await?;
-        Ok(list.get_mut("apps").and_then(Value::as_array_mut).map(std::mem::take).unwrap_or_default())
+    async fn apps(&self) -> Result<Vec<ListedApp>> {
+        self.services.apps("embed=podsAsApps", readable_part).await
     }
 
     /// The services that use a secret, by the names that people type.
-    fn shown(&self, users: Option<&Vec<&str>>) -> String {
+    fn shown(&self, users: &[&str]) -> String {
         let short = |id: &&str| with_short_names(id, self.services.project());
-        users.into_iter().flatten().map(short).collect::<Vec<_>>().join(" ")
+        users.iter().map(short).collect::<Vec<_>>().join(" ")
     }
 
     async fn set(&self, name: &str, value: &[u8]) -> Result<Report> {
         let is_new = store(&self.services, name, value).await?;
         let mut lines = vec![format!("{} the secret {name}", if is_new { "created" } else { "changed" })];
         if !is_new {
-            let apps = self.apps().await?;
-            let users = self.shown(users_of(&apps).get(name));
+            let users = self.shown(&users_of(&self.apps().await?, name));
             if !users.is_empty() {
                 lines.push(format!(
                     "instances that start from now on get the new value; replace the others with: mesita restart {users}"
@@ -180,13 +152,12 @@ impl Secrets {
     async fn list(&self) -> Result<Report> {
         let names = self.services.secret_names().await?;
         let apps = self.apps().await?;
-        let users = users_of(&apps);
         let mut table = Table::new(&["NAME", "USED BY"]);
         let mut rows = Vec::new();
         for name in &names {
-            let own = users.get(name.as_str());
-            table.row(vec![name.clone(), self.shown(own)]);
-            rows.push(json!({ "name": name, "used_by": own.cloned().unwrap_or_default() }));
+            let own = users_of(&apps, name);
+            table.row(vec![name.clone(), self.shown(&own)]);
+            rows.push(json!({ "name": name, "used_by": own }));
         }
         Ok(Report::table("secrets", rows, &table, names))
     }
@@ -230,7 +201,9 @@ mod tests {
             json!({ "id": "/c" }),
             json!({ "id": "/d", "instances": 0, "secrets": { "x": { "source": "later" } } }),
         ];
-        assert_eq!(users_of(&apps), BTreeMap::from([("db", vec!["/a", "/b"]), ("later", vec!["/d"])]));
+        let apps = apps.each_ref().map(readable_part);
+        assert_eq!(users_of(&apps, "db"), ["/a", "/b"]);
+        assert_eq!(users_of(&apps, "later"), ["/d"]);
     }
 
     #[test]

@@ -10,10 +10,9 @@ use std::io::{BufRead as _, IsTerminal as _};
 
 use mesita_client::services::client::{MarathonClient, if_found};
 use mesita_client::services::state::Service;
-use mesita_client::services::volumes::VOLUMES_PATH;
+use mesita_client::services::volumes::{self, ListedVolume};
 use mesita_client::{ClientError, Result};
 use mesita_definitions::ids;
-use serde_json::Value;
 
 use crate::output::Printer;
 
@@ -38,8 +37,8 @@ pub(crate) async fn confirm(
         return Ok(());
     }
     // Marathon destroys volumes, too, but does not list them.
-    let volumes = if_found(client.get(VOLUMES_PATH).await)?;
-    let losses = losses(services, volumes.as_ref());
+    let volumes = if_found(volumes::list(client).await)?;
+    let losses = losses(services, volumes.as_deref());
     let project = client.project();
     if !std::io::stdin().is_terminal() {
         return refuse(&losses, project);
@@ -91,14 +90,11 @@ fn prompt(question: &str, printer: Printer) -> String {
 
 /// The services that have persistent volumes, with the names of these. `volumes` is what the cluster lists. `None` if it
 /// lists nothing.
-fn losses<'a>(services: &'a [Service], volumes: Option<&Value>) -> Vec<DataLoss<'a>> {
-    let listed = volumes.and_then(|volumes| volumes["volumes"].as_array());
-    let listed = listed.map(Vec::as_slice).unwrap_or_default();
-    let names: Vec<&str> = listed.iter().filter_map(|volume| volume["name"].as_str()).collect();
+fn losses<'a>(services: &'a [Service], volumes: Option<&[ListedVolume]>) -> Vec<DataLoss<'a>> {
     let of_service = |service: &'a Service| {
         let prefix = format!("{}#", ids::safe(&service.id));
-        let own = names.iter().filter(|name| name.starts_with(&prefix));
-        DataLoss { service, volumes: own.map(|name| (*name).to_owned()).collect() }
+        let own = volumes.into_iter().flatten().filter(|volume| volume.name.starts_with(&prefix));
+        DataLoss { service, volumes: own.map(|volume| volume.name.clone()).collect() }
     };
     let with_volumes = services.iter().filter(|service| service.has_persistent_volumes);
     with_volumes.map(of_service).filter(|loss| volumes.is_none() || !loss.volumes.is_empty()).collect()
@@ -134,7 +130,7 @@ impl DataLoss<'_> {
 #[cfg(test)]
 mod tests {
     use mesita_client::services::state::Instance;
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -145,10 +141,8 @@ mod tests {
         };
         let volume = json!({ "containerPath": "data", "persistent": { "size": 1 } });
         let services = [service("/shop/db", json!([volume])), service("/shop/web", json!([]))];
-        let volumes = json!({ "volumes": [
-            { "name": "shop_db#data#1" }, { "name": "shop_db#data#2" }, { "name": "shop_db2#data#3" },
-            { "name": "notes_web" },
-        ] });
+        let volumes = ["shop_db#data#1", "shop_db#data#2", "shop_db2#data#3", "notes_web"]
+            .map(|name| ListedVolume { name: name.to_owned(), ..ListedVolume::default() });
         let found = losses(&services, Some(&volumes));
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].volumes, ["shop_db#data#1", "shop_db#data#2"]);
@@ -160,6 +154,6 @@ mod tests {
         assert!(error.hint.is_some_and(|hint| hint.contains("--yes")));
         assert_eq!(refuse(&[], None), Ok(()));
         assert_eq!(losses(&services, None).len(), 1, "Marathon does not list its volumes");
-        assert!(losses(&services, Some(&json!({ "volumes": [] }))).is_empty(), "it has no data yet");
+        assert!(losses(&services, Some(&[])).is_empty(), "it has no data yet");
     }
 }

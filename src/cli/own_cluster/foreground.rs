@@ -108,7 +108,7 @@ async fn serve_until_interrupt(
         return Ok(());
     }
     let ready_info = ready::line(node);
-    let target = Target::at(ready_info["masters"][0].as_str().unwrap_or_default());
+    let target = ready::target(node);
     let target =
         if project.name.is_some() { target.with_project(&project) } else { target.with_current_project() };
     let name = project.name.clone().filter(|_| content.plan.rollout.compose.is_some());
@@ -121,7 +121,7 @@ async fn serve_until_interrupt(
         })
         .ok();
     if !printer.is_json() {
-        printer.data(&banner(&ready_info))?;
+        printer.data(&banner(node))?;
         if let Some(hint) = address_hint(&target, global) {
             printer.note(&hint);
         }
@@ -224,36 +224,22 @@ async fn ended_before(services: &MarathonClient) -> Result<BTreeSet<String>> {
 }
 
 /// The addresses of the cluster, as text for a person.
-fn banner(ready_info: &Value) -> Vec<String> {
-    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let count = |key: &str, name: &str| match ready_info[key].as_array().map_or(0, Vec::len) {
+fn banner(node: &Node) -> Vec<String> {
+    let count = |list: &[SocketAddr], name: &str| match list.len() {
         1 => format!("one {name}"),
         many => format!("{many} {name}s"),
     };
-    let masters = ready_info["masters"].as_array().cloned().unwrap_or_default();
-    let first = format!(
-        "mesita {} runs {} and {}",
-        env!("CARGO_PKG_VERSION"),
-        count("masters", "master"),
-        count("agents", "agent")
-    );
-    let mesos = masters.iter().map(|master| format!("  Mesos API     {}", text(master)));
-    let page = ready_info["ui"].as_str().map(|page| format!("  Web page      {page}"));
-    let apis = [
-        format!("  Agent API     {}", text(&ready_info["agents"][0])),
-        format!("  Marathon API  {}", text(&ready_info["marathon"])),
-    ];
-    let dns = name_question(ready_info).map(|command| format!("  DNS           {command}"));
-    let rest =
-        [format!("  Data          {}", text(&ready_info["data_dir"])), "Ctrl-C stops everything.".to_owned()];
-    std::iter::once(first).chain(mesos).chain(apis).chain(page).chain(dns).chain(rest).collect()
+    let addresses = node.addresses();
+    let (masters, agents) = (count(&addresses.masters, "master"), count(&addresses.agents, "agent"));
+    let mut lines = vec![format!("mesita {} runs {masters} and {agents}", env!("CARGO_PKG_VERSION"))];
+    lines.extend(ready::described(node, name_question(addresses.dns, node.dns_domain())));
+    lines.push("Ctrl-C stops everything.".to_owned());
+    lines
 }
 
 /// A command that asks the DNS server of the cluster for an app. `None` if there is no server.
-pub(crate) fn name_question(ready_info: &Value) -> Option<String> {
-    let address: SocketAddr = ready_info["dns"].as_str()?.parse().ok()?;
-    let domain = ready_info["dns_domain"].as_str()?;
-    Some(format!("dig @{} -p {} hello.marathon.{domain}", address.ip(), address.port()))
+fn name_question(server: Option<SocketAddr>, domain: Option<&str>) -> Option<String> {
+    Some(format!("dig @{} -p {} hello.marathon.{}", server?.ip(), server?.port(), domain?))
 }
 
 /// Says how other commands reach this cluster, if they would find another one or none.
@@ -294,8 +280,8 @@ mod tests {
 
     #[test]
     fn the_banner_says_how_to_resolve_names() {
-        let question = name_question(&json!({ "dns": "127.0.0.1:8053", "dns_domain": "example" }));
+        let question = name_question("127.0.0.1:8053".parse().ok(), Some("example"));
         assert_eq!(question.as_deref(), Some("dig @127.0.0.1 -p 8053 hello.marathon.example"));
-        assert_eq!(name_question(&json!({ "dns": null, "dns_domain": null })), None);
+        assert_eq!(name_question(None, None), None);
     }
 }

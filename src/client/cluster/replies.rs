@@ -1,7 +1,5 @@
 //! Reads the answers of mesita's own routes.
 
-use serde_json::Value;
-
 use crate::http::Reply;
 use crate::{ClientError, Result};
 
@@ -22,7 +20,6 @@ pub fn checked(reply: Reply) -> Result<Reply> {
 /// # Errors
 /// It does not have the expected form.
 pub fn read<T: serde::de::DeserializeOwned>(reply: &Reply) -> Result<T> {
-    let value: Value = reply.json();
-    serde_json::from_value(value)
+    serde_json::from_value(reply.json())
         .map_err(|error| ClientError::new(format!("the answer cannot be read: {error}")))
 }

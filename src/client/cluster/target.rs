@@ -107,7 +107,7 @@ impl Target {
     pub fn with_token(self, given: Option<String>) -> Self {
         let token = match (given, self.route.clone()) {
             (Some(token), _) => Token::given(token),
-            (None, Route::Plain) => Token::found_by(Arc::new(own_token)),
+            (None, Route::Plain) => Token::found_by(Arc::new(read_own_token)),
             (None, Route::Ssh(ssh)) => Token::found_by(Arc::new(move |_, file| ssh.own_token(file))),
             (None, Route::Tls | Route::PinnedTls(_)) => Token::default(),
         };
@@ -137,7 +137,7 @@ impl Target {
         }
         let token = match login.map(|login| login.split_once(':').unwrap_or((login, ""))) {
             Some((user, password)) => Token::login(&decoded(user), &decoded(password)),
-            None => Token::found_by(Arc::new(own_token)),
+            None => Token::found_by(Arc::new(read_own_token)),
         };
         let base = format!("{scheme}://{address}/{path}").trim_end_matches('/').to_owned();
         Ok(Self { token, ..Self::at(base) })
@@ -289,7 +289,12 @@ fn decoded(text: &str) -> String {
 ///
 /// # Errors
 /// Why the token was not read, and what the user can do.
-pub fn own_token(base: &str, file: &Path) -> Result<String, String> {
+pub fn own_token(base: &str, file: &Path) -> Result<String> {
+    read_own_token(base, file).map_err(ClientError::new)
+}
+
+/// [`own_token`] in the form that [`Token::found_by`] takes.
+fn read_own_token(base: &str, file: &Path) -> Result<String, String> {
     let give = "give a token with MESITA_TOKEN";
     let unreadable = |error: std::io::Error| {
         format!(

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::cluster::target::Target;
 use crate::http::{HttpClient, Reply};
-use crate::services::client::MarathonClient;
+use crate::services::client::{MarathonClient, typed};
 use crate::{ClientError, Exit};
 
 /// Injects faults into a cluster, and ends them.
@@ -74,10 +74,8 @@ impl FaultClient {
         let path = match selection {
             FaultSelection::One(id) => format!("{PATH}/{id}"),
             FaultSelection::Project(name) => {
-                format!(
-                    "{PATH}?project={}",
-                    String::from_iter(form_urlencoded::byte_serialize(name.as_bytes()))
-                )
+                let name = String::from_iter(form_urlencoded::byte_serialize(name.as_bytes()));
+                format!("{PATH}?project={name}")
             }
             FaultSelection::All => PATH.to_owned(),
         };
@@ -107,9 +105,7 @@ impl FaultClient {
 
     /// Reads the part of an answer that a JSON pointer names.
     fn read<T: DeserializeOwned>(&self, reply: Reply, pointer: &str) -> Result<T, ClientError> {
-        let part = self.services.check(reply)?.pointer(pointer).cloned().unwrap_or_default();
-        serde_json::from_value(part)
-            .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
+        typed(self.services.check(reply)?.pointer(pointer).cloned().unwrap_or_default())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesita_api::marathon::{App, Detail, Pod};
+use mesita_api::marathon::Detail;
 use mesita_api::resources::volume_directory;
 use mesita_base::id::Role;
 use mesita_definitions::{AppSpec, UnknownKeys, check, check_pod, read, read_pod};
@@ -105,10 +105,7 @@ impl ListedService {
     /// # Errors
     /// A later version of mesita wrote it.
     pub fn stored(&self) -> Result<AppSpec, serde_json::Error> {
-        if self.is_pod {
-            return serde_json::from_value::<Pod>(self.definition.clone()).and_then(AppSpec::of_pod);
-        }
-        serde_json::from_value::<App>(self.definition.clone()).map(AppSpec::new)
+        AppSpec::of_document(&self.definition)
     }
 
     /// Whether the service should run, but none of its tasks does. False for pods, whose tasks Marathon does not list.

@@ -4,7 +4,7 @@ use mesita_api::jobs::{JobStatus, PATH, Run};
 use mesita_base::nearest::similar;
 use serde_json::json;
 
-use super::client::{MarathonClient, if_found, typed};
+use super::client::{MarathonClient, if_found, member, typed};
 use super::outage::through_outage;
 use super::projects::author_query;
 use crate::cluster::target::Target;
@@ -46,7 +46,7 @@ impl JobClient {
     async fn all(&self) -> Result<Vec<JobStatus>> {
         let too_old =
             || ClientError::new("this cluster does not know scheduled jobs").hint("upgrade its masters");
-        typed(if_found(self.services.get(PATH).await)?.ok_or_else(too_old)?["jobs"].take())
+        member(if_found(self.services.get(PATH).await)?.ok_or_else(too_old)?, "jobs")
     }
 
     /// Finds a job by the name of its service, or by the id of its app.

@@ -11,14 +11,15 @@ use mesita_api::migration::{
     MIGRATION_PATH, MigrationRequest, MigrationStatus, REBALANCING_PATH, RebalanceRequest, RebalancingStatus,
 };
 use mesita_api::transfers::{
-    BACKUPS_PATH, SCHEDULES_PATH, ScheduleRequest, TRANSFERS_PATH, Transfer, TransferRequest,
+    BACKUPS_PATH, Backup, SCHEDULES_PATH, ScheduleRequest, TRANSFERS_PATH, Transfer, TransferRequest,
 };
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::client::{MarathonClient, typed};
+use super::client::{MarathonClient, member, typed};
 use super::outage::through_outage;
-use super::volumes::VOLUMES_PATH;
+use super::volumes::{ListedVolume, VOLUMES_PATH};
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
 use crate::{ClientError, Exit, Result};
@@ -36,6 +37,20 @@ pub struct OperationClient {
     services: MarathonClient,
     client: HttpClient,
     has_answered: Arc<AtomicBool>,
+}
+
+/// What the cluster lists about backups. Earlier versions leave some members out.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupList {
+    /// The backups of all volumes.
+    pub backups: Vec<Backup>,
+    /// Their schedules. `volume backups --json` passes them on as the cluster's version writes them.
+    pub schedules: Vec<Value>,
+    /// The numbers of removed backups whose archives still exist.
+    pub removals: Vec<u64>,
+    /// The backups of the cluster's own state, a list of [`ClusterSchedule`]. One of a later version must not hide the rest.
+    pub cluster: Value,
 }
 
 enum WriteRequest {
@@ -64,14 +79,12 @@ impl OperationClient {
     /// The name of a volume in the cluster. In a project, users may type the one of the compose file.
     pub async fn volume_name(&self, typed: &str) -> Result<String> {
         let Some(project) = self.services.project() else { return Ok(typed.to_owned()) };
-        let (volumes, backups) = (self.get(VOLUMES_PATH).await?, self.backups().await?);
-        let list = |document: &Value, key: &str| document[key].as_array().cloned().unwrap_or_default();
-        let mut names: Vec<Value> =
-            list(&volumes, "volumes").iter().map(|volume| volume["name"].clone()).collect();
-        names.extend(list(&backups, "backups").iter().flat_map(|backup| list(backup, "volumes")));
-        names.extend(self.copies().await?.into_iter().map(|volume| json!(volume.name)));
+        let volumes: Vec<ListedVolume> = member(self.get(VOLUMES_PATH).await?, "volumes")?;
+        let mut names: BTreeSet<String> = volumes.into_iter().map(|volume| volume.name).collect();
+        names.extend(self.backups().await?.backups.into_iter().flat_map(|backup| backup.volumes));
+        names.extend(self.copies().await?.into_iter().map(|volume| volume.name));
         let own = format!("{project}_{typed}");
-        Ok(if names.contains(&json!(own)) && !names.contains(&json!(typed)) { own } else { typed.to_owned() })
+        Ok(if names.contains(&own) && !names.contains(typed) { own } else { typed.to_owned() })
     }
 
     /// Begins a transfer, or with `is_dry_run` only returns it.
@@ -82,7 +95,7 @@ impl OperationClient {
 
     /// The open transfers, and the last ones that have ended.
     pub async fn transfers(&self) -> Result<Vec<Transfer>> {
-        typed(self.get(TRANSFERS_PATH).await?["transfers"].take())
+        member(self.get(TRANSFERS_PATH).await?, "transfers")
     }
 
     /// One of these transfers.
@@ -107,15 +120,15 @@ impl OperationClient {
         self.change::<Value>(&format!("{TRANSFERS_PATH}/{number}"), WriteRequest::Delete).await.map(drop)
     }
 
-    /// The document with the `backups` and their `schedules`.
-    pub async fn backups(&self) -> Result<Value> {
-        self.get(BACKUPS_PATH).await
+    /// The backups and their schedules.
+    pub async fn backups(&self) -> Result<BackupList> {
+        typed(self.get(BACKUPS_PATH).await?)
     }
 
     /// How the lost volumes would return.
     pub async fn recovery_plan(&self) -> Result<RecoveryPlan> {
         self.check_has_copies().await?;
-        typed(self.backups().await?["recovery"].take())
+        typed(member(self.get(BACKUPS_PATH).await?, "recovery")?)
     }
 
     /// Waits until the buckets have a state of the cluster that knows a backup. Returns the warnings of those that fail.
@@ -127,7 +140,7 @@ impl OperationClient {
                 && !one.last.backups.contains(&backup)
         };
         loop {
-            let all: Option<Vec<ClusterSchedule>> = typed(self.backups().await?["cluster"].take())?;
+            let all: Option<Vec<ClusterSchedule>> = typed(self.backups().await?.cluster)?;
             if !all.iter().flatten().any(is_awaited) {
                 return Ok(all.iter().flatten().filter_map(|one| one.last.warning()).collect());
             }
@@ -139,7 +152,7 @@ impl OperationClient {
     pub async fn copies(&self) -> Result<Vec<VolumeCopies>> {
         match self.get(COPIES_PATH).await {
             Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
-            listed => typed(listed?["volumes"].take()),
+            listed => member(listed?, "volumes"),
         }
     }
 
@@ -172,13 +185,12 @@ impl OperationClient {
         let answer: Value = self.change(&format!("{BACKUPS_PATH}/{number}"), WriteRequest::Delete).await?;
         loop {
             let listed = self.backups().await?;
-            let mut backups = listed["backups"].as_array().into_iter().flatten();
-            if let Some(backup) = backups.find(|backup| backup["number"] == number) {
-                let failure = backup["removalFailure"].as_str().unwrap_or("the cluster still lists it");
+            if let Some(backup) = listed.backups.iter().find(|backup| backup.number == number) {
+                let failure = backup.removal_failure.as_deref().unwrap_or("the cluster still lists it");
                 return Err(ClientError::new(format!("the backup {number} stays: {failure}")));
             }
-            if !listed["removals"].as_array().is_some_and(|open| open.contains(&json!(number))) {
-                return Ok(answer["warning"].as_str().map(str::to_owned));
+            if !listed.removals.contains(&number) {
+                return member(answer, "warning");
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

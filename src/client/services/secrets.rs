@@ -33,3 +33,10 @@ pub fn encoded(value: &[u8]) -> Value {
         Err(_) => json!({ "base64": STANDARD.encode(value) }),
     }
 }
+
+/// The opposite of [`encoded`].
+pub fn decoded(body: &Value) -> Result<Vec<u8>> {
+    let data = || STANDARD.decode(body["base64"].as_str()?).ok();
+    let value = body["value"].as_str().map(Vec::from).or_else(data);
+    value.ok_or_else(|| ClientError::new("the reply of the cluster contains no secret"))
+}

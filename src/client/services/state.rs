@@ -11,6 +11,7 @@ use mesita_api::task_exit::was_stopped_in_engine;
 use mesita_api::task_labels::{HOST_IP, PROJECT, RESTART, SERVICE, host_address};
 use mesita_api::tasks::{instance_of, launch_of};
 use mesita_base::time::Timestamp;
+use mesita_definitions::listed::{ListedApp, ListedFailure, ListedTask, readable_part};
 use serde_json::Value;
 
 use crate::cluster::target::url_host;
@@ -50,8 +51,8 @@ pub struct Service {
     outdated: u64,
     /// When the configuration last changed. A change of the number of instances does not count.
     pub configured_at: Option<Timestamp>,
-    /// The task that failed last. `None` if the reply of the cluster did not contain it.
-    last_failure: Option<FailedTask>,
+    /// The task that failed last, if it ran the present configuration and the reply of the cluster contained it.
+    last_failure: Option<ListedFailure>,
     /// Whether its tasks can end without a restart.
     pub(crate) may_end: bool,
     /// The tasks that ended and are not started again.
@@ -60,16 +61,6 @@ pub struct Service {
     pub has_persistent_volumes: bool,
     /// The launches of such instances that do not count as restarts, by instance ID.
     pub(crate) earlier_launches: BTreeMap<String, u64>,
-}
-
-/// A task of a service that failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct FailedTask {
-    task_id: String,
-    /// Whether the task ran the present configuration of its service.
-    is_current: bool,
-    /// Why it failed. Empty if its agent did not say.
-    message: String,
 }
 
 impl Service {
@@ -143,9 +134,9 @@ impl Service {
         let tasks = instances.iter().map(|one| one.task_id.as_str());
         let by_instance: BTreeMap<&str, u64> =
             tasks.map(|task_id| (instance_of(task_id), self.restarts_of(task_id))).collect();
-        let is_waiting = |failed: &&FailedTask| {
+        let is_waiting = |failed: &&ListedFailure| {
             let is_back = by_instance.contains_key(instance_of(&failed.task_id));
-            failed.is_current && !is_back && (by_instance.len() as u64) < self.instances
+            !is_back && (by_instance.len() as u64) < self.instances
         };
         let waiting = self.last_failure.as_ref().filter(is_waiting);
         by_instance.values().sum::<u64>() + waiting.map_or(0, |failed| self.restarts_of(&failed.task_id))
@@ -153,8 +144,7 @@ impl Service {
 
     /// Why the last task of the present configuration failed.
     pub fn failure_message(&self) -> Option<&str> {
-        let failed = self.last_failure.as_ref().filter(|failed| failed.is_current)?;
-        Some(failed.message.as_str()).filter(|message| !message.is_empty())
+        Some(self.last_failure.as_ref()?.message.as_str()).filter(|message| !message.is_empty())
     }
 
     /// How often the instance with this task was started again. Launches after a change by a user are no restarts.
@@ -166,48 +156,37 @@ impl Service {
 
     /// Reads a service from an app in Marathon's JSON.
     pub fn from_json(app: &Value) -> Self {
-        let count = |key: &str| app[key].as_u64().unwrap_or_default();
-        let definitions = app["portDefinitions"].as_array().map(|list| (list, "port"));
-        let mappings = app["container"]["portMappings"].as_array().map(|list| (list, "servicePort"));
-        let ports = definitions.or(mappings).map_or_else(Vec::new, |(list, key)| {
-            list.iter().filter_map(|port| u32::try_from(port[key].as_u64()?).ok()).collect()
-        });
-        let time = |value: &Value| value.as_str().and_then(|text| Timestamp::parse_rfc3339(text).ok());
-        let configured_at = time(&app["versionInfo"]["lastConfigChangeAt"]);
-        let tasks = app["tasks"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let outdated = tasks.iter().filter(|task| time(&task["version"]) < configured_at).count();
-        let label = |name: &str| app["labels"][name].as_str();
-        let id = app["id"].as_str().unwrap_or_default();
-        let volumes = app["container"]["volumes"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let has_persistent_volumes = volumes.iter().any(|volume| volume["persistent"].is_object());
+        Self::new(&readable_part(app))
+    }
+
+    fn new(app: &ListedApp) -> Self {
+        let ports = app.port_definitions.iter().map(|port| port.port);
+        let configured_at = app.version_info.last_config_change_at;
+        let mut volumes = app.container.iter().flat_map(|container| &container.volumes);
         Self {
-            id: id.to_owned(),
-            project: label(PROJECT).map(str::to_owned),
-            name: label(SERVICE).unwrap_or(id).to_owned(),
-            replica: label(REPLICA).and_then(Replica::parse).map(Box::new),
-            is_job: app["labels"][mesita_api::jobs::SCHEDULE].is_string(),
+            id: app.id.clone(),
+            project: app.label(PROJECT).map(str::to_owned),
+            name: app.label(SERVICE).unwrap_or(&app.id).to_owned(),
+            replica: app.label(REPLICA).and_then(Replica::parse).map(Box::new),
+            is_job: app.labels.contains_key(mesita_api::jobs::SCHEDULE),
             // A user may stop a kept container whatever its restart policy is.
-            may_end: label(KEPT_CONTAINER).is_some()
-                || label(RESTART).is_some_and(|policy| !["always", "unless-stopped"].contains(&policy)),
+            may_end: app.label(KEPT_CONTAINER).is_some()
+                || app.label(RESTART).is_some_and(|policy| !["always", "unless-stopped"].contains(&policy)),
             ended: Vec::new(),
-            has_persistent_volumes,
+            has_persistent_volumes: volumes.any(|volume| volume.persistent.is_some()),
             earlier_launches: BTreeMap::new(),
-            instances: count("instances"),
-            running: count("tasksRunning"),
-            staged: count("tasksStaged"),
-            healthy: count("tasksHealthy"),
-            unhealthy: count("tasksUnhealthy"),
-            has_checks: app["healthChecks"].as_array().is_some_and(|checks| !checks.is_empty()),
-            deploying: app["deployments"].as_array().is_some_and(|deployments| !deployments.is_empty()),
-            ports,
-            version: app["version"].as_str().unwrap_or_default().to_owned(),
-            outdated: outdated as u64,
-            configured_at,
-            last_failure: app.get("lastTaskFailure").and_then(|failure| {
-                let is_current = time(&failure["version"]) >= configured_at;
-                let message = failure["message"].as_str().unwrap_or_default().to_owned();
-                Some(FailedTask { task_id: failure["taskId"].as_str()?.to_owned(), is_current, message })
-            }),
+            instances: app.instances,
+            running: app.tasks_running,
+            staged: app.tasks_staged,
+            healthy: app.tasks_healthy,
+            unhealthy: app.tasks_unhealthy,
+            has_checks: !app.health_checks.is_empty(),
+            deploying: !app.deployments.is_empty(),
+            ports: ports.chain(app.mappings().map(|port| port.service_port)).collect(),
+            version: app.version.clone(),
+            outdated: app.tasks.iter().filter(|task| task.version < configured_at).count() as u64,
+            configured_at: configured_at.map(|time| time.0),
+            last_failure: app.last_task_failure.clone().filter(|one| one.version >= configured_at),
         }
     }
 }
@@ -284,10 +263,8 @@ pub struct Instance {
     pub agent_id: String,
     /// Its ports on that machine.
     pub ports: Vec<u64>,
-    /// For each port, whether it is a UDP port.
-    is_udp: Vec<bool>,
-    /// For each port, the only address at which it is open. It is the same on every machine.
-    bound_to: Vec<Option<IpAddr>>,
+    /// For each port, whether it is for UDP, and the only address at which it is open. That is the same on every machine.
+    bindings: Vec<(bool, Option<IpAddr>)>,
     /// When it was launched (RFC 3339).
     pub staged_at: Option<String>,
     /// When it began to run (RFC 3339).
@@ -315,14 +292,12 @@ impl Instance {
     /// `host:port` for each port on the host, followed by `/udp` for UDP ports. A port that is open only at a certain
     /// address has this one.
     pub fn addresses(&self) -> Vec<String> {
-        let protocols = self.is_udp.iter().map(|is_udp| if *is_udp { "/udp" } else { "" });
-        let ports = self.ports.iter().zip(protocols.chain(std::iter::repeat("")));
-        let address = |(index, (port, protocol)): (usize, (&u64, &str))| {
-            let bound_to = self.bound_to.get(index).copied().flatten();
+        let address = |(index, port): (usize, &u64)| {
+            let (is_udp, bound_to) = self.bindings.get(index).copied().unwrap_or_default();
             let host = bound_to.map_or_else(|| self.host.clone(), |address| address.to_string());
-            format!("{}:{port}{protocol}", url_host(&host))
+            format!("{}:{port}{}", url_host(&host), if is_udp { "/udp" } else { "" })
         };
-        ports.enumerate().map(address).collect()
+        self.ports.iter().enumerate().map(address).collect()
     }
 
     /// The time at which the task started, or was launched if it has not started yet.
@@ -332,56 +307,32 @@ impl Instance {
 
     /// Reads a service and its instances from an app in Marathon's JSON, which must include the tasks.
     pub fn of_app(app: &Value) -> (Service, Vec<Self>) {
-        let service = Service::from_json(app);
-        let ports = [&app["portDefinitions"], &app["container"]["portMappings"]];
-        let ports = ports.iter().filter_map(|ports| ports.as_array()).flatten();
+        let app: ListedApp = readable_part(app);
+        let service = Service::new(&app);
         // Tasks do not list ports that are not mapped to the host.
-        let ports = ports.filter(|port| port.get("port").is_some() || !port["hostPort"].is_null());
-        let host_ip = |port: &Value| host_address(port["labels"][HOST_IP].as_str()?).ok();
-        let (is_udp, bound_to): (Vec<bool>, Vec<Option<IpAddr>>) = ports
-            .map(|port| {
-                (port["protocol"] == "udp", host_ip(port).filter(|address| !address.is_unspecified()))
-            })
-            .unzip();
-        let tasks = app["tasks"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let instances = tasks.iter().map(|task| Self {
-            is_udp: is_udp.clone(),
-            bound_to: bound_to.clone(),
-            role: Role::of(
-                task["checkResult"]["command"]["exitCode"].as_i64(),
-                task["checkResult"]["http"]["statusCode"].as_i64(),
-            )
-            .filter(|_| service.replica.is_some() && task["state"] == "TASK_RUNNING"),
-            ..Self::from_json(task, service.has_checks)
-        });
-        let instances = instances.collect();
+        let mapped = app.mappings().filter(|port| port.host_port.is_some());
+        let ports = app.port_definitions.iter().map(|port| (&port.protocol, &port.labels));
+        let ports = ports.chain(mapped.map(|port| (&port.protocol, &port.labels)));
+        let bindings = Vec::from_iter(ports.map(|(protocol, labels)| {
+            let address = labels.get(HOST_IP).and_then(|text| host_address(text).ok());
+            (protocol == "udp", address.filter(|address| !address.is_unspecified()))
+        }));
+        let instances = app.tasks.into_iter().map(|task| Self::new(task, &service, &bindings)).collect();
         (service, instances)
     }
 
-    fn from_json(task: &Value, has_checks: bool) -> Self {
-        let text = |key: &str| task[key].as_str().map(str::to_owned);
-        let results = task["healthCheckResults"].as_array();
-        let health = match results.map(Vec::as_slice) {
-            // Containers of pods without a check have no list.
-            Some([]) if has_checks => Health::Unknown,
+    fn new(task: ListedTask, service: &Service, bindings: &[(bool, Option<IpAddr>)]) -> Self {
+        let health = match task.health_check_results.as_deref() {
+            Some([]) if service.has_checks => Health::Unknown,
             None | Some([]) => Health::Unchecked,
-            Some(results) if results.iter().all(|result| result["alive"] == true) => Health::Healthy,
+            Some(results) if results.iter().all(|result| result.alive) => Health::Healthy,
             Some(_) => Health::Unhealthy,
         };
-        Self {
-            task_id: text("id").unwrap_or_default(),
-            service: text("appId").unwrap_or_default(),
-            state: text("state").unwrap_or_default(),
-            health,
-            role: None,
-            host: text("host").unwrap_or_default(),
-            agent_id: text("slaveId").unwrap_or_default(),
-            ports: task["ports"].as_array().into_iter().flatten().filter_map(Value::as_u64).collect(),
-            is_udp: Vec::new(),
-            bound_to: Vec::new(),
-            staged_at: text("stagedAt"),
-            started_at: text("startedAt"),
-        }
+        let role = task.check_result.values().find_map(|one| Role::of(one.exit_code, one.status_code));
+        let role = role.filter(|_| service.replica.is_some() && task.state == "TASK_RUNNING");
+        let ListedTask { state, host, ports, staged_at, started_at, .. } = task;
+        let (task_id, service, agent_id, bindings) = (task.id, task.app_id, task.slave_id, bindings.to_vec());
+        Self { task_id, service, state, health, role, host, agent_id, ports, bindings, staged_at, started_at }
     }
 }
 
@@ -445,7 +396,9 @@ mod tests {
     #[test]
     fn an_instance_is_unhealthy_when_one_check_fails() {
         let task = json!({ "id": "t", "ports": [1, 2], "host": "h", "healthCheckResults": [{ "alive": true }, { "alive": false }] });
-        let instance = Instance::from_json(&task, true);
+        let checked =
+            |task: &Value| Instance::of_app(&json!({ "healthChecks": [{}], "tasks": [task] })).1.remove(0);
+        let instance = checked(&task);
         assert_eq!(instance.health, Health::Unhealthy);
         assert_eq!(instance.addresses(), ["h:1", "h:2"]);
         let mappings =
@@ -456,8 +409,36 @@ mod tests {
         let mappings = json!([bound("127.0.0.1"), bound("0.0.0.0")]);
         let app = json!({ "id": "/a", "container": { "portMappings": mappings }, "tasks": [task] });
         assert_eq!(Instance::of_app(&app).1[0].addresses(), ["127.0.0.1:1", "h:2"]);
-        let without_result = Instance::from_json(&json!({ "healthCheckResults": [] }), true);
+        let without_result = checked(&json!({ "healthCheckResults": [] }));
         assert_eq!(without_result.health, Health::Unknown);
-        assert_eq!(Instance::from_json(&json!({}), true).health, Health::Unchecked, "a container of a pod");
+        assert_eq!(checked(&json!({})).health, Health::Unchecked, "a container of a pod");
+    }
+
+    #[test]
+    fn an_app_of_marathon_has_nulls_and_unknown_members() {
+        let task = json!({ "id": "a.1", "host": "h", "ports": [31], "startedAt": null, "ipAddresses": [] });
+        let volume = json!({ "containerPath": "d", "persistent": { "size": 1, "constraints": null } });
+        let (service, instances) = Instance::of_app(&json!({
+            "id": "/a", "cmd": null, "labels": null, "instances": 1, "tasksRunning": 1, "storeUrls": [],
+            "container": { "type": "MESOS", "docker": null, "volumes": [volume] }, "healthChecks": null,
+            "portDefinitions": [{ "port": 10_000, "protocol": "udp", "labels": null }], "tasks": [task],
+        }));
+        assert_eq!((service.status(), service.has_persistent_volumes), ("running", true));
+        assert_eq!(service.ports, [10_000]);
+        assert_eq!(instances[0].addresses(), ["h:31/udp"]);
+    }
+
+    #[test]
+    fn a_damaged_app_keeps_what_can_be_read() {
+        let (service, instances) = Instance::of_app(&json!({
+            "id": "/shop/a", "labels": { "size": 3, PROJECT: "shop" }, "instances": -1, "tasksRunning": 2,
+            "container": { "docker": {}, "volumes": [[], 7] }, "secrets": [],
+            "tasks": [null, { "id": "t", "version": "yesterday", "ports": ["http", 80] }],
+        }));
+        assert_eq!((service.project.as_deref(), service.instances, service.running), (Some("shop"), 0, 2));
+        assert_eq!((instances.len(), &instances[0].ports[..]), (1, &[80][..]));
+        for malformed in [json!(null), json!("text"), json!([1, 2])] {
+            assert_eq!(Service::from_json(&malformed), Service::from_json(&json!({})));
+        }
     }
 }

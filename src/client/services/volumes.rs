@@ -2,14 +2,33 @@
 
 use mesita_api::docker::is_name;
 use mesita_api::interfaces::OperatorApi as _;
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::client::MarathonClient;
+use super::client::{MarathonClient, member};
 use crate::Result;
 use crate::cluster::target::Target;
 
 /// Path of the volumes in Marathon's API, an extension of mesita.
-pub const VOLUMES_PATH: &str = "/v2/volumes";
+pub(super) const VOLUMES_PATH: &str = "/v2/volumes";
+
+/// A volume as the cluster lists it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListedVolume {
+    /// Its name in the engine, or the ID of a persistent volume.
+    pub name: String,
+    /// The machine that has it.
+    pub host: String,
+    /// The agent of that machine.
+    pub slave_id: String,
+    /// The task that uses it.
+    pub task_id: Option<String>,
+    /// The number of its open transfer.
+    pub transfer: Option<u64>,
+    /// Its old copies, each a `KnownCopy`. `volume ls --json` passes them on as the cluster's version writes them.
+    pub copies: Option<Vec<Value>>,
+}
 
 /// A volume of a Docker engine that no task uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,14 +44,10 @@ pub struct UnusedVolume<'a> {
 impl<'a> UnusedVolume<'a> {
     /// Finds these volumes in what the cluster lists. Persistent volumes of apps, which the service framework destroys,
     /// have names that no engine accepts.
-    pub fn all(listed: &'a Value) -> impl Iterator<Item = Self> {
-        let volumes = listed["volumes"].as_array().into_iter().flatten();
-        let unused = volumes.filter(|volume| volume["taskId"].is_null() && volume["transfer"].is_null());
-        let located = unused.filter_map(|volume| {
-            let (name, host) = (volume["name"].as_str()?, volume["host"].as_str()?);
-            Some(Self { name, host, agent_id: volume["slaveId"].as_str()? })
-        });
-        located.filter(|volume| is_name(volume.name))
+    pub fn all(listed: &'a [ListedVolume]) -> impl Iterator<Item = Self> {
+        let unused = listed.iter().filter(|volume| volume.task_id.is_none() && volume.transfer.is_none());
+        let in_engines = unused.filter(|volume| is_name(&volume.name));
+        in_engines.map(|volume| Self { name: &volume.name, host: &volume.host, agent_id: &volume.slave_id })
     }
 
     /// Removes the volume from its machine.
@@ -42,6 +57,14 @@ impl<'a> UnusedVolume<'a> {
     pub async fn remove(self, target: &Target) -> Result<()> {
         Ok(target.operator()?.remove_volume(self.agent_id.into(), self.name.to_owned()).await?)
     }
+}
+
+/// Lists the volumes of a cluster.
+///
+/// # Errors
+/// The cluster does not answer, or it is Marathon, which does not know the request.
+pub async fn list(services: &MarathonClient) -> Result<Vec<ListedVolume>> {
+    member(services.get(VOLUMES_PATH).await?, "volumes")
 }
 
 /// Gives up the data in a volume, so that a new one can be on another machine.
@@ -73,9 +96,10 @@ mod tests {
             volume("shop_data", Value::Null),
             volume("shop_logs", json!("shop_other.1")),
             volume("notes_db#data#0b6fa3f8", Value::Null),
+            { "name": "shop_moving", "transfer": 3, "copies": null, "later": 1 },
         ] });
+        let listed: Vec<ListedVolume> = member(listed, "volumes").expect("valid");
         let unused = UnusedVolume { name: "shop_data", host: "one", agent_id: "S1" };
         assert_eq!(UnusedVolume::all(&listed).collect::<Vec<_>>(), [unused]);
-        assert_eq!(UnusedVolume::all(&json!({})).next(), None);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::OnceLock;
 
+use mesita_api::ApiError;
 use mesita_api::project_scope::{ProjectOwnership, ProjectScope};
 
 use super::records::{Kind, Owners, owner_of, routes_of, stored, used_by};
@@ -55,11 +56,11 @@ impl ProjectAccess {
     ///
     /// # Errors
     /// What is beyond the project, as a sentence for the user.
-    pub fn check_app(&self, app: &AppSpec) -> Result<(), String> {
+    pub fn check_app(&self, app: &AppSpec) -> Result<(), ApiError> {
         if app.pod.is_some() || !self.has_app(app.id()) {
-            return Err(self.scope().refusal(app.id()));
+            return Err(ApiError::Forbidden(self.scope().refusal(app.id())));
         }
-        self.scope().check_app(&app.definition)?;
+        self.scope().check_app(&app.definition).map_err(ApiError::Forbidden)?;
         let foreign = used_by(app).into_iter().find(|(kind, name)| match kind {
             Kind::Group => false,
             Kind::Host => !self.has_host(name) && !self.has_shared_routes(app, name),
@@ -67,10 +68,8 @@ impl ProjectAccess {
         });
         let Some((kind, name)) = foreign else { return Ok(()) };
         let refusal = self.scope().refusal(&format!("the {}", kind.key(&name)));
-        Err(format!(
-            "{refusal}: it has another owner. Use another name, or deploy {} with an admin token",
-            app.id()
-        ))
+        let remedy = format!("Use another name, or deploy {} with an admin token", app.id());
+        Err(ApiError::Forbidden(format!("{refusal}: it has another owner. {remedy}")))
     }
 
     fn owners(&self) -> &Owners {

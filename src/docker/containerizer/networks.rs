@@ -40,7 +40,7 @@ use super::project_networks::{self, ProjectNetwork};
 use super::reap::reap_networks;
 use super::services::describe as engine_network;
 use super::subnets;
-use crate::engine::{explain, if_present};
+use crate::engine::{EngineError, explain, if_present};
 
 /// How long a network stays without a task that uses it.
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -232,7 +232,7 @@ impl Usage {
             // The engine would remove it, and then refuse to start the stopped containers.
             let removed = match project_networks::has_containers(client, &name, CONFIG_HASH).await {
                 true => Err("it has containers of a project".to_owned()),
-                false => remove(client, &name).await,
+                false => remove(client, &name).await.map_err(String::from),
             };
             match removed {
                 Ok(()) => self.set_name(&key, None),
@@ -562,7 +562,7 @@ pub const ADDRESS_RELAY_PREFIX: &str = "mesita-address-";
 ///
 /// # Errors
 /// The engine refuses.
-pub async fn remove(client: &bollard::Docker, name: &str) -> Result<(), String> {
+pub async fn remove(client: &bollard::Docker, name: &str) -> Result<(), EngineError> {
     if if_present(client.remove_network(name).await).is_ok() {
         return Ok(());
     }
@@ -575,8 +575,7 @@ pub async fn remove(client: &bollard::Docker, name: &str) -> Result<(), String> 
     {
         futures_util::future::try_join_all(users.keys().map(|id| super::reap::remove(client, id))).await?;
     }
-    if_present(client.remove_network(name).await)?;
-    Ok(())
+    if_present(client.remove_network(name).await).map(drop)
 }
 
 #[cfg(test)]

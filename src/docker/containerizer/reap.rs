@@ -10,7 +10,7 @@ use mesita_agent::containerizer::process::is_removed;
 use mesita_os::owner::{self, Owner};
 
 use super::{DataOwner, labels, networks};
-use crate::engine::{Engine, EngineError, all_containers, explain, is_absent, is_conflict};
+use crate::engine::{Engine, EngineError, all_containers, is_absent, is_conflict};
 
 /// Pause before another attempt to remove a container that the engine is still creating or removing.
 const REMOVAL_INTERVAL: Duration = Duration::from_millis(100);
@@ -125,13 +125,13 @@ impl Reaper {
 ///
 /// # Errors
 /// The engine does not answer, refuses, or stays busy with the container.
-pub async fn remove(client: &bollard::Docker, id: &str) -> Result<(), String> {
+pub async fn remove(client: &bollard::Docker, id: &str) -> Result<(), EngineError> {
     for _ in 0..MAX_REMOVAL_ATTEMPTS {
         let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
         match client.remove_container(id, Some(options)).await {
             Ok(()) => return Ok(()),
             Err(error) if is_absent(&error) || is_conflict(&error) => {}
-            Err(error) => return Err(explain(&error)),
+            Err(error) => return Err(error.into()),
         }
         let listed = all_containers(client, &[("label", &[labels::OWNER])]).await?;
         if listed.iter().all(|container| container.id.as_deref() != Some(id)) {
@@ -139,7 +139,7 @@ pub async fn remove(client: &bollard::Docker, id: &str) -> Result<(), String> {
         }
         tokio::time::sleep(REMOVAL_INTERVAL).await;
     }
-    Err("the engine is still busy with it; try again".to_owned())
+    Err(EngineError::Request("the engine is still busy with it; try again".to_owned()))
 }
 
 /// As [`Reaper::reap`], but only for networks. Returns the names of the networks that it removed, or found in a dry run,

@@ -194,7 +194,7 @@ async fn vacate(
             tracing::debug!(problem = %explain(&error), %container, "cannot disconnect a container");
         }
     }
-    remove(client, network).await
+    Ok(remove(client, network).await?)
 }
 
 /// The settings of a container for a network with these subnets.

@@ -60,8 +60,11 @@ impl TaskContainer {
     }
 
     /// Finds a container that outlives its tasks. Its labels name only the first one, so its process identifies a later one.
-    async fn find_kept(client: bollard::Docker, location: &TaskLocation) -> Result<Option<Self>, String> {
-        for container in claims::list(&client, &[labels::KEPT]).await? {
+    async fn find_kept(
+        client: bollard::Docker,
+        location: &TaskLocation,
+    ) -> Result<Option<Self>, EngineError> {
+        for container in claims::list(&client, &[labels::KEPT]).await.map_err(EngineError::Request)? {
             let own = container.labels.unwrap_or_default();
             let is_of_app = labels::is_kept_for_app_of(&own, &location.task_id);
             let Some(engine_id) = container.id.filter(|_| is_of_app) else { continue };
@@ -78,12 +81,12 @@ impl TaskContainer {
     ///
     /// # Errors
     /// No engine answers.
-    pub async fn find(location: &TaskLocation) -> Result<Option<Self>, String> {
+    pub async fn find(location: &TaskLocation) -> Result<Option<Self>, EngineError> {
         if !is_name(&location.container_id) {
-            return Err(format!("{:?} is not the id of a container", location.container_id));
+            let problem = format!("{:?} is not the id of a container", location.container_id);
+            return Err(EngineError::Request(problem));
         }
-        let engine = Engine::default();
-        let client = engine.client().await?.clone();
+        let client = Engine::default().client().await?.clone();
         let name = name_of(&location.container_id);
         let Some(found) = if_present(client.inspect_container(&name, None).await)? else {
             return Self::find_kept(client, location).await;

@@ -117,7 +117,7 @@ impl RegistryLogins {
     ///
     /// # Errors
     /// `config` has another form. The text does not repeat it.
-    pub fn after(self, config: &[u8]) -> Result<Self, String> {
+    pub(crate) fn after(self, config: &[u8]) -> Result<Self, String> {
         let config = ConfigFile::parse(config)
             .map_err(|_| "the login for the registry does not have the form of Docker's config.json")?;
         Ok(Self { first: Some(Arc::new(config)), ..self })

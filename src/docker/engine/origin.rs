@@ -70,13 +70,10 @@ pub async fn digest_in_registry(
     client: &bollard::Docker,
     image: &str,
     logins: &RegistryLogins,
-) -> Result<String, String> {
+) -> Result<String, EngineError> {
     let (credentials, _) = credentials_for(registry(image), logins).await;
-    let found = client
-        .inspect_registry_image(&with_tag(image), credentials)
-        .await
-        .map_err(|error| explain(&error))?;
-    found.descriptor.digest.ok_or_else(|| "the registry names no digest".to_owned())
+    let found = client.inspect_registry_image(&with_tag(image), credentials).await?;
+    found.descriptor.digest.ok_or_else(|| EngineError::Request("the registry names no digest".to_owned()))
 }
 
 /// Checks that the registry has the tag, and the content that this engine has. The tag may have moved on since the pull.

@@ -4,6 +4,7 @@ use bollard::query_parameters::PushImageOptionsBuilder;
 use futures_util::TryStreamExt as _;
 use mesita_api::docker::{registry, with_tag};
 
+use super::EngineError;
 use super::connection::explain;
 use super::credentials::RegistryLogins;
 use super::pull::credentials_for;
@@ -12,18 +13,16 @@ use super::pull::credentials_for;
 ///
 /// # Errors
 /// The engine does not have the image, or the registry does not take it. The text says why.
-pub async fn push(client: &bollard::Docker, image: &str, logins: &RegistryLogins) -> Result<(), String> {
+pub async fn push(client: &bollard::Docker, image: &str, logins: &RegistryLogins) -> Result<(), EngineError> {
     // For a name without a tag, the engine would push every tag.
     let tagged = with_tag(image);
     let Some((repository, tag)) = tagged.rsplit_once(':').filter(|_| !image.contains('@')) else {
-        return Err("a name with a digest cannot be pushed; use a tag".to_owned());
+        return Err(EngineError::Request("a name with a digest cannot be pushed; use a tag".to_owned()));
     };
     let (credentials, login_problem) = credentials_for(registry(image), logins).await;
     let options = PushImageOptionsBuilder::new().tag(tag).build();
     let messages = client.push_image(repository, Some(options), credentials);
     let pushed = messages.try_for_each(|_| std::future::ready(Ok(()))).await;
-    pushed.map_err(|error| match login_problem {
-        Some(cause) => format!("{} (without credentials, because {cause})", explain(&error)),
-        None => explain(&error),
-    })
+    let note = login_problem.map(|cause| format!(" (without credentials, because {cause})"));
+    pushed.map_err(|error| EngineError::Request(explain(&error) + &note.unwrap_or_default()))
 }

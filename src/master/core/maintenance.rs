@@ -62,7 +62,8 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), ApiError> {
         // This cannot fail, because the registry has applied the same change to the same state.
-        let new = Arc::new(self.maintenance.after(change).map_err(ApiError::Internal)?);
+        let new =
+            Arc::new(self.maintenance.after(change).map_err(|error| ApiError::Internal(error.to_string()))?);
         let old = std::mem::replace(&mut self.maintenance, Arc::clone(&new));
         let agents = old.changed_machines(&new).flat_map(|key| self.agents.on_machine(key));
         let agents = agents.filter_map(|id| Some((id.clone(), Arc::clone(&self.agents.get(id)?.info))));

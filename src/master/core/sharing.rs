@@ -145,7 +145,8 @@ impl Master {
         effects: &mut Vec<Effect>,
     ) -> Result<(), ApiError> {
         // This cannot fail, because the registry has applied the same change to the same state.
-        Arc::make_mut(&mut self.sharing).apply(change).map_err(ApiError::Internal)?;
+        let applied = Arc::make_mut(&mut self.sharing).apply(change);
+        applied.map_err(|error| ApiError::Internal(error.to_string()))?;
         change.removed_quotas.iter().for_each(|role| self.allocator.set_quota(role, None));
         apply_sharing(&mut self.allocator, &change.set);
         let is_in_use = |weighted: &Role| {

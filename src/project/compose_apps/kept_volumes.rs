@@ -7,14 +7,14 @@ use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_compose::reader::Project;
 use mesita_compose::reader::model::MountSource;
 use mesita_docker::engine::volumes::{ExistingVolume, VolumeSettings};
-use mesita_docker::engine::{Engine, explain};
+use mesita_docker::engine::{Engine, EngineError};
 
 /// Gives the volumes of a project that must stay as they are their present driver and options, so that their services
 /// do not restart in vain. Returns a warning for each of them.
 ///
 /// # Errors
 /// The engine does not answer.
-pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec<String>, String> {
+pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec<String>, EngineError> {
     let mounts = project.services.values().flat_map(|service| &service.mounts);
     let mounted: BTreeSet<&String> = mounts
         .filter_map(|mount| match &mount.source {
@@ -58,9 +58,8 @@ pub async fn keep_existing(engine: &Engine, project: &mut Project) -> Result<Vec
 }
 
 /// Whether a container mounts a volume, even one that has stopped.
-async fn is_in_use(client: &bollard::Docker, volume: &str) -> Result<bool, String> {
+async fn is_in_use(client: &bollard::Docker, volume: &str) -> Result<bool, EngineError> {
     let filters = HashMap::from([("volume", vec![volume])]);
     let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
-    let containers = client.list_containers(Some(options)).await.map_err(|error| explain(&error))?;
-    Ok(!containers.is_empty())
+    Ok(!client.list_containers(Some(options)).await?.is_empty())
 }

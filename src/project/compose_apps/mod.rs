@@ -8,7 +8,9 @@ use mesita_client::local::folder;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::{self, ImageFacts, RequiredThing, Requirement};
 use mesita_compose::reader::{Loaded, Project, summaries};
-use mesita_docker::engine::{Engine, PullProgress, RegistryLogins, find_image, has_network, has_volume};
+use mesita_docker::engine::{
+    Engine, EngineError, PullProgress, RegistryLogins, find_image, has_network, has_volume,
+};
 use mesita_images::archives::ClusterArchives;
 use mesita_images::{ImageEvent, ImageRequest, described_by_cluster, known, prepare};
 use serde_json::Value;
@@ -103,7 +105,7 @@ pub fn config_hash(hashed_text: &str) -> String {
 ///
 /// # Errors
 /// The engine does not answer.
-pub async fn user_of(engine: &Engine, named: Option<&str>, image: &str) -> Result<String, String> {
+pub async fn user_of(engine: &Engine, named: Option<&str>, image: &str) -> Result<String, EngineError> {
     if let Some(user) = named.filter(|user| !user.is_empty()) {
         return Ok(user.to_owned());
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use mesita_api::kept_container::Hook;
 use mesita_compose::reader::model::{WatchAction, WatchRule};
-use mesita_images::Patterns;
+use mesita_images::{PatternError, Patterns};
 
 /// Files that no rule watches: those of Git, and temporary files of editors.
 const NEVER_WATCHED: [&str; 9] = [
@@ -64,7 +64,7 @@ impl Rule {
     pub(super) fn new(
         definition: WatchRule,
         excluded: Option<&(PathBuf, Vec<String>)>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PatternError> {
         let mut ignored = vec![
             (definition.path.clone(), Patterns::new(NEVER_WATCHED)?),
             (definition.path.clone(), patterns_of(&definition.ignore)?),
@@ -108,7 +108,7 @@ impl Rule {
 }
 
 /// Reads patterns as people write paths: `./cache`, `a//b` and `a/../b` mean the same as without the detour.
-fn patterns_of(texts: &[String]) -> Result<Patterns, String> {
+fn patterns_of(texts: &[String]) -> Result<Patterns, PatternError> {
     Patterns::new(texts.iter().filter_map(|text| Patterns::clean(text)))
 }
 

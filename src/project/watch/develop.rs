@@ -229,7 +229,8 @@ pub(super) fn rules_of(service: &Service) -> Result<Vec<Rule>> {
         }
         _ => None,
     };
-    service.watch.iter().map(|rule| Rule::new(rule.clone(), excluded.as_ref()).map_err(&wrong)).collect()
+    let rules = service.watch.iter().map(|rule| Rule::new(rule.clone(), excluded.as_ref()));
+    rules.map(|rule| rule.map_err(|error| wrong(error.to_string()))).collect()
 }
 
 /// The rules as they are in the compose file.

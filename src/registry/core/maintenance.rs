@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::ApiError;
 use mesita_api::maintenance::{keys_of_agent, machine_key};
 use mesita_api::registry as wire;
 use mesita_api::v1::maintenance::Schedule;
@@ -75,9 +76,9 @@ impl Maintenance {
     ///
     /// # Errors
     /// A machine is in the wrong mode.
-    pub fn after(&self, change: &MaintenanceChange) -> Result<Self, String> {
+    pub fn after(&self, change: &MaintenanceChange) -> Result<Self, ApiError> {
         let refuse = |machine: Option<&String>, problem: &str| {
-            machine.map_or(Ok(()), |machine| Err(format!("The machine {machine:?} {problem}")))
+            machine.map_or(Ok(()), |key| Err(ApiError::Invalid(format!("The machine {key:?} {problem}"))))
         };
         match change {
             MaintenanceChange::Schedule(schedule) => {

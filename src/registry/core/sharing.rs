@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::ApiError;
 use mesita_api::quota::{Quota, Weight};
 use mesita_api::registry as wire;
 use mesita_api::resources::Amounts;
@@ -33,16 +34,15 @@ impl Sharing {
     ///
     /// # Errors
     /// Too many roles would have quota or weights.
-    pub fn apply(&mut self, change: &SharingChange) -> Result<(), String> {
+    pub fn apply(&mut self, change: &SharingChange) -> Result<(), ApiError> {
         let quotas = change.set.quotas.keys().filter(|role| !self.quotas.contains_key(*role)).count();
         let is_new = |(role, weight): &(&Role, &Weight)| {
             **weight != Weight::DEFAULT && !self.weights.contains_key(*role)
         };
         let weights = change.set.weights.iter().filter(is_new).count();
         if (self.quotas.len() + quotas).max(self.weights.len() + weights) > MAX_ROLES {
-            return Err(format!(
-                "Up to {MAX_ROLES} roles can have quota, and as many a weight: remove some first"
-            ));
+            let limit = format!("Up to {MAX_ROLES} roles can have quota, and as many a weight");
+            return Err(ApiError::Invalid(format!("{limit}: remove some first")));
         }
         for role in &change.removed_quotas {
             self.quotas.remove(role);

@@ -269,8 +269,12 @@ impl State {
                 self.join(&token, join_request_digest, master, time)?
             }
             Change::Access(change) => Arc::make_mut(&mut self.access).apply(change, time)?,
-            Change::Sharing(change) => Arc::make_mut(&mut self.sharing).apply(&change)?,
-            Change::Maintenance(change) => self.maintenance = Arc::new(self.maintenance.after(&change)?),
+            Change::Sharing(change) => {
+                Arc::make_mut(&mut self.sharing).apply(&change).map_err(|error| error.to_string())?
+            }
+            Change::Maintenance(change) => {
+                self.maintenance = self.maintenance.after(&change).map_err(|error| error.to_string())?.into()
+            }
             Change::Service(command) => return Ok(self.apply_to_service(command, time)),
             Change::RaiseVersion(version) => self.version = self.version.max(version),
         }

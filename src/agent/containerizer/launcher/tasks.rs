@@ -177,8 +177,7 @@ impl Tasks {
         if let Some((first, rest)) = program.argv.split_first() {
             command.arg0(first).args(rest);
         }
-        child::limit_resources(&mut command, &program.rlimits)
-            .map_err(|name| format!("this system has no limit RLMT_{name}"))?;
+        child::limit_resources(&mut command, &program.rlimits).map_err(|error| error.to_string())?;
         command.env_clear().envs(program.environment.iter().map(|(name, value)| (name, value)));
         let directory = OpenSandbox::open(Path::new(&program.sandbox))
             .map_err(|error| format!("the sandbox {} cannot be opened: {error}", program.sandbox))?;

@@ -24,7 +24,7 @@ impl TaskProcesses {
     ///
     /// # Errors
     /// The task belongs to another user, or runs in other namespaces.
-    pub fn find(location: &TaskLocation) -> Result<Option<Self>, String> {
+    pub fn find(location: &TaskLocation) -> Result<Option<Self>, ContainerError> {
         let first = location.pid.and_then(|pid| i32::try_from(pid).ok()).unwrap_or(0);
         let Some(details) = processes::details(first) else { return Ok(None) };
         // A program may overwrite its own environment. Then its children still have it.
@@ -41,12 +41,12 @@ impl TaskProcesses {
             let is_ours =
                 location.pid.is_some_and(|pid| processes::is_in_cgroup(pid, &location.container_id));
             let owner = users::name_of(details.account.uid);
-            let refusal =
-                || format!("the task belongs to {owner}; use sudo, or type the command as that user");
-            return if is_ours { Err(refusal()) } else { Ok(None) };
+            let refusal = format!("the task belongs to {owner}; use sudo, or type the command as that user");
+            return if is_ours { Err(ContainerError::System(refusal)) } else { Ok(None) };
         };
         if !processes::is_here(first) {
-            return Err("the agent of the task runs in a container; type the command there".to_owned());
+            let refusal = "the agent of the task runs in a container; type the command there";
+            return Err(ContainerError::Unsupported(refusal));
         }
         Ok(Some(Self(TaskCommands { first, environment, sandbox, account: details.account })))
     }

@@ -193,7 +193,7 @@ fn recovery_refuses_damaged_checkpoints_by_name() {
         for (format, why) in [(0, "cannot be read"), (99, "upgrade this node")] {
             damaged[at].1[0] = format;
             let agent = &mut crate::core::Agent::new(config.clone(), 9);
-            let problem = agent.recover(&damaged).expect_err("refused");
+            let problem = agent.recover(&damaged).expect_err("refused").to_string();
             assert!(problem.contains(why), "{name}: {problem}");
         }
     }

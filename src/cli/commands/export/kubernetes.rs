@@ -23,7 +23,6 @@ use mesita_project::compose_apps::user_of;
 use mesita_project::sources::{Sources, no_definitions};
 use serde_json::{Value, json};
 
-use crate::commands::secret::decoded;
 use crate::output::{Printer, Report};
 
 /// Prints the manifests, and their notes as warnings.
@@ -83,7 +82,7 @@ pub(super) async fn of_cluster(
         );
         for secret in spec.definition.secrets.values().filter(|_| with_secrets) {
             let reply = client.get(&secrets::path(&secret.source)?).await?;
-            let value = decoded(&reply)
+            let value = secrets::decoded(&reply)
                 .map_err(|_| ClientError::new(format!("the cluster sent no value for {}", secret.source)))?;
             input.secrets.insert(secret.source.clone(), value);
         }

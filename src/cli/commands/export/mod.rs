@@ -13,6 +13,7 @@ use mesita_client::services::client::{MarathonClient, absolute, unknown};
 use mesita_client::services::groups::{ListedGroup, ListedService};
 use mesita_client::services::state::Service;
 use mesita_client::{ClientError, Exit, Result};
+use mesita_definitions::listed::{ListedApp, readable_part};
 use mesita_definitions::{ids, is_in_group};
 use mesita_project::cluster_search;
 use serde_json::{Map, Value, json};
@@ -161,9 +162,9 @@ fn warnings(root: &Value, exported: &Value, chosen: &BTreeSet<&str>) -> Vec<Stri
         let texts = match (chosen.contains(id.as_str()), is_pod) {
             (true, true) => {
                 let error = "Marathon takes pods only at /v2/pods, and ignores them in this document";
-                std::iter::once(error.to_owned()).chain(losses(&definition)).collect()
+                std::iter::once(error.to_owned()).chain(losses(&readable_part(&definition))).collect()
             }
-            (true, false) => losses(&definition),
+            (true, false) => losses(&readable_part(&definition)),
             (false, false) if is_removed(&id, &kept) => {
                 vec!["a PUT of this document to /v2/groups removes other apps, such as".to_owned()]
             }
@@ -178,14 +179,12 @@ fn warnings(root: &Value, exported: &Value, chosen: &BTreeSet<&str>) -> Vec<Stri
 }
 
 /// What is missing in the exported definition of an app or a pod, or has no effect in Marathon.
-fn losses(app: &Value) -> Vec<String> {
-    let labels = LABELS_OF_MESITA.into_iter().filter(|label| app["labels"].get(label).is_some());
-    let mut ports = app["container"]["portMappings"].as_array().into_iter().flatten();
-    let has_address = ports.any(|port| port["labels"].get(HOST_IP).is_some());
+fn losses(app: &ListedApp) -> Vec<String> {
+    let labels = LABELS_OF_MESITA.into_iter().filter(|label| app.label(label).is_some());
+    let has_address = app.mappings().any(|port| port.labels.contains_key(HOST_IP));
     let ignored = labels.chain(has_address.then_some(HOST_IP));
     let ignored = ignored.map(|label| format!("Marathon ignores the label {label}"));
-    let has_secrets = app["secrets"].as_object().is_some_and(|secrets| !secrets.is_empty());
-    let secrets = has_secrets.then(|| "the values of secrets are not exported".to_owned());
+    let secrets = (!app.secrets.is_empty()).then(|| "the values of secrets are not exported".to_owned());
     ignored.chain(secrets).collect()
 }
 

@@ -66,7 +66,7 @@ pub(crate) async fn node(arguments: NodeArgs, settings: &Settings, printer: Prin
     line["peer"] = node.addresses().peer.map(|address| address.to_string()).into();
     line["advertised_peer"] = node.addresses().advertised_peer.clone().into();
     let _announcement = announce_to_commands(&line);
-    let outcome = match announce(&line, printer) {
+    let outcome = match announce(&node, &line, printer) {
         Ok(()) => {
             tell(News::Ready);
             until_the_end(&mut node, &mut interrupt, &mut drain, printer).await
@@ -161,23 +161,12 @@ fn announce_to_commands(line: &serde_json::Value) -> Option<Announcement> {
     clusters::announce(&node).inspect_err(|error| tracing::debug!("the node is not announced: {error}")).ok()
 }
 
-fn announce(line: &serde_json::Value, printer: Printer) -> Result<()> {
+fn announce(node: &Node, line: &serde_json::Value, printer: Printer) -> Result<()> {
     if printer.is_json() {
         return printer.data(&[line.to_string()]);
     }
     let mut lines = vec![format!("mesita {} runs a node", env!("CARGO_PKG_VERSION"))];
-    // Skip the APIs that the node does not have in its roles.
-    for (name, value) in [
-        ("Mesos API   ", &line["masters"][0]),
-        ("Agent API   ", &line["agents"][0]),
-        ("Marathon API", &line["marathon"]),
-        ("Web page    ", &line["ui"]),
-        ("DNS         ", &line["dns"]),
-        ("Other nodes ", &line["advertised_peer"]),
-        ("Data        ", &line["data_dir"]),
-    ] {
-        lines.extend(value.as_str().map(|value| format!("  {name}  {value}")));
-    }
+    lines.extend(ready::described(node, node.addresses().dns.map(|address| address.to_string())));
     lines.push("Ctrl-C ends the node; its tasks go on.".to_owned());
     printer.data(&lines)
 }

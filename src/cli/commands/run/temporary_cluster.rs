@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use mesita_api::config::{HostAccess, NodeConfig};
+use mesita_api::config::HostAccess;
 use mesita_client::cluster::local_node::LocalNode;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::clusters::{self, RunningCluster};
@@ -40,8 +40,8 @@ pub(super) async fn find_or_start(global: &Global) -> Result<(Target, Option<Nod
                 printer.note("no cluster is running; starting the task in one of its own");
             }
             let config = setup::resolve(&Settings::none(NodeCommand::Dev))?.on_free_ports();
-            let (target, node) = start(config).await?;
-            Ok((target, Some(node)))
+            let node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
+            Ok((ready::target(&node), Some(node)))
         }
     }
 }
@@ -61,11 +61,11 @@ pub(super) async fn for_project(
     let mut config = setup::resolve(&Settings::none(NodeCommand::Dev))?.on_free_ports();
     // Only the user who starts the cluster can deploy to it.
     config.docker = HostAccess::of_engine_user();
-    let (target, node) = start(config).await?;
+    let node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
     if node.wait_for_agents(AGENT_TIMEOUT).await.is_err() {
         tracing::warn!("the agent has not registered so far");
     }
-    let target = target.with_project(&project);
+    let target = ready::target(&node).with_project(&project);
     let mut cluster = RunningCluster::own(&ready::line(&node), project, false);
     cluster.is_temporary = true;
     // A cluster with nothing but the task does not run the project, and must not keep `up` from starting it.
@@ -82,12 +82,6 @@ pub(super) async fn for_project(
         }
     }
     stop(node, outcome, printer, &mut end).await
-}
-
-async fn start(config: NodeConfig) -> Result<(Target, Node)> {
-    let node = Box::pin(Node::start(config)).await.map_err(ClientError::of)?;
-    let first = node.addresses().master_urls().into_iter().next().unwrap_or_default();
-    Ok((Target::at(first), node))
 }
 
 /// Stops the cluster after the task, and returns the `outcome` of the task. The second interrupt skips the grace

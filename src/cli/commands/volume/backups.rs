@@ -13,8 +13,9 @@ use mesita_api::transfers::{
 };
 use mesita_client::cluster::target::Target;
 use mesita_client::services::backup_files;
-use mesita_client::services::operations::OperationClient;
+use mesita_client::services::operations::{BackupList, OperationClient};
 use mesita_client::{ClientError, Result};
+use mesita_definitions::listed::readable_part;
 use serde_json::{Value, json};
 
 use super::transfers::{self, StartArgs};
@@ -183,7 +184,7 @@ pub(super) async fn backup(arguments: BackupArgs, target: &Target, printer: Prin
             }
             None => operations.remove_schedule(&volume, no_schedule.flatten()).await?,
         }
-        let mut report = listing(&operations.backups().await?, Some(&volume))?;
+        let mut report = listing(operations.backups().await?, Some(&volume));
         report.lines = schedule_lines(&report.json["schedules"]);
         if report.lines.is_empty() {
             report.lines.push(format!("{volume} has no schedule any more; its backups stay"));
@@ -342,12 +343,11 @@ pub(super) async fn list(
         Some(name) => Some(operations.volume_name(name).await?),
         None => None,
     };
-    listing(&operations.backups().await?, volume.as_deref())
+    Ok(listing(operations.backups().await?, volume.as_deref()))
 }
 
-fn listing(document: &Value, volume: Option<&str>) -> Result<Report> {
-    let mut backups: Vec<Backup> =
-        serde_json::from_value(document["backups"].clone()).map_err(ClientError::of)?;
+fn listing(listed: BackupList, volume: Option<&str>) -> Report {
+    let BackupList { mut backups, mut schedules, cluster, .. } = listed;
     backups.retain(|backup| volume.is_none_or(|volume| backup.volumes.iter().any(|name| name == volume)));
     let (mut table, now) = (Table::new(&["NUMBER", "VOLUMES", "MADE", "SIZE", "ARCHIVE", "VERIFIED"]), now());
     for backup @ Backup { number, volumes, time, bytes, file, is_of_earlier_volume, is_of_old_copy, .. } in
@@ -373,12 +373,10 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report> {
     let numbers = backups.iter().map(|backup| backup.number.to_string()).collect();
     let mut report =
         Report::table("backups", backups.iter().map(|backup| json!(backup)).collect(), &table, numbers);
-    let schedules = document["schedules"].as_array().into_iter().flatten();
-    report.json["schedules"] =
-        schedules.filter(|one| volume.is_none_or(|volume| one["volume"] == volume)).cloned().collect();
+    schedules.retain(|one| volume.is_none_or(|name| readable_part::<ListedSchedule>(one).volume == name));
+    report.json["schedules"] = schedules.into();
     report.lines.extend(schedule_lines(&report.json["schedules"]));
-    let of_cluster: Vec<ClusterSchedule> =
-        serde_json::from_value(document["cluster"].clone()).unwrap_or_default();
+    let of_cluster: Vec<ClusterSchedule> = readable_part(&cluster);
     let shown = of_cluster.into_iter().map(|ClusterSchedule { last, .. }| {
         let age = last.time.map_or_else(
             || "not stored yet".to_owned(),
@@ -396,28 +394,35 @@ fn listing(document: &Value, volume: Option<&str>) -> Result<Report> {
             backup.removal_failure.as_ref()?
         ))
     }));
-    Ok(report)
+    report
+}
+
+/// A schedule in a [`BackupList`]. Earlier versions write no `number` and no `retention`.
+#[derive(Default, serde::Deserialize)]
+struct ListedSchedule {
+    volume: String,
+    number: Option<u32>,
+    schedule: Option<ScheduleRequest>,
+    retention: Option<Retention>,
+    next: Option<String>,
+    failure: Option<String>,
 }
 
 fn schedule_lines(schedules: &Value) -> Vec<String> {
-    let lines = |one: &Value| {
-        let ScheduleRequest { cron, time_zone, keep, store, .. } =
-            serde_json::from_value(one["schedule"].clone()).ok()?;
-        let (volume, next) = (one["volume"].as_str()?, one["next"].as_str().unwrap_or("never"));
-        let store = store.to_string();
-        let number = one["number"].as_u64().map(|number| format!(" (schedule {number})")).unwrap_or_default();
-        let keep =
-            serde_json::from_value(one["retention"].clone()).unwrap_or_else(|_| Retention::of_last(keep));
+    let lines = |ListedSchedule { volume, number, schedule, retention, next, failure }| {
+        let ScheduleRequest { cron, time_zone, keep, store, .. } = schedule?;
+        let (store, next) = (store.to_string(), next.as_deref().unwrap_or("never"));
+        let number = number.map(|number| format!(" (schedule {number})")).unwrap_or_default();
+        let keep = retention.unwrap_or_else(|| Retention::of_last(keep));
         let first = format!(
             "{volume} is backed up at \"{cron}\" ({time_zone}) to {}, next at {next}; {keep} stay{number}",
             store.trim_end_matches(':')
         );
-        let failure = one["failure"]
-            .as_str()
+        let failure = failure
             .map(|failure| format!("warning: the last scheduled backup of {volume} has failed: {failure}"));
         Some(std::iter::once(first).chain(failure))
     };
-    schedules.as_array().into_iter().flatten().filter_map(lines).flatten().collect()
+    readable_part::<Vec<ListedSchedule>>(schedules).into_iter().filter_map(lines).flatten().collect()
 }
 
 #[cfg(test)]
@@ -435,5 +440,19 @@ mod tests {
         for typed in ["s3://", "s3://bucket", "node:two", "gs://b/x.tar", ""] {
             assert!(s3.file(typed).is_err(), "{typed}");
         }
+    }
+
+    #[test]
+    fn the_schedule_of_an_earlier_version_is_shown_and_passed_on() {
+        let s3 = S3Args { s3_endpoint: None, s3_region: "eu".to_owned(), s3_secret: "s".to_owned() };
+        let store = s3.file("s3://b/x.tar").expect("valid").expect("not local").store;
+        let schedule = json!({ "cron": "0 3 * * *", "timeZone": "UTC", "keep": 2, "store": store });
+        let own = json!({ "volume": "db", "schedule": schedule, "next": null, "failure": "no space" });
+        let answer = json!({ "backups": [], "schedules": [own, { "volume": "other" }, 7] });
+        let report = listing(serde_json::from_value(answer).expect("valid"), Some("db"));
+        assert_eq!(report.json["schedules"].to_string(), json!([own]).to_string());
+        let text = report.lines.join("\n");
+        assert!(text.contains(&format!("next at never; {} stay\n", Retention::of_last(2))), "{text}");
+        assert!(text.ends_with("backup of db has failed: no space"), "{text}");
     }
 }

@@ -8,14 +8,16 @@ mod replace;
 pub(crate) mod transfers;
 
 use clap::Subcommand;
+use mesita_api::copies::KnownCopy;
 use mesita_client::Result;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::agent_names::NamesOfAgents;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::names::with_short_names;
 use mesita_client::services::operations::OperationClient;
-use mesita_client::services::volumes::{UnusedVolume, VOLUMES_PATH, give_up};
-use serde_json::{Value, json};
+use mesita_client::services::volumes::{self, ListedVolume, UnusedVolume, give_up};
+use mesita_definitions::listed::readable_part;
+use serde_json::json;
 
 use self::backups::{BackupArgs, BackupsArgs, RestoreArgs, VerifyArgs};
 use self::copies::UseArgs;
@@ -134,11 +136,8 @@ pub(crate) async fn volume(command: VolumeCommand, target: &Target, printer: Pri
             copies::remove(names, &copy, yes, &operations, printer).await?
         }
         VolumeCommand::Ls => {
-            let mut report = list(
-                &services.get(VOLUMES_PATH).await?,
-                services.project(),
-                &NamesOfAgents::read(target).await,
-            );
+            let listed = volumes::list(&services).await?;
+            let mut report = list(&listed, services.project(), &NamesOfAgents::read(target).await);
             let removed = operations.copies().await?.into_iter().map(|volume| volume.name);
             let removed: Vec<String> = removed.filter(|name| !report.ids.contains(name)).collect();
             if !removed.is_empty() {
@@ -148,9 +147,9 @@ pub(crate) async fn volume(command: VolumeCommand, target: &Target, printer: Pri
         }
         VolumeCommand::Rm { names, yes, .. } => {
             if !yes && data_loss::can_ask() {
-                confirm(&names, &services.get(VOLUMES_PATH).await?, printer)?;
+                confirm(&names, &volumes::list(&services).await?, printer)?;
             }
-            let listed = services.get(VOLUMES_PATH).await?;
+            let listed = volumes::list(&services).await?;
             for name in &names {
                 remove(&services, &listed, name, printer).await?;
             }
@@ -162,18 +161,21 @@ pub(crate) async fn volume(command: VolumeCommand, target: &Target, printer: Pri
 }
 
 /// Asks for all volumes before the first one is removed. The cluster refuses those that it does not list.
-fn confirm(names: &[String], listed: &Value, printer: Printer) -> Result<()> {
+fn confirm(names: &[String], listed: &[ListedVolume], printer: Printer) -> Result<()> {
     for name in names {
-        let mut volumes = listed["volumes"].as_array().into_iter().flatten();
-        let Some(volume) = volumes.find(|volume| volume["name"] == **name) else { continue };
-        let host = volume["host"].as_str().unwrap_or_default();
+        let Some(ListedVolume { host, .. }) = listed.iter().find(|one| one.name == *name) else { continue };
         data_loss::ask(&format!("removing the volume {name} destroys its data on {host}"), name, printer)?;
     }
     Ok(())
 }
 
 /// Removes a volume, or at least gives up its data. Warns if the volume stays on its machine.
-async fn remove(services: &MarathonClient, listed: &Value, name: &str, printer: Printer) -> Result<()> {
+async fn remove(
+    services: &MarathonClient,
+    listed: &[ListedVolume],
+    name: &str,
+    printer: Printer,
+) -> Result<()> {
     let in_engine = UnusedVolume::all(listed).find(|volume| volume.name == name);
     let problem = match in_engine {
         Some(volume) => volume.remove(services.target()).await.err().map(|problem| (volume.host, problem)),
@@ -188,40 +190,26 @@ async fn remove(services: &MarathonClient, listed: &Value, name: &str, printer: 
     Ok(())
 }
 
-fn list(volumes: &Value, project: Option<&str>, agents: &NamesOfAgents) -> Report {
-    let copies = |volume: &Value| -> Vec<String> {
-        let machines = volume["copies"].as_array().into_iter().flatten();
-        machines.filter_map(|machine| machine["name"].as_str().map(str::to_owned)).collect()
+fn list(volumes: &[ListedVolume], project: Option<&str>, agents: &NamesOfAgents) -> Report {
+    let shown = |KnownCopy { machine, state, .. }: &KnownCopy| {
+        if state.is_undecided() { format!("{} ({state})", machine.name) } else { machine.name.clone() }
     };
-    let shown_copies = |volume: &Value| -> Vec<String> {
-        let all = volume["copies"].as_array().into_iter().flatten().zip(copies(volume));
-        let shown = all.map(|(copy, node)| match copy["state"].as_str() {
-            Some(state @ ("diverged" | "competing")) => format!("{node} ({state})"),
-            _ => node,
-        });
-        shown.collect()
-    };
-    let has_copies =
-        volumes["volumes"].as_array().into_iter().flatten().any(|volume| !copies(volume).is_empty());
+    let has_copies = volumes.iter().flat_map(|volume| &volume.copies).any(|copies| !copies.is_empty());
     let columns = if has_copies { 4 } else { 3 };
     let mut table = Table::new(&["NAME", "HOST", "USED BY", "OLD COPIES"][..columns]);
-    let (mut rows, mut names) = (Vec::new(), Vec::new());
-    for volume in volumes["volumes"].as_array().into_iter().flatten() {
-        let text = |key: &str| volume[key].as_str().unwrap_or_default();
-        let row = [
-            text("name").to_owned(),
-            agents.node(text("slaveId")).unwrap_or_else(|| text("host")).to_owned(),
-            with_short_names(text("taskId"), project),
-            shown_copies(volume).join(", "),
-        ];
+    let mut rows = Vec::new();
+    for ListedVolume { name, host, slave_id, task_id, copies, .. } in volumes {
+        let known: Vec<KnownCopy> = copies.iter().flatten().map(readable_part).collect();
+        let node = agents.node(slave_id).unwrap_or(host).to_owned();
+        let user = with_short_names(task_id.as_deref().unwrap_or_default(), project);
+        let row = [name.clone(), node, user, Vec::from_iter(known.iter().map(shown)).join(", ")];
         table.row(row[..columns].to_vec());
-        names.push(text("name").to_owned());
         rows.push(json!({
-            "name": volume["name"], "host": volume["host"], "agent": volume["slaveId"],
-            "task": volume["taskId"], "copies": copies(volume), "oldCopies": volume["copies"],
+            "name": name, "host": host, "agent": slave_id, "task": task_id,
+            "copies": Vec::from_iter(known.iter().map(|copy| &copy.machine.name)), "oldCopies": copies,
         }));
     }
-    Report::table("volumes", rows, &table, names)
+    Report::table("volumes", rows, &table, volumes.iter().map(|volume| volume.name.clone()).collect())
 }
 
 #[cfg(test)]
@@ -234,10 +222,24 @@ mod tests {
     fn volumes_are_listed_with_their_users() {
         let name = "notes_db#data#0b6fa3f8";
         let volume = json!({ "name": name, "host": "one", "slaveId": "S1", "taskId": null });
-        let report = list(&json!({ "volumes": [volume] }), None, &NamesOfAgents::default());
+        let report = list(&[readable_part(&volume)], None, &NamesOfAgents::default());
         assert_eq!(report.ids, [name]);
         assert_eq!(report.json["volumes"][0]["agent"], "S1");
         assert!(report.lines[1].contains(name) && report.lines[1].contains("one"), "{:?}", report.lines);
         assert_eq!(path(name), "/v2/volumes/notes_db%23data%230b6fa3f8");
+    }
+
+    #[test]
+    fn copies_of_earlier_and_later_versions_are_passed_on() {
+        let copies = json!([
+            { "agentId": "S1", "host": "a", "name": "one" },
+            { "agentId": "S2", "host": "b", "name": "two", "state": "diverged" },
+            { "agentId": "S3", "host": "c", "name": "three", "state": "of a later version" },
+        ]);
+        let volumes = [json!({ "name": "db", "copies": copies }), json!({ "name": "old" })];
+        let report = list(&volumes.each_ref().map(readable_part), None, &NamesOfAgents::default());
+        assert!(report.lines[1].ends_with("one, two (diverged), three"), "{:?}", report.lines);
+        assert_eq!(report.json["volumes"][0]["oldCopies"].to_string(), copies.to_string());
+        assert!(report.json["volumes"][1]["oldCopies"].is_null());
     }
 }

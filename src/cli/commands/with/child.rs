@@ -5,33 +5,24 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use mesita_client::{ClientError, Exit};
+use mesita_node::Node;
 use mesita_os::ended::exit_code;
-use mesita_testkit::address_variable;
+use mesita_testkit::{Project, address_variable};
 use serde_json::Value;
 use tokio::process::{Child, Command};
 
 use crate::interaction::signals::Interrupt;
+use crate::own_cluster::ready::url;
 
 /// Time that the command gets to end after SIGTERM. After that, `with` kills it.
 const STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Starts the command, with the addresses of the ready line in its environment.
-pub(super) fn start(program: &OsString, rest: &[OsString], line: &Value) -> Result<Child, ClientError> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let all =
-        |value: &Value| value.as_array().into_iter().flatten().map(text).collect::<Vec<String>>().join(",");
-    let mut command = Command::new(program);
-    command
-        .args(rest)
-        .env("MESITA_ADDR", text(&line["masters"][0]))
-        .env("MESITA_MASTERS", all(&line["masters"]))
-        .env("MESITA_AGENTS", all(&line["agents"]))
-        .env("MESITA_MARATHON", text(&line["marathon"]))
-        .env("MESITA_DNS", text(&line["dns"]))
-        .env("MESITA_READY", line.to_string())
-        .envs(variables_of_project(line))
-        .kill_on_drop(true);
-    command.spawn().map_err(|error| {
+/// Environment variables by name.
+type Variables = Vec<(String, String)>;
+
+/// Starts the command.
+pub(super) fn start(program: &OsString, rest: &[OsString], env: Variables) -> Result<Child, ClientError> {
+    Command::new(program).args(rest).envs(env).kill_on_drop(true).spawn().map_err(|error| {
         let code = if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 };
         ClientError::with(
             Exit::Command(code),
@@ -40,14 +31,23 @@ pub(super) fn start(program: &OsString, rest: &[OsString], line: &Value) -> Resu
     })
 }
 
-/// The name of an isolated project, and the address of each port of its services.
-fn variables_of_project(line: &Value) -> Vec<(String, String)> {
-    let name = line["project"].as_str().map(|name| ("COMPOSE_PROJECT_NAME".to_owned(), name.to_owned()));
-    let mut variables = Vec::from_iter(name);
-    for (service, ports) in line["services"].as_object().into_iter().flatten() {
-        for (port, address) in ports.as_object().into_iter().flatten() {
-            variables.extend(address.as_str().map(|text| (address_variable(service, port), text.to_owned())));
-        }
+/// The addresses of the cluster and its ready line. For an isolated project, also its name and the address of each port.
+pub(super) fn variables(node: &Node, project: Option<&Project>, line: &Value) -> Variables {
+    let addresses = node.addresses();
+    let mut variables = vec![
+        ("MESITA_ADDR".to_owned(), addresses.masters.first().map(url).unwrap_or_default()),
+        ("MESITA_MASTERS".to_owned(), addresses.master_urls().join(",")),
+        ("MESITA_AGENTS".to_owned(), Vec::from_iter(addresses.agents.iter().map(url)).join(",")),
+        ("MESITA_MARATHON".to_owned(), addresses.marathons.first().map(url).unwrap_or_default()),
+        ("MESITA_DNS".to_owned(), addresses.dns.map(|address| address.to_string()).unwrap_or_default()),
+        ("MESITA_READY".to_owned(), line.to_string()),
+    ];
+    variables.extend(project.map(|project| ("COMPOSE_PROJECT_NAME".to_owned(), project.name().to_owned())));
+    for service in project.into_iter().flat_map(Project::services) {
+        let variable = |port: u16| {
+            Some((address_variable(service.name(), port), service.address(port).ok()?.to_string()))
+        };
+        variables.extend(service.ports().into_iter().filter_map(variable));
     }
     variables
 }

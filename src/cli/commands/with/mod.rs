@@ -14,9 +14,9 @@ use std::time::Duration;
 use clap::Args;
 use mesita_api::config::{Executor, FAKE_RESOURCES, HostAccess, NodeConfig};
 use mesita_api::resources::Resources;
-use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
 use mesita_client::{ClientError, Exit};
+use mesita_definitions::listed::{ListedApp, readable_part};
 use mesita_node::Node;
 use mesita_node::settings::{NodeCommand, Settings};
 use mesita_os::watched::Parent;
@@ -31,7 +31,7 @@ use serde_json::{Value, json};
 use tokio::process::Child;
 use tokio::sync::oneshot;
 
-use self::child::{code, start, stop};
+use self::child::{code, start, stop, variables};
 use crate::interaction::signals::Interrupt;
 use crate::output::Printer;
 use crate::own_cluster::{ready, setup};
@@ -120,7 +120,7 @@ pub(crate) async fn with(arguments: With, printer: Printer) -> Result<Exit, Clie
     };
     let started = Box::pin(Node::start(config)).await;
     let mut node = started.map_err(|error| as_own_failure(ClientError::new(error.to_string())))?;
-    let volumes = TemporaryVolumes::of(&ready::line(&node));
+    let volumes = TemporaryVolumes::in_directory(node.data_dir());
     volumes.give_to(&mut plan.apps);
     // The command may deploy a compose project, too.
     let may_have_volumes = !arguments.fake && (plan.rollout.compose.is_some() || passes_on);
@@ -202,7 +202,7 @@ async fn run_with_cluster(
     }
     let mut child = match &command[..] {
         [] => None,
-        [program, rest @ ..] => Some(start(program, rest, &line)?),
+        [program, rest @ ..] => Some(start(program, rest, variables(node, project.as_ref(), &line))?),
     };
     let cluster = test_cluster(node, printer);
     let working = async {
@@ -251,7 +251,7 @@ pub(super) async fn wait_for_agents(node: &Node) -> Result<(), ClientError> {
 }
 
 pub(super) fn test_cluster(node: &Node, printer: Printer) -> TestCluster {
-    let target = Target::at(ready::line(node)["masters"][0].as_str().unwrap_or_default());
+    let target = ready::target(node);
     TestCluster { target, data_dir: node.data_dir().to_owned(), reporter: Arc::new(printer) }
 }
 
@@ -296,8 +296,7 @@ fn addresses(project: &Project) -> Value {
 /// Whether a service cannot start because it needs a secret, which a new cluster does not have.
 fn lacks_secret(failure: &DeploymentFailure, apps: &[Value]) -> bool {
     let DeploymentFailure::NotPlaceable { service, .. } = failure else { return false };
-    let app = apps.iter().find(|app| app["id"] == *service);
-    app.and_then(|app| app["secrets"].as_object()).is_some_and(|secrets| !secrets.is_empty())
+    apps.iter().map(readable_part::<ListedApp>).any(|app| app.id == *service && !app.secrets.is_empty())
 }
 
 /// Waits for the end of the command, or of standard input if there is no command.

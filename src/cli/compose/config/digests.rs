@@ -19,10 +19,8 @@ pub(super) async fn resolve(project: &mut Canonical) -> Result<()> {
     for place in all_services(project).flat_map(|service| images_of(service, &services)) {
         let Value::String(image) = place else { continue };
         if !image.contains('@') && !known.contains_key(image) {
-            let failed = |problem: String| {
-                ClientError::new(format!("failed to resolve digest for {image}: {problem}"))
-            };
-            let client = engine.client().await.map_err(|problem| failed(problem.to_string()))?;
+            let failed = |error| ClientError::new(format!("failed to resolve digest for {image}: {error}"));
+            let client = engine.client().await.map_err(failed)?;
             let digest = digest_in_registry(client, image, &logins).await.map_err(failed)?;
             known.insert(image.clone(), format!("{}@{digest}", full_name(image)));
         }

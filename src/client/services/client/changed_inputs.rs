@@ -10,6 +10,7 @@ use mesita_api::docker::{MountSource, Parameter};
 use mesita_api::task_labels::PROJECT;
 use mesita_base::time::Timestamp;
 use mesita_compose::reader::model::FileContent;
+use mesita_definitions::listed::{ListedApp, readable_part};
 use serde_json::Value;
 
 use super::{MarathonClient, if_found};
@@ -35,14 +36,10 @@ impl MarathonClient {
     pub async fn apps_with_changed_files(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let time = |text: Option<&str>| Timestamp::parse_rfc3339(text?).ok();
         let mut ids = Vec::new();
-        for (app, service) in started(apps, list) {
-            let Some(changed) = time(app["labels"][FILES_CHANGED_AT].as_str()) else { continue };
+        for (app, service) in &started(apps, list) {
+            let Some(changed) = time(app.label(FILES_CHANGED_AT)) else { continue };
             let instances = self.instances(&service.id).await?;
-            if instances
-                .iter()
-                .filter_map(|one| time(one.staged_at.as_deref()))
-                .any(|staged| staged < changed)
-            {
+            if instances.iter().filter_map(|one| time(one.staged_at.as_deref())).any(|at| at < changed) {
                 ids.push(service.id.clone());
             }
         }
@@ -52,7 +49,7 @@ impl MarathonClient {
     /// The apps with an instance that has an earlier value of a secret that their project puts into the cluster.
     pub async fn apps_with_changed_secrets(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let mut ids = Vec::new();
-        for (app, service) in started(apps, list) {
+        for (app, service) in &started(apps, list) {
             if self.changed_secrets(app, service).await?.iter().any(|name| is_of_project(name, app)) {
                 ids.push(service.id.clone());
             }
@@ -62,23 +59,18 @@ impl MarathonClient {
 
     /// Whether the cluster has a secret with another value than this one. False if it has none, or does not show it.
     pub async fn has_other_secret(&self, name: &str, content: FileContent) -> Result<bool> {
-        use base64::Engine as _;
         // The deployment explains a file that cannot be read.
         let Ok(Some(value)) = crate::services::secret_value::value_of(content) else { return Ok(false) };
-        let stored = match self.get(&format!("{}/{name}", super::SECRETS_PATH)).await {
-            Err(error) if matches!(error.exit, Exit::NotFound | Exit::NotAuthorized) => return Ok(false),
-            answer => answer?,
-        };
-        Ok(match stored["value"].as_str() {
-            Some(text) => text.as_bytes() != value,
-            None => stored["base64"] != base64::engine::general_purpose::STANDARD.encode(value),
-        })
+        match self.get(&format!("{}/{name}", super::SECRETS_PATH)).await {
+            Err(error) if matches!(error.exit, Exit::NotFound | Exit::NotAuthorized) => Ok(false),
+            answer => Ok(crate::services::secrets::decoded(&answer?) != Ok(value)),
+        }
     }
 
     /// Warnings about the changes that a deployment of these apps may not apply.
     pub(crate) async fn unapplied_changes(&self, apps: &[Value], list: &[Service]) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
-        for (app, service) in started(apps, list) {
+        for (app, service) in &started(apps, list) {
             let name = short_service(&service.id, self.project());
             let secrets = self.changed_secrets(app, service).await?;
             for secret in secrets.iter().filter(|secret| !is_of_project(secret, app)) {
@@ -90,7 +82,7 @@ impl MarathonClient {
             if wanted.is_empty() {
                 continue;
             }
-            let present = volumes_of(&self.definition(&service.id).await?);
+            let present = volumes_of(&readable_part(&self.definition(&service.id).await?));
             for (volume, settings) in &wanted {
                 if present.get(volume).is_some_and(|present| present != settings) {
                     warnings.push(format!(
@@ -103,8 +95,8 @@ impl MarathonClient {
     }
 
     /// The secrets of the cluster of which an instance of a service has an earlier value.
-    async fn changed_secrets(&self, app: &Value, service: &Service) -> Result<Vec<String>> {
-        if app["secrets"].as_object().is_none_or(serde_json::Map::is_empty) {
+    async fn changed_secrets(&self, app: &ListedApp, service: &Service) -> Result<Vec<String>> {
+        if app.secrets.is_empty() {
             return Ok(Vec::new());
         }
         // Marathon does not know this request.
@@ -114,20 +106,23 @@ impl MarathonClient {
 }
 
 /// The apps that have instances, each with its state.
-fn started<'a>(apps: &'a [Value], list: &'a [Service]) -> Vec<(&'a Value, &'a Service)> {
+fn started<'a>(apps: &[Value], list: &'a [Service]) -> Vec<(ListedApp, &'a Service)> {
     let running = list.iter().filter(|service| service.running + service.staged > 0);
-    running.filter_map(|service| Some((apps.iter().find(|app| app["id"] == *service.id)?, service))).collect()
+    let mut apps =
+        BTreeMap::from_iter(apps.iter().map(readable_part::<ListedApp>).map(|app| (app.id.clone(), app)));
+    running.filter_map(|service| Some((apps.remove(&service.id)?, service))).collect()
 }
 
 /// Whether a secret of the cluster is one that the compose project of an app stores there, as `PROJECT/SECRET`.
-fn is_of_project(secret: &str, app: &Value) -> bool {
-    secret.split_once('/').is_some_and(|(folder, _)| app["labels"][PROJECT] == folder)
+fn is_of_project(secret: &str, app: &ListedApp) -> bool {
+    secret.split_once('/').is_some_and(|(folder, _)| app.label(PROJECT) == Some(folder))
 }
 
 /// The driver and the options of each volume of the engine that an app mounts, by the name of the volume.
-fn volumes_of(app: &Value) -> BTreeMap<String, (String, BTreeMap<String, String>)> {
-    let volumes = mesita_api::marathon::Parameter::all_of(app).filter_map(|parameter| {
-        let Parameter::Mount(mount) = parameter else { return None };
+fn volumes_of(app: &ListedApp) -> BTreeMap<String, (String, BTreeMap<String, String>)> {
+    let docker = app.container.iter().flat_map(|container| &container.docker);
+    let volumes = docker.flat_map(|docker| &docker.parameters).filter_map(|parameter| {
+        let Parameter::Mount(mount) = parameter.parsed()? else { return None };
         let MountSource::Volume { name, driver, options, .. } = mount.source else { return None };
         Some((name?, (driver.unwrap_or_else(|| "local".to_owned()), options)))
     });

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesita_api::kept_container::KEPT_CONTAINER;
-use mesita_api::marathon::Explanation;
+use mesita_api::marathon::{Detail, Explanation};
 use mesita_api::projects::{Apply, Receipt};
 use mesita_api::secrets::SECRETS_PATH;
 use mesita_definitions::AppSpec;
+use mesita_definitions::listed::{ListedApp, readable_part};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -95,11 +96,16 @@ impl MarathonClient {
         &self.target
     }
 
+    /// Lists the apps that a query of `/v2/apps` selects, each as `read` returns it.
+    pub async fn apps<T>(&self, query: &str, read: fn(&Value) -> T) -> Result<Vec<T>> {
+        let body = self.get(&format!("/v2/apps?{query}")).await?;
+        Ok(body["apps"].as_array().into_iter().flatten().map(read).collect())
+    }
+
     /// Lists all services.
     pub async fn list(&self) -> Result<Vec<Service>> {
-        let body = self.get("/v2/apps?embed=apps.counts&embed=apps.deployments&embed=podsAsApps").await?;
-        let apps = body["apps"].as_array().map(Vec::as_slice).unwrap_or_default();
-        let mut list: Vec<Service> = apps.iter().map(Service::from_json).collect();
+        let query = "embed=apps.counts&embed=apps.deployments&embed=podsAsApps";
+        let mut list = self.apps(query, Service::from_json).await?;
         for service in &mut list {
             self.add_details(service).await?;
         }
@@ -130,7 +136,7 @@ impl MarathonClient {
 
     /// The definition of a service, in Marathon's JSON.
     pub async fn definition(&self, id: &str) -> Result<Value> {
-        let mut app = self.get(&format!("/v2/apps{id}")).await?["app"].take();
+        let mut app = member(self.get(&format!("/v2/apps{id}")).await?, "app")?;
         drop_container_state(&mut app);
         Ok(app)
     }
@@ -152,10 +158,8 @@ impl MarathonClient {
     /// Like [`Self::with_instances`], but without the ended tasks of the services. This always takes one request, so
     /// commands that follow a cluster use it.
     pub async fn with_live_instances(&self) -> Result<Vec<(Service, Vec<Instance>)>> {
-        let embed =
-            ["tasks", "counts", "deployments", "lastTaskFailure"].map(|part| format!("embed=apps.{part}"));
-        let body = self.get(&format!("/v2/apps?{}&embed=podsAsApps", embed.join("&"))).await?;
-        Ok(body["apps"].as_array().into_iter().flatten().map(Instance::of_app).collect())
+        let embed = "embed=apps.tasks&embed=apps.counts&embed=apps.deployments&embed=apps.lastTaskFailure";
+        self.apps(&format!("{embed}&embed=podsAsApps"), Instance::of_app).await
     }
 
     /// Lists the instances of a service. A service that does not exist has none.
@@ -246,17 +250,13 @@ impl MarathonClient {
     pub async fn end_launch_delays(&self, apps: &[Value]) -> Result<()> {
         let body = self.get("/v2/queue").await?;
         for item in body["queue"].as_array().into_iter().flatten() {
-            let id = &item["app"]["id"];
-            let is_delayed = item["delay"]["overdue"] == false;
-            let Some(own) = id.as_str().filter(|_| is_delayed && apps.iter().any(|app| app["id"] == *id))
-            else {
+            let ListedApp { id, .. } = readable_part(&item["app"]);
+            if item["delay"]["overdue"] != false || !apps.iter().any(|app| app["id"] == id) {
                 continue;
-            };
-            let reply = self.client.delete(&format!("/v2/queue{own}/delay")).await?;
-            // An app that has started meanwhile is no longer in the queue.
-            if reply.status() != 404 {
-                self.check(reply)?;
             }
+            let reply = self.client.delete(&format!("/v2/queue{id}/delay")).await?;
+            // An app that has started meanwhile is no longer in the queue.
+            if_found(self.check(reply))?;
         }
         Ok(())
     }
@@ -393,9 +393,7 @@ impl MarathonClient {
 
     /// Lists the secrets by name.
     pub async fn secret_names(&self) -> Result<Vec<String>> {
-        let names = self.get(&format!("{SECRETS_PATH}?list=true")).await?;
-        let names = names["array"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        Ok(names.map(str::to_owned).collect())
+        member(self.get(&format!("{SECRETS_PATH}?list=true")).await?, "array")
     }
 
     /// Returns the version and the settings of the server.
@@ -421,8 +419,7 @@ impl MarathonClient {
 
     /// The explanations of all services. Marathon has none.
     async fn explanations(&self) -> Result<Vec<Explanation>> {
-        let body = if_found(self.get("/v2/explain").await)?;
-        body.and_then(|mut body| body.get_mut("apps").map(Value::take)).map_or_else(|| Ok(Vec::new()), typed)
+        member(if_found(self.get("/v2/explain").await)?.unwrap_or_default(), "apps")
     }
 
     /// The services that cannot start a new instance until the user acts: their IDs, with the reason and the remedy.
@@ -435,7 +432,7 @@ impl MarathonClient {
 
     /// ID of the framework that runs the services, once it has registered.
     pub async fn framework_id(&self) -> Result<Option<String>> {
-        Ok(self.info().await?["frameworkId"].as_str().map(str::to_owned))
+        member(self.info().await?, "frameworkId")
     }
 
     /// Sends a request that only reads.
@@ -453,14 +450,8 @@ impl MarathonClient {
         }
         let body = reply.json();
         let mut message = body["message"].as_str().map_or_else(|| reply.problem(), str::to_owned);
-        for detail in body["details"].as_array().into_iter().flatten() {
-            let errors: Vec<&str> =
-                detail["errors"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-            message.push_str(&format!(
-                "\n  {}: {}",
-                detail["path"].as_str().unwrap_or("/"),
-                errors.join("; ")
-            ));
+        for Detail { path, errors } in readable_part::<Vec<Detail>>(&body["details"]) {
+            message.push_str(&format!("\n  {path}: {}", errors.join("; ")));
         }
         if let Some(text) = body["details"].as_str() {
             message.push_str(&format!(": {text}"));
@@ -480,6 +471,11 @@ pub fn typed<T: DeserializeOwned>(answer: Value) -> Result<T> {
         .map_err(|error| ClientError::new(format!("the answer of the cluster cannot be read: {error}")))
 }
 
+/// Reads the member in which an answer wraps its content. The default stands for one that is absent or `null`.
+pub fn member<T: DeserializeOwned + Default>(mut answer: Value, name: &str) -> Result<T> {
+    typed(answer.get_mut(name).map(Value::take).unwrap_or_default()).map(Option::unwrap_or_default)
+}
+
 /// `None` if the cluster does not have the thing, or does not know the request.
 pub fn if_found<T>(answer: Result<T>) -> Result<Option<T>> {
     match answer {
@@ -494,12 +490,8 @@ fn drop_container_state(app_or_group: &mut Value) {
         labels.shift_remove(KEPT_CONTAINER);
     }
     for key in ["apps", "groups"] {
-        app_or_group
-            .get_mut(key)
-            .and_then(Value::as_array_mut)
-            .into_iter()
-            .flatten()
-            .for_each(drop_container_state);
+        let inner = app_or_group.get_mut(key).and_then(Value::as_array_mut);
+        inner.into_iter().flatten().for_each(drop_container_state);
     }
 }
 
@@ -585,5 +577,17 @@ mod tests {
         assert_eq!(error.message, "the deployment d1 is still changing /b");
         assert_eq!(error.hint.as_deref(), Some("`mesita deploy --force FILE` replaces it"));
         assert!(locked_by(&[], ["/b"].into_iter(), "").message.contains("has ended"));
+    }
+
+    #[test]
+    fn an_absent_member_is_empty_and_a_malformed_one_is_an_error() {
+        let read = |answer| member::<Vec<u64>>(answer, "removals");
+        assert_eq!(read(json!({ "removals": [3], "later": true })), Ok(vec![3]));
+        for answer in [json!({}), json!({ "removals": null }), json!([1])] {
+            assert_eq!(read(answer), Ok(Vec::new()));
+        }
+        assert!(
+            read(json!({ "removals": "3" })).is_err_and(|error| error.message.contains("cannot be read"))
+        );
     }
 }

@@ -98,7 +98,9 @@ impl ChangeCheck<'_> {
     fn version(self, version: &AppVersion) -> Result<(), String> {
         let spec = AppSpec::of_version(version).map_err(|_| self.refusal())?;
         let checked = match (self.confinement, &spec.pod) {
-            (Confinement::Project(access), _) => return access.check_app(&spec),
+            (Confinement::Project(access), _) => {
+                return access.check_app(&spec).map_err(|why| why.to_string());
+            }
             (Confinement::Container, None) => check_app(&spec.definition),
             (Confinement::Container, Some(pod)) => check_pod(&pod.definition),
         };

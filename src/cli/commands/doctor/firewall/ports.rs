@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use mesita_api::config::{AGENT_PORT, MASTER_PORT, PEER_PORT};
 use mesita_api::discovery::DNS_PORT;
 use mesita_api::task_labels::{HOST_IP, SERVICE};
+use mesita_definitions::listed::{ListedApp, readable_part};
 use serde_json::Value;
 
 /// UDP sockets of clients have ports from this one on (`ip_local_port_range`), and look like those of servers.
@@ -30,23 +31,18 @@ pub(crate) struct ClusterPorts {
 
 /// The ports that the services of compose projects publish, from the answer to `GET /v2/apps`.
 pub(crate) fn published(answer: &Value) -> Vec<ServedPort> {
-    let apps =
-        answer["apps"].as_array().into_iter().flatten().filter(|app| app["labels"][SERVICE].is_string());
+    let apps = answer["apps"].as_array().into_iter().flatten().map(readable_part::<ListedApp>);
     let mut ports = Vec::new();
-    for app in apps {
-        for mapping in app["container"]["portMappings"].as_array().into_iter().flatten() {
-            let number = mapping["hostPort"].as_u64().and_then(|number| u16::try_from(number).ok());
+    for app in apps.filter(|app| app.labels.contains_key(SERVICE)) {
+        for mapping in app.mappings() {
+            let number = mapping.host_port.and_then(|number| u16::try_from(number).ok());
             let Some(number) = number.filter(|number| *number > 0) else { continue };
-            let ip = mapping["labels"][HOST_IP].as_str().and_then(|ip| ip.parse::<IpAddr>().ok());
-            let protocols = mapping["protocol"].as_str().unwrap_or("tcp").split(',');
-            ports.extend(protocols.map(|protocol| ServedPort {
+            let ip = mapping.labels.get(HOST_IP).and_then(|ip| ip.parse::<IpAddr>().ok());
+            ports.extend(mapping.protocol.split(',').map(|protocol| ServedPort {
                 address: SocketAddr::new(ip.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into()), number),
                 is_udp: protocol == "udp",
                 is_for_nodes: false,
-                purpose: format!(
-                    "published by {}, while no instance runs on this machine",
-                    app["id"].as_str().unwrap_or_default()
-                ),
+                purpose: format!("published by {}, while no instance runs on this machine", app.id),
             }));
         }
     }
