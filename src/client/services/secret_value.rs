@@ -3,6 +3,7 @@
 use std::io::{IsTerminal as _, Read as _};
 use std::path::Path;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use mesita_api::secrets::MAX_SECRET_BYTES;
 use mesita_compose::reader::model::FileContent;
 
@@ -40,4 +41,11 @@ pub fn value_of(content: FileContent) -> Result<Option<Vec<u8>>> {
         FileContent::Text(text) => Ok(Some(text.into_bytes())),
         FileContent::Stored(_) => Ok(None),
     }
+}
+
+/// The value in an answer of the API: a text, or base64 for other data.
+pub fn decoded(body: &serde_json::Value) -> Result<Vec<u8>> {
+    let data = || BASE64_STANDARD.decode(body["base64"].as_str()?).ok();
+    let value = body["value"].as_str().map(Vec::from).or_else(data);
+    value.ok_or_else(|| ClientError::new("the reply of the cluster contains no secret"))
 }

@@ -7,6 +7,7 @@ use mesita_definitions::check_secret_name;
 use serde_json::{Value, json};
 
 use super::client::MarathonClient;
+pub use super::secret_value::decoded;
 use crate::{ClientError, Result};
 
 /// Returns whether the secret is new.
@@ -32,11 +33,4 @@ pub fn encoded(value: &[u8]) -> Value {
         Ok(text) => json!({ "value": text }),
         Err(_) => json!({ "base64": STANDARD.encode(value) }),
     }
-}
-
-/// The opposite of [`encoded`].
-pub fn decoded(body: &Value) -> Result<Vec<u8>> {
-    let data = || STANDARD.decode(body["base64"].as_str()?).ok();
-    let value = body["value"].as_str().map(Vec::from).or_else(data);
-    value.ok_or_else(|| ClientError::new("the reply of the cluster contains no secret"))
 }

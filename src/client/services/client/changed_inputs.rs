@@ -63,7 +63,7 @@ impl MarathonClient {
         let Ok(Some(value)) = crate::services::secret_value::value_of(content) else { return Ok(false) };
         match self.get(&format!("{}/{name}", super::SECRETS_PATH)).await {
             Err(error) if matches!(error.exit, Exit::NotFound | Exit::NotAuthorized) => Ok(false),
-            answer => Ok(crate::services::secrets::decoded(&answer?) != Ok(value)),
+            answer => Ok(crate::services::secret_value::decoded(&answer?) != Ok(value)),
         }
     }
 
