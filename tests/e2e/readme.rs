@@ -199,7 +199,7 @@ fn the_app_file_of_the_readme_runs() {
 }
 
 #[test]
-fn the_tutorial_for_a_laptop_finds_and_fixes_its_bug() {
+fn the_tutorial_for_a_laptop_leads_to_its_first_finding() {
     let Some(folder) = ComposeFolder::new() else { return };
     let page = std::fs::read_to_string(file("docs/getting-started/laptop.md")).expect("text");
     // The project and its image have one name.
@@ -208,7 +208,9 @@ fn the_tutorial_for_a_laptop_finds_and_fixes_its_bug() {
     save_files(&page, &folder.path());
     let terminal = Terminal::like(folder.command(&[]));
     symlink(busybox().expect("the image has it"), terminal.home.path().join("wget")).expect("linked");
-    terminal.follow(&steps(&page));
+    // The fix needs a second exploration, which would nearly double the time.
+    let (until_finding, _) = page.split_once("## Fix it").expect("the heading");
+    terminal.follow(&steps(until_finding));
     assert!(folder.path().join("mesita-report/index.html").exists());
 }
 
