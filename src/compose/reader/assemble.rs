@@ -13,6 +13,7 @@ use super::env_file::EnvFile;
 use super::interpolate::interpolate;
 use super::merge::{merge, settle};
 use super::node::{Content, Location, Node, Source};
+use super::normalize::normalize;
 use super::problem::{Diagnostics, ProblemKind};
 use super::texts::Texts;
 use super::variables::Variables;
@@ -53,10 +54,12 @@ impl<'a> Assembler<'a> {
         Self { texts, diagnostics, is_incomplete: Cell::new(false), keeps_variables: false }
     }
 
-    fn interpolate(&self, document: &mut Node) {
+    /// Makes the document of one file ready for merging.
+    fn prepare(&self, document: &mut Node) {
         if !self.keeps_variables {
             interpolate(document, &mut String::new(), self.diagnostics);
         }
+        normalize(document);
     }
 
     /// The merged document of a project. None if a file of it cannot be read; the problem is reported.
@@ -71,7 +74,7 @@ impl<'a> Assembler<'a> {
             let mut chain = outer.to_vec();
             chain.push(file.clone());
             for mut document in self.documents(file, &part.folder, &part.variables).unwrap_or_default() {
-                self.interpolate(&mut document);
+                self.prepare(&mut document);
                 let document = self.add_included(document, &chain);
                 let document = Extender { assembler: self, files: BTreeMap::new() }.extend_all(document);
                 let mut next = match merged {
@@ -301,7 +304,7 @@ impl Extender<'_> {
         let folder = file.parent().unwrap_or(file);
         let mut merged = Node::new(Content::Map(Vec::new()), cursor.node.at.clone());
         for mut document in self.assembler.documents(file, folder, &cursor.node.at.source.variables)? {
-            self.assembler.interpolate(&mut document);
+            self.assembler.prepare(&mut document);
             merged = merge(merged, document, &mut Vec::new());
         }
         let services = merged.get("services").map(services_of).unwrap_or_default();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesita_base::nearest::similar;
 
-use super::node::{Content, Entry, Location, Node, Scalar, ScalarKind};
+use super::node::{Content, Entry, Location, Node, PathStep, Scalar, ScalarKind};
 use super::problem::{Diagnostics, ProblemKind, WarningKind};
 use super::{not_honoured, units};
 
@@ -37,9 +37,17 @@ impl<'a> Cursor<'a> {
         Self {
             node: &entry.value,
             place: &entry.at,
-            path: join(&self.path, &entry.key),
+            path: self.path_to(&entry.value, join(&self.path, &entry.key)),
             pattern: join(&self.pattern, pattern),
             diagnostics: self.diagnostics,
+        }
+    }
+
+    fn path_to(&self, child: &Node, own: String) -> String {
+        match child.step {
+            PathStep::Own => own,
+            PathStep::Implied => self.path.clone(),
+            PathStep::Item(index) => format!("{}[{index}]", self.path),
         }
     }
 
@@ -148,7 +156,7 @@ impl<'a> Cursor<'a> {
             return Vec::new();
         };
         let item = |(index, node): (usize, &'a Node)| {
-            let path = format!("{}[{index}]", self.path);
+            let path = self.path_to(node, format!("{}[{index}]", self.path));
             Self { node, place: &node.at, path, ..self.clone() }
         };
         items.iter().enumerate().map(item).collect()
@@ -171,6 +179,15 @@ impl<'a> Cursor<'a> {
             return Vec::new();
         };
         entries.iter().map(|entry| (entry.key.as_str(), self.below(entry, "*"))).collect()
+    }
+
+    /// The entries of a key that users may write as a list of names. Only an invalid list is still one here.
+    pub(super) fn names(&self) -> Vec<(&'a str, Self)> {
+        if self.is_mapping() {
+            return self.entries();
+        }
+        self.items().iter().filter(|item| item.scalar().is_none()).for_each(|item| item.invalid("text"));
+        Vec::new()
     }
 
     /// A mapping, or a list of `name=value`. Where only the name is given, `missing` gets it with its place, and

@@ -18,12 +18,6 @@ enum Rule {
     Pairs,
     /// Like [`Rule::Pairs`], also with `name:value`. A name can have several values; the later file replaces them all.
     Hosts,
-    /// A text or a list of texts, which are joined.
-    Texts,
-    /// Mappings, or lists of names. The text is the key that each name in a list gets, with its value.
-    Names(Option<(&'static str, &'static str)>),
-    /// A text stands for a mapping with this key.
-    Short(&'static str),
     /// Lists in which a later item replaces the earlier one with the same identity.
     Items(fn(&Node) -> Option<String>),
     /// Options of a log driver, which only make sense for the same driver.
@@ -47,10 +41,6 @@ fn service_rule(key: &[&str]) -> Rule {
         | ["build", "additional_contexts" | "args" | "labels" | "ssh"]
         | ["deploy", "labels"] => Rule::Pairs,
         ["extra_hosts"] | ["build", "extra_hosts"] => Rule::Hosts,
-        ["dns" | "dns_search" | "env_file" | "label_file" | "tmpfs"] => Rule::Texts,
-        ["depends_on"] => Rule::Names(Some(("condition", "service_started"))),
-        ["models" | "networks"] => Rule::Names(None),
-        ["build"] => Rule::Short("context"),
         ["volumes"] => Rule::Items(mount_target),
         ["devices"] => Rule::Items(device_target),
         ["configs" | "secrets"] => Rule::Items(file_target),
@@ -77,13 +67,6 @@ pub(super) fn merge(earlier: Node, later: Node, path: &mut Vec<String>) -> Node 
         Rule::Hosts => {
             return join(pairs_to_list(earlier), pairs_to_list(later), |item| name_before(item, &['=', ':']));
         }
-        Rule::Texts => return join(listed(earlier), listed(later), |_| None),
-        Rule::Names(value) => {
-            if earlier.items().is_empty() || later.items().is_empty() {
-                return merge_structure(names_to_map(earlier, value), names_to_map(later, value), path);
-            }
-        }
-        Rule::Short(key) => return merge_structure(long_form(earlier, key), long_form(later, key), path),
         Rule::Items(identity) => return join(earlier, later, identity),
         Rule::Logging => {
             let (one, other) = (text_of(&earlier, "driver"), text_of(&later, "driver"));
@@ -114,10 +97,8 @@ fn merge_structure(mut earlier: Node, later: Node, path: &mut Vec<String>) -> No
             }
             earlier
         }
-        (Content::List(_), content @ Content::List(_)) => {
-            join(earlier, Node { content, tag: MergeTag::None, at: later.at }, |_| None)
-        }
-        (_, content) => Node { content, tag: MergeTag::None, at: later.at },
+        (Content::List(_), content @ Content::List(_)) => join(earlier, Node { content, ..later }, |_| None),
+        (_, content) => Node { content, ..later },
     }
 }
 
@@ -168,36 +149,7 @@ fn pairs_to_list(node: Node) -> Node {
         let pairs = texts.iter().map(|text| format!("{key}={text}")).chain(names_only);
         items.extend(pairs.map(|text| Node { tag, ..Node::text(text, value.at.clone()) }));
     }
-    Node { content: Content::List(items), tag: node.tag, at: node.at }
-}
-
-/// A single text as a list.
-fn listed(node: Node) -> Node {
-    if node.scalar().is_none() {
-        return node;
-    }
-    let at = node.at.clone();
-    Node::new(Content::List(vec![node]), at)
-}
-
-/// A list of names as a mapping.
-fn names_to_map(node: Node, value: Option<(&str, &str)>) -> Node {
-    let Content::List(items) = node.content else { return node };
-    let entry = |item: Node| {
-        let key = plain_text(&item)?;
-        let at = item.at;
-        let value = match value {
-            Some((key, text)) => Node::map_of(key, Node::text(text.to_owned(), at.clone())),
-            None => Node::null(at.clone()),
-        };
-        Some(Entry { key, at, value })
-    };
-    Node { content: Content::Map(items.into_iter().filter_map(entry).collect()), tag: node.tag, at: node.at }
-}
-
-/// A single text as a mapping with one key.
-fn long_form(node: Node, key: &str) -> Node {
-    if node.scalar().is_some() { Node::map_of(key, node) } else { node }
+    Node { content: Content::List(items), ..node }
 }
 
 fn text_of(node: &Node, key: &str) -> Option<String> {
@@ -214,7 +166,7 @@ fn device_target(item: &Node) -> Option<String> {
 
 /// The path at which a secret or config is mounted, without the folder for relative ones.
 fn file_target(item: &Node) -> Option<String> {
-    let target = plain_text(item).or_else(|| text_of(item, "target")).or_else(|| text_of(item, "source"))?;
+    let target = text_of(item, "target").or_else(|| text_of(item, "source"))?;
     Some(target.trim_start_matches("/run/secrets/").trim_start_matches('/').to_owned())
 }
 

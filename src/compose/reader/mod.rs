@@ -4,8 +4,8 @@
 //!
 //! 1. `discover::find` finds the files, the project's folder and its variables (the shell's win over `.env`).
 //! 2. `assemble::Assembler::assemble_project` makes one document of all files. For each, `yaml::parse` builds a tree of nodes
-//!    that know their place, `interpolate::interpolate` replaces variables, and `merge::merge` joins it with what
-//!    `include`, `extends` and earlier files have.
+//!    that know their place, `interpolate::interpolate` replaces variables, `normalize::normalize` gives keys their long
+//!    shape, and `merge::merge` joins it with what `include`, `extends` and earlier files have.
 //! 3. `typed::project` reads the document as types, through cursors that know their path. It reports unknown keys,
 //!    invalid values and missing references, all of them at once.
 //! 4. `replicas::expand` makes a service of each replica that has an identity.
@@ -30,6 +30,7 @@ mod interpolate;
 mod merge;
 pub mod model;
 mod node;
+mod normalize;
 pub(crate) mod not_honoured;
 mod problem;
 mod replicas;

@@ -46,7 +46,19 @@ impl Location {
 pub(super) struct Node {
     pub(super) content: Content,
     pub(super) tag: MergeTag,
+    pub(super) step: PathStep,
     pub(super) at: Location,
+}
+
+/// What a node adds to the path in a problem, which follows what the user wrote and not the normalized shape.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PathStep {
+    /// Its key or its index.
+    Own,
+    /// Nothing: the user wrote it in the place of its parent.
+    Implied,
+    /// The index that its key had in a list of names.
+    Item(u32),
 }
 
 /// What a later file does with the value of an earlier one.
@@ -94,7 +106,7 @@ pub(super) struct Entry {
 
 impl Node {
     pub(super) fn new(content: Content, at: Location) -> Self {
-        Self { content, tag: MergeTag::None, at }
+        Self { content, tag: MergeTag::None, step: PathStep::Own, at }
     }
 
     pub(super) fn text(text: String, at: Location) -> Self {

@@ -23,7 +23,7 @@ impl TemplateValues<'_> {
                 rest.split_once("}}").ok_or(r#"a template has no end; write {{"{{"}} for two braces"#)?;
             filled += before;
             filled += &self.evaluate(template.trim()).ok_or_else(|| {
-                format!("the template {{{{{template}}}}} has no value here; docs/guides/replicas.md lists those that have")
+                format!("the template {{{{{template}}}}} has no value here; docs/reference/services.md lists those that have")
             })?;
             text = after;
         }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{add_missing, items, text, texts};
 use crate::reader::document::to_json;
-use crate::reader::node::{Content, Location, Node, normal};
+use crate::reader::node::{Content, Location, Node, PathStep, normal};
 use crate::reader::{short_syntax, units};
 
 /// Stands for an item of a list in the path of a value.
@@ -87,8 +87,7 @@ impl LongForm<'_> {
     fn expand_build(&self, key: &[&str], node: &Node, value: &mut Value) {
         let at = &node.at;
         match key {
-            [] if value.is_object() => add_missing(value, "context", self.path(at, &json!("."))),
-            [] => *value = json!({ "context": self.context(at, value) }),
+            [] => add_missing(value, "context", self.path(at, &json!("."))),
             ["context"] => *value = self.context(at, value),
             ["additional_contexts" | "ssh"] if value.is_array() => {
                 let pair = |item: &Node| {
@@ -101,7 +100,6 @@ impl LongForm<'_> {
                 *value = node.items().iter().map(pair).collect();
             }
             ["additional_contexts" | "ssh", name] if *name != ITEM => *value = self.context(at, value),
-            ["secrets", ITEM] if !value.is_object() => *value = json!({ "source": value }),
             ["secrets", ITEM, "mode"] => expand_mode(node, value),
             ["provenance" | "sbom"] => *value = json!(text(value)),
             ["tags"] => keep_last(value, text),
@@ -113,12 +111,12 @@ impl LongForm<'_> {
     fn expand_files(&self, key: &[&str], node: &Node, value: &mut Value) {
         let at = &node.at;
         match key {
-            ["env_file"] if !value.is_array() => {
-                *value = json!([{ "path": self.path(at, value), "required": true }])
+            // Compose shows these two as they were written.
+            ["dns_search" | "tmpfs"] if matches!(node.items(), [one] if one.step == PathStep::Implied) => {
+                *value = value[0].take()
             }
             ["env_file", ITEM] if value.is_object() => add_missing(value, "required", true),
             ["env_file", ITEM] => *value = json!({ "path": self.path(at, value), "required": true }),
-            ["label_file"] if !value.is_array() => *value = json!([self.path(at, value)]),
             ["env_file", ITEM, "path"] | ["label_file", ITEM] | ["develop", "watch", ITEM, "path"] => {
                 *value = self.path(at, value);
             }
@@ -147,14 +145,6 @@ impl LongForm<'_> {
 /// Expands the keys of a service that name no files.
 fn expand_settings(key: &[&str], value: &mut Value) {
     match key {
-        ["depends_on" | "networks" | "models"] if value.is_array() => {
-            let each = if key == ["depends_on"] {
-                json!({ "condition": "service_started", "required": true })
-            } else {
-                Value::Null
-            };
-            *value = texts(value).into_iter().map(|name| (name, each.clone())).collect();
-        }
         ["depends_on", _] => {
             add_missing(value, "condition", "service_started");
             add_missing(value, "required", true);
@@ -172,14 +162,9 @@ fn expand_settings(key: &[&str], value: &mut Value) {
             let target = parts.get(1).filter(|target| !target.is_empty()).or_else(|| parts.first());
             *value = json!({ "source": parts.first(), "target": target, "permissions": parts.get(2).unwrap_or(&"rwm") });
         }
-        [section @ ("secrets" | "configs"), ITEM] => {
-            if !value.is_object() {
-                *value = json!({ "source": value });
-            }
-            if *section == "secrets" {
-                let target = format!("/run/secrets/{}", text(&value["source"]).unwrap_or_default());
-                add_missing(value, "target", target);
-            }
+        ["secrets", ITEM] => {
+            let target = format!("/run/secrets/{}", text(&value["source"]).unwrap_or_default());
+            add_missing(value, "target", target);
         }
         ["ports"] => expand_ports(value),
         _ => {}

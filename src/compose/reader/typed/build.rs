@@ -19,9 +19,6 @@ const REMOTE_CONTEXTS: [&str; 6] = ["http://", "https://", "git://", "ssh://", "
 const EXTERNAL_SECRET: &str = "a build gets only secrets from a file or from the environment";
 
 pub(super) fn build(cursor: &Cursor<'_>, references: &References<'_>) -> Option<Build> {
-    if cursor.node.scalar().is_some() {
-        return Some(Build::new(context(&cursor.text()?, &cursor.node.at)));
-    }
     cursor.fields(|fields| Build {
         context: match fields.get("context") {
             Some(folder) => context(&folder.text().unwrap_or_default(), &folder.node.at),
@@ -114,8 +111,7 @@ fn secrets(list: &Cursor<'_>, references: &References<'_>) -> BTreeMap<String, B
         Some((fields.required("source")?.text()?, target))
     };
     let read = |entry: &Cursor<'_>| {
-        let (name, target) =
-            if entry.is_mapping() { entry.fields(long_form)?? } else { (entry.text()?, None) };
+        let (name, target) = entry.fields(long_form)??;
         let source = references.definitions.build_secrets.get(&name).cloned();
         if source.is_none() && references.check(entry, Definition::Secret, &name) {
             entry.has_no_effect(EXTERNAL_SECRET);

@@ -57,7 +57,7 @@ pub(super) fn tmpfs(list: &Cursor<'_>) -> Vec<Mount> {
             is_read_only: false,
         })
     };
-    list.one_or_more().iter().filter_map(mount).collect()
+    list.items().iter().filter_map(mount).collect()
 }
 
 /// The path at which an entry of `volumes` is mounted, for merging.
@@ -234,26 +234,14 @@ pub(super) fn files(
     let mut files = BTreeMap::new();
     for entry in list.items() {
         let position = entry.node.at.position();
-        let file = if entry.node.scalar().is_some() {
-            entry.text().map(|source| FileMount {
-                position,
-                target: String::new(),
-                source,
-                uid: None,
-                gid: None,
-                mode: None,
-            })
-        } else {
-            let read = |fields: &mut Fields<'_>| {
-                let source = fields.required("source").and_then(|cursor| cursor.text());
-                let target = fields.text("target").unwrap_or_default();
-                let (uid, gid) = (fields.text("uid"), fields.text("gid"));
-                let mode = fields.read("mode", permissions);
-                Some(FileMount { position, source: source?, target, uid, gid, mode })
-            };
-            entry.fields(read).flatten()
+        let read = |fields: &mut Fields<'_>| {
+            let source = fields.required("source").and_then(|cursor| cursor.text());
+            let target = fields.text("target").unwrap_or_default();
+            let (uid, gid) = (fields.text("uid"), fields.text("gid"));
+            let mode = fields.read("mode", permissions);
+            Some(FileMount { position, source: source?, target, uid, gid, mode })
         };
-        let Some(mut file) = file else { continue };
+        let Some(mut file) = entry.fields(read).flatten() else { continue };
         references.check(&entry, kind, &file.source);
         let name = if file.target.is_empty() { &file.source } else { &file.target };
         file.target = if name.starts_with('/') { clean(name) } else { format!("{folder}{name}") };

@@ -77,21 +77,9 @@ pub(super) fn follow_owner(service: &mut Service, owner: String) {
 
 fn service_networks(cursor: Option<&Cursor<'_>>, references: &References<'_>) -> NetworkMode {
     let mut networks: Vec<(i64, ServiceNetwork)> = Vec::new();
-    match cursor {
-        Some(cursor) if cursor.is_mapping() => {
-            for (name, entry) in cursor.entries() {
-                references.check(&entry, Definition::Network, name);
-                networks.extend(entry.fields(|fields| service_network(name, fields)));
-            }
-        }
-        Some(cursor) => {
-            for entry in cursor.items() {
-                let Some(name) = entry.text() else { continue };
-                references.check(&entry, Definition::Network, &name);
-                networks.push((0, plain(&name)));
-            }
-        }
-        None => {}
+    for (name, entry) in cursor.into_iter().flat_map(Cursor::names) {
+        references.check(&entry, Definition::Network, name);
+        networks.extend(entry.fields(|fields| service_network(name, fields)));
     }
     if networks.is_empty() {
         networks.push((0, plain(DEFAULT_NETWORK)));
@@ -99,7 +87,6 @@ fn service_networks(cursor: Option<&Cursor<'_>>, references: &References<'_>) ->
     networks.sort_by(|(priority, one), (other_priority, other)| {
         other_priority.cmp(priority).then_with(|| one.name.cmp(&other.name))
     });
-    networks.dedup_by(|(_, one), (_, other)| one.name == other.name);
     NetworkMode::Networks(networks.into_iter().map(|(_, network)| network).collect())
 }
 

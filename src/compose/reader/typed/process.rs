@@ -86,7 +86,7 @@ fn environment(fields: &mut Fields<'_>, texts: Option<&Texts<'_>>) -> BTreeMap<S
     let own = fields.or_empty("environment", Cursor::variables);
     let Some(files) = fields.get("env_file") else { return own };
     let mut values = BTreeMap::new();
-    for entry in files.one_or_more() {
+    for entry in files.items() {
         read_env_file(&entry, &own, texts, &mut values);
     }
     let mut environment: BTreeMap<String, Option<String>> =
@@ -128,7 +128,7 @@ fn read_env_file(
 pub(super) fn labels(fields: &mut Fields<'_>, texts: Option<&Texts<'_>>) -> BTreeMap<String, String> {
     let own = fields.text_pairs("labels");
     let mut labels = BTreeMap::new();
-    for entry in fields.or_empty("label_file", Cursor::one_or_more) {
+    for entry in fields.or_empty("label_file", Cursor::items) {
         read_env_file(&entry, &BTreeMap::new(), texts, &mut labels);
     }
     labels.extend(own);

@@ -148,21 +148,12 @@ fn pull_policy(cursor: &Cursor<'_>) -> Option<PullPolicy> {
 /// Reads `depends_on`: a list of services, or a mapping from services to conditions.
 fn dependencies(cursor: &Cursor<'_>, references: &References<'_>) -> BTreeMap<String, Dependency> {
     let mut dependencies = BTreeMap::new();
-    if cursor.is_mapping() {
-        for (name, entry) in cursor.entries() {
-            let mut dependency = started(entry.place.position());
-            let is_required = entry.fields(|fields| read_dependency(fields, &mut dependency)).unwrap_or(true);
-            dependency.is_optional = !is_required;
-            if can_wait_for(&entry, name, is_required, references) {
-                dependencies.insert(name.to_owned(), dependency);
-            }
-        }
-        return dependencies;
-    }
-    for entry in cursor.items() {
-        let Some(name) = entry.text() else { continue };
-        if can_wait_for(&entry, &name, true, references) {
-            dependencies.insert(name, started(entry.place.position()));
+    for (name, entry) in cursor.names() {
+        let mut dependency = started(entry.place.position());
+        let is_required = entry.fields(|fields| read_dependency(fields, &mut dependency)).unwrap_or(true);
+        dependency.is_optional = !is_required;
+        if can_wait_for(&entry, name, is_required, references) {
+            dependencies.insert(name.to_owned(), dependency);
         }
     }
     dependencies
