@@ -29,6 +29,7 @@ pub mod owners;
 pub mod release;
 pub mod rollout;
 pub mod run;
+pub mod selection;
 pub mod several_machines;
 pub mod sources;
 pub mod start;

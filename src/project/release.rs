@@ -1,11 +1,10 @@
 //! From a compose project to the request that makes a cluster run it.
 //!
-//! [`select`] keeps the services that a command means. [`prepare`] gets their images, maps them to apps, and returns an
-//! [`Apply`]; [`preview`] does the same without changing anything. A caller that has the apps already uses [`assemble`].
+//! [`assemble`] makes an [`Apply`] of the apps of a plan. [`preview`] needs no plan, and so builds and writes nothing.
 //!
 //! This module does not decide which containers are replaced, or in which order. The cluster does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::future::try_join_all;
 use mesita_api::archives::pin_of;
@@ -15,10 +14,10 @@ use mesita_api::task_labels::SERVICE;
 use mesita_client::cluster::target::Target;
 use mesita_client::local::folder;
 use mesita_client::services::client::changed_inputs::FILES_CHANGED_AT;
-use mesita_client::{ClientError, Reporter, Result};
+use mesita_client::{ClientError, Result};
 use mesita_compose::apps::{self, ImageFacts};
 use mesita_compose::reader::model::{MountSource, NetworkMode, Service};
-use mesita_compose::reader::{Loaded, Project, needed_services};
+use mesita_compose::reader::{Loaded, Project};
 use mesita_docker::engine::{Engine, find_image};
 use mesita_images::archives::ClusterArchives;
 use mesita_images::described_by_cluster;
@@ -26,7 +25,6 @@ use mesita_os::host;
 use serde_json::{Value, json};
 
 use super::compose_apps::{config_hash, images_of_volume_owners, mounted_files};
-use super::sources::Definitions;
 use crate::containers::ServiceGraph;
 use crate::local::project_state::ProjectState;
 
@@ -68,76 +66,12 @@ pub struct ReleaseOptions {
     pub remote: Option<Target>,
 }
 
-/// Keeps the `named` services, and those that they depend on if `has_dependencies`. The others count as disabled, so they
-/// neither block the rest nor are orphans. Without names, all services stay.
-pub fn select(project: &mut Project, named: &[String], has_dependencies: bool) {
-    if named.is_empty() {
-        return;
-    }
-    let kept = match has_dependencies {
-        true => needed_services(&project.services, named),
-        false => named.iter().cloned().collect(),
-    };
-    keep_link_names(project);
-    for (name, mut service) in std::mem::take(&mut project.services) {
-        if kept.contains(&name) {
-            service.depends_on.retain(|other, _| kept.contains(other));
-            // In the network `bridge`, a link is an option of the container.
-            if service.networking.mode != NetworkMode::Bridge {
-                service.networking.links.retain(|link| kept.contains(&link.service));
-            }
-            project.services.insert(name, service);
-        } else {
-            project.disabled_services.insert(name, service);
-        }
-    }
-}
-
-/// Gives each service the names that others have for it in `links`, so that its app is the same without those others.
-fn keep_link_names(project: &mut Project) {
-    let mut names = BTreeSet::new();
-    for service in project.services.values() {
-        let NetworkMode::Networks(networks) = &service.networking.mode else { continue };
-        for link in &service.networking.links {
-            names.extend(
-                networks.iter().map(|one| (link.service.clone(), one.name.clone(), link.alias.clone())),
-            );
-        }
-    }
-    for (service, network, alias) in names {
-        let mode = project.services.get_mut(&service).map(|service| &mut service.networking.mode);
-        if let Some(NetworkMode::Networks(networks)) = mode
-            && let Some(shared) = networks.iter_mut().find(|one| one.name == network)
-        {
-            shared.aliases.push(alias);
-        }
-    }
-}
-
-/// Gets the images of the enabled services, writes the files that they mount, and returns the request. `target` is the
-/// cluster, if it runs already. The caller must hold the project's `GeneratedFiles`.
-///
-/// # Errors
-/// An image cannot be had, a service cannot run as an app, or something that a service needs does not exist.
-pub async fn prepare(
-    loaded: &Loaded,
-    target: Option<&Target>,
-    options: &ReleaseOptions,
-    reporter: &dyn Reporter,
-) -> Result<Apply> {
-    check_container_names(&loaded.project)?;
-    let definitions = Definitions::of_compose(loaded.clone(), options.rebuilds);
-    let apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
-    assemble(loaded, apps, options).await
-}
-
-/// The request that [`prepare`] would return with the images that this machine has now.
+/// The request for the images that this machine has now.
 ///
 /// # Errors
 /// A service cannot run as an app, or the engine does not answer.
 pub async fn preview(loaded: &Loaded, options: &ReleaseOptions) -> Result<Apply> {
     let project = &loaded.project;
-    check_container_names(project)?;
     let mut images = mesita_images::known(&project.name, &project.services).await;
     images.extend(images_of_volume_owners(project).await);
     let mapping = ProjectState::mapping_options(project)?;
@@ -277,76 +211,9 @@ fn fit(apps: &mut [Value], cpus: f64, memory_mib: f64) {
     }
 }
 
-/// Refuses a `container_name` that several containers would get.
-fn check_container_names(project: &Project) -> Result<()> {
-    let mut owners = BTreeMap::new();
-    for (name, service) in project.services.iter().filter(|(_, service)| service.replicas > 0) {
-        let Some(container) = &service.container_name else { continue };
-        let problem = match owners.insert(container, name) {
-            Some(other) => {
-                format!("services.{name}: container name {container:?} is already in use by {other}")
-            }
-            None if service.replicas > 1 => {
-                format!(
-                    "{name} has the container name {container:?}, so it cannot have {} containers",
-                    service.replicas
-                )
-            }
-            None => continue,
-        };
-        return Err(ClientError::usage(problem).hint("remove `container_name`, or choose another one"));
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
-    use mesita_compose::reader::Request;
-
     use super::*;
-
-    fn project(text: &str) -> Project {
-        let folder = tempfile::tempdir().expect("a folder");
-        std::fs::write(folder.path().join("compose.yaml"), format!("name: shop\n{text}")).expect("written");
-        let request = Request { current_directory: folder.path().to_owned(), ..Request::default() };
-        folder::load(&request).expect("a valid file").project
-    }
-
-    fn app_of(project: &Project, service: &str) -> Value {
-        let options = apps::Options { state_directory: "/state".into() };
-        let mapped = apps::apps(project, &BTreeMap::new(), &options).expect("apps");
-        json!(mapped.apps.iter().find(|app| app.labels[SERVICE] == service))
-    }
-
-    #[test]
-    fn a_selection_has_its_dependencies_or_does_not_wait_for_them() {
-        let whole =
-            project("services: {db: {image: a}, web: {image: a, depends_on: [db]}, other: {image: a}}");
-        let (mut with, mut without) = (whole.clone(), whole);
-        select(&mut with, &["web".to_owned()], true);
-        assert_eq!(Vec::from_iter(with.services.keys()), ["db", "web"]);
-        select(&mut without, &["web".to_owned()], false);
-        assert_eq!(Vec::from_iter(without.disabled_services.keys()), ["db", "other"]);
-        assert!(without.services["web"].depends_on.is_empty());
-    }
-
-    #[test]
-    fn a_service_has_the_same_app_without_those_that_link_to_it() {
-        let whole = project("services: {db: {image: a}, web: {image: a, links: ['db:store', 'db:data']}}");
-        let mut part = whole.clone();
-        select(&mut part, &["db".to_owned()], true);
-        assert_eq!(app_of(&part, "db"), app_of(&whole, "db"));
-    }
-
-    #[test]
-    fn a_service_has_the_same_app_without_those_whose_containers_it_uses() {
-        let db = "{image: a, network_mode: bridge, volumes: [/data]}";
-        let web = "{image: a, network_mode: bridge, links: [db], volumes_from: [db]}";
-        let whole = project(&format!("services: {{db: {db}, web: {web}}}"));
-        let mut part = whole.clone();
-        select(&mut part, &["web".to_owned()], false);
-        assert_eq!(app_of(&part, "web")["container"], app_of(&whole, "web")["container"]);
-    }
 
     #[test]
     fn only_reservations_that_do_not_fit_become_minimal() {
@@ -355,15 +222,5 @@ mod tests {
         assert_eq!(apps[0]["cpus"], 1.0);
         fit(&mut apps, 2.0, 4096.0);
         assert_eq!(apps[0]["cpus"], 0.001);
-    }
-
-    #[test]
-    fn a_container_name_serves_one_container() {
-        let mut twins =
-            project("services: {a: {image: a, container_name: x}, b: {image: a, container_name: x}}");
-        let error = check_container_names(&twins).expect_err("one name for two");
-        assert!(error.message.contains(r#"container name "x" is already in use"#), "{error}");
-        select(&mut twins, &["b".to_owned()], true);
-        assert_eq!(check_container_names(&twins), Ok(()));
     }
 }

@@ -3,7 +3,7 @@
 //! [`Sources::read`] reads all definitions, so that mistakes are reported before anything starts.
 //! [`Definitions::into_apps`] then builds and pulls the images of a compose project, and turns its services into apps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use mesita_client::cluster::target::Target;
@@ -12,8 +12,8 @@ use mesita_client::local::folder::{self, ProjectChoice, ReadFiles};
 use mesita_client::local::project::Project;
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::apps::app_id;
-use mesita_compose::reader::model::{PullPolicy, Service};
-use mesita_compose::reader::{Loaded, Request, needed_services, read_document};
+use mesita_compose::reader::model::PullPolicy;
+use mesita_compose::reader::{Loaded, Request, read_document};
 use mesita_definitions::is_pod_document;
 use mesita_images::archives::ClusterArchives;
 use serde_json::Value;
@@ -21,6 +21,7 @@ use serde_json::Value;
 use super::compose_apps::apps as apps_of_compose;
 use super::generated_files::GeneratedFiles;
 use super::orphans::OrphanPolicy;
+use super::selection::select;
 use super::several_machines::Shipment;
 use super::volumes::TemporaryVolumes;
 use super::{app_files, cluster_search, several_machines};
@@ -100,7 +101,7 @@ impl Sources {
         let compose = if needs_project || marathon.is_empty() && folder::has_compose_file(&request) {
             let mut loaded = folder::load_from(&request, read)?;
             orphans = OrphanPolicy::new(&loaded.project, self.remove_orphans);
-            keep_chosen(&mut loaded.project.services, &request.services);
+            select(&mut loaded.project, &request.services, true);
             Some(loaded)
         } else {
             None
@@ -137,12 +138,7 @@ impl Definitions {
         // This also activates the profiles of the service.
         request.services = vec![name.to_owned()];
         let mut loaded = folder::load(&request)?;
-        let services = &mut loaded.project.services;
-        if has_dependencies {
-            keep_chosen(services, &request.services);
-        } else {
-            services.retain(|other, _| other == name);
-        }
+        select(&mut loaded.project, &request.services, has_dependencies);
         Ok(Some(Self::of_compose(loaded, false)))
     }
 
@@ -375,12 +371,6 @@ fn is_marathon(path: &Path) -> bool {
         || !has("services")
             && !has("include")
             && (is_json || ["id", "apps", "pods", "groups"].into_iter().any(has))
-}
-
-/// Keeps the services that the user chose, and those that they depend on. Without a choice, keeps all.
-fn keep_chosen(services: &mut BTreeMap<String, Service>, chosen: &[String]) {
-    let needed = needed_services(services, chosen);
-    services.retain(|name, _| needed.contains(name));
 }
 
 /// The services of a compose project that a command starts.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_compose::reader::{FileError, Files, Loaded, Request};
-use mesita_project::release;
+use mesita_project::selection::select;
 
 use super::error::ProjectError;
 
@@ -131,7 +131,7 @@ impl ProjectOptions {
             ..Request::default()
         };
         let mut loaded = folder::load_from(&request, &texts)?;
-        release::select(&mut loaded.project, &self.services, true);
+        select(&mut loaded.project, &self.services, true);
         let services = &loaded.project.services;
         let mut named = self.services.iter().chain(self.published.iter().map(|(service, _)| service));
         if let Some(name) = named.find(|name| !services.contains_key(*name)) {

@@ -6,6 +6,7 @@ use mesita_compose::reader::{OneOffChanges, Request};
 use mesita_docker::containerizer::AttachRequest;
 use mesita_project::one_off::{OneOffTask, await_removal, change_service};
 use mesita_project::release::{self, ReleaseOptions};
+use mesita_project::selection::select;
 
 use super::command::{Command, Output};
 use super::error::ProjectError;
@@ -63,7 +64,7 @@ impl Service {
     /// The task for a command, and the request that creates its container.
     async fn one_off(&self, command: &Command) -> Result<(OneOffTask, Apply), ProjectError> {
         let mut loaded = self.deployment.loaded.clone();
-        release::select(&mut loaded.project, &[self.name().to_owned()], false);
+        select(&mut loaded.project, &[self.name().to_owned()], false);
         let changes = OneOffChanges {
             command: command.words.clone(),
             user: command.user.clone(),

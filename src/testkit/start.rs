@@ -11,7 +11,9 @@ use mesita_client::Reporter;
 use mesita_client::cluster::target::Target;
 use mesita_compose::reader::Loaded;
 use mesita_docker::engine::is_podman;
+use mesita_project::apply::DeploymentPlan;
 use mesita_project::release::{self, ReleaseOptions};
+use mesita_project::sources::Definitions;
 use serde_json::{Value, json};
 
 use super::addresses::{Forwarder, PortRange};
@@ -110,7 +112,12 @@ fn is_empty(path: &Path) -> bool {
 /// Pulls the images that are missing, and maps the services to apps.
 async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, ProjectError> {
     let options = ReleaseOptions { goal: Goal::Healthy, fits_machine: true, ..ReleaseOptions::default() };
-    release::prepare(loaded, None, &options, reporter).await.map_err(|error| match error.into() {
+    let preparing = async {
+        let plan =
+            DeploymentPlan::new(Definitions::of_compose(loaded.clone(), false), None, reporter).await?;
+        release::assemble(loaded, plan.apps.clone(), &options).await
+    };
+    Box::pin(preparing).await.map_err(|error| match error.into() {
         ProjectError::Request(problem) => ProjectError::Image(problem),
         other => other,
     })

@@ -261,3 +261,33 @@ fn the_engine_knows_the_grace_period_of_services_and_of_apps() {
     shop.says(&["deploy", "app.json"]);
     assert_eq!(["web", "app"].map(|name| shop.containers(name)[0]["Config"]["StopTimeout"].clone()), [2, 1]);
 }
+
+#[test]
+fn both_command_lines_keep_a_service_that_is_named_without_those_that_link_to_it() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    let (db, web) = (shop.service(SLEEP, json!({})), shop.service(SLEEP, json!({ "links": ["db-1:store"] })));
+    shop.save(&json!({ "services": { "db-1": db, "web": web } }));
+    shop.says(&["up", "-d"]);
+    let started = state(&shop, "db-1-1")["StartedAt"].take();
+    for arguments in [&["up", "-d", "db-1"][..], &["compose", "up", "-d", "db-1"]] {
+        shop.says(arguments);
+        assert_eq!(state(&shop, "db-1-1")["StartedAt"], started, "{arguments:?}");
+    }
+}
+
+#[test]
+fn without_files_the_name_of_a_set_of_replicas_gets_a_warning() {
+    let Some(shop) = ComposeFolder::new() else { return };
+    shop.save(&json!({ "services": { "db-1": shop.service(SLEEP, json!({})) } }));
+    shop.says(&["compose", "create"]);
+    for (verb, name, warns) in
+        [("ps", "db", true), ("logs", "db", true), ("pause", "db", true), ("ps", "d", false)]
+    {
+        let said = shop.run(&["compose", "-p", &shop.name, verb, name]).stderr;
+        assert_eq!(
+            String::from_utf8_lossy(&said).contains("by their own names: db-1"),
+            warns,
+            "{verb} {name}"
+        );
+    }
+}

@@ -1,12 +1,13 @@
 //! What every command of `mesita compose` gets: the global flags, the project that they mean, and the output.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesita_client::Result;
 use mesita_client::local::folder::{self, DiskFiles};
 use mesita_compose::reader::{self, Loaded, Request, Warning};
 use mesita_node::settings::Settings;
-use mesita_project::containers::ProjectContainers;
+use mesita_project::containers::{ProjectContainers, ServiceContainer};
 
 use super::flags::ComposeFlags;
 use super::phrases;
@@ -95,6 +96,23 @@ impl Context {
 }
 
 impl NamedProject {
+    /// Warns of names that select no container, but seem to stand for replicas. With files, such a name is refused.
+    pub(super) fn warn_of_replica_sets(
+        &self,
+        named: &[String],
+        listed: &[ServiceContainer],
+        printer: Printer,
+    ) {
+        let known: BTreeSet<&str> = listed.iter().map(|one| one.service.as_str()).collect();
+        for name in named.iter().filter(|name| self.loaded.is_none() && !known.contains(name.as_str())) {
+            let is_replica = |(set, slot): (&str, &str)| set == name && slot.parse::<u32>().is_ok();
+            let replicas = known.iter().copied().filter(|one| one.rsplit_once('-').is_some_and(is_replica));
+            if let Err(error) = folder::refuse_replicas(name, replicas.collect()) {
+                printer.warning(&error.message);
+            }
+        }
+    }
+
     /// The way to its containers on this engine.
     pub(super) async fn containers(&self) -> Result<ProjectContainers> {
         ProjectContainers::connect(&self.name).await

@@ -20,13 +20,14 @@ use super::follow::{self, Follower};
 use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
 use super::unowned::Unowned;
 use super::{Event, Session, prerequisites, resources};
+use crate::apply::DeploymentPlan;
 use crate::cluster_finder::FoundCluster;
 use crate::containers::{
     ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
 };
-use crate::generated_files::GeneratedFiles;
 use crate::local::project_lock::ProjectLock;
 use crate::release::{self, ReleaseOptions};
+use crate::selection::{check_container_names, select};
 use crate::sources::Definitions;
 use crate::{cluster_search, rollout, start, volume_origin};
 
@@ -59,7 +60,7 @@ pub struct PreparedApply<'a> {
     graph: ServiceGraph,
     /// The request.
     pub apply: Apply,
-    files: Option<GeneratedFiles>,
+    plan: Box<DeploymentPlan>,
     /// A service without a health check for whose health others would wait. These are not in the request.
     unchecked: Option<String>,
 }
@@ -97,10 +98,11 @@ impl<'a> PreparedApply<'a> {
         mut options: ApplyOptions,
         provide_images: impl AsyncFnOnce(&mut reader::Project) -> Result<()>,
     ) -> Result<Self> {
-        release::select(&mut loaded.project, &options.release.named, !options.skips_dependencies);
+        select(&mut loaded.project, &options.release.named, !options.skips_dependencies);
         if loaded.project.services.is_empty() && !session.has_all_resources {
             return Err(ClientError::new("no service selected"));
         }
+        check_container_names(&loaded.project)?;
         prerequisites::check_start_intervals(&loaded.project)?;
         let project = Project::of_compose(loaded.project.name.clone(), &loaded.project.folder);
         let engine = ProjectContainers::connect(&loaded.project.name).await?;
@@ -122,13 +124,15 @@ impl<'a> PreparedApply<'a> {
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
         options.release.remote = target.cloned().filter(cluster_search::is_remote);
         options.release.labels.extend(file_labels(&options.env_files, &loaded));
-        let files = (!session.is_dry_run).then(|| GeneratedFiles::hold(project.clone())).flatten();
-        let apply = match session.is_dry_run {
-            true => Box::pin(release::preview(&loaded, &options.release)).await?,
-            false => Box::pin(release::prepare(&loaded, target, &options.release, session.reporter)).await?,
+        let (apply, plan) = if session.is_dry_run {
+            (Box::pin(release::preview(&loaded, &options.release)).await?, DeploymentPlan::default())
+        } else {
+            let definitions = Definitions::of_compose(loaded.clone(), options.release.rebuilds);
+            let plan = Box::pin(DeploymentPlan::new(definitions, target, session.reporter)).await?;
+            (Box::pin(release::assemble(&loaded, plan.apps.clone(), &options.release)).await?, plan)
         };
         let graph = ServiceGraph::of_project(&loaded.project);
-        Ok(Self { session, options, loaded, engine, project, graph, apply, files, unchecked })
+        Ok(Self { session, options, loaded, engine, project, graph, apply, plan: Box::new(plan), unchecked })
     }
 
     /// Sends the request, and reports the progress until the release has reached its goal.
@@ -248,9 +252,7 @@ impl<'a> PreparedApply<'a> {
         let apps: Vec<_> = self.apply.services.iter().map(|service| service.app.clone()).collect();
         let found = Box::pin(finder.find_or_start(&apps)).await?;
         Box::pin(start::take_over(&found.cluster, &definitions, session.cluster, session.reporter)).await?;
-        if let Some(files) = &self.files {
-            files.keep_for(&found.cluster.target)?;
-        }
+        self.plan.keep_files_for(&found.cluster.target)?;
         Ok(Some(found))
     }
 

@@ -11,6 +11,7 @@ use mesita_compose::reader::{Loaded, Project};
 
 use crate::containers::{ProjectContainers, ServiceContainer, ServiceGraph};
 use crate::release::{self, ReleaseOptions};
+use crate::selection::select;
 
 /// Time after the start in which the exit of a dependency is the better explanation than its missing health check.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -104,7 +105,7 @@ pub(super) async fn without_unchecked(
     }
     let graph = ServiceGraph::of_project(&loaded.project);
     let rest = &graph.services() - &graph.with_dependents(blocked, |_| true);
-    release::select(&mut loaded.project, &Vec::from_iter(rest), false);
+    select(&mut loaded.project, &Vec::from_iter(rest), false);
     Ok(blamed)
 }
 

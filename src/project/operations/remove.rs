@@ -21,6 +21,7 @@ use crate::containers::{ContainerChange, ResourceKind, ServiceContainer};
 use crate::local::project_lock::ProjectLock;
 use crate::local::project_state::{DeploymentRecord, ProjectState};
 use crate::local::stop::end_process;
+use crate::selection::select;
 use crate::{cluster_search, release, volume_origin};
 
 /// Maximum time to wait for a cluster that has another state directory than this command, and so ends by itself.
@@ -60,7 +61,7 @@ pub async fn remove(
     mut files: Option<reader::Project>,
     options: &RemoveOptions,
 ) -> Result<()> {
-    files.iter_mut().for_each(|files| release::select(files, &options.services, true));
+    files.iter_mut().for_each(|files| select(files, &options.services, true));
     let mut existing = ExistingProject::of(session, name, files, true).await?;
     let named = existing.selected(&options.services);
     if !options.services.is_empty() && named.is_disjoint(&existing.graph.services()) {

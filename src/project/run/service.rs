@@ -16,10 +16,9 @@ use serde_json::Value;
 
 use super::app::task_of;
 use super::task::TaskOptions;
+use crate::apply::DeploymentPlan;
 use crate::foreign_owner::RefusalWatch;
-use crate::generated_files::GeneratedFiles;
 use crate::local::project_lock::ProjectLock;
-use crate::rollout::Rollout;
 use crate::sources::{ComposeServices, Definitions};
 use crate::start::{Destination, Start};
 
@@ -34,8 +33,7 @@ pub struct ServiceRun {
     /// The services that it depends on.
     dependencies: Vec<Value>,
     /// Sends these services to the cluster.
-    rollout: Rollout,
-    files: Option<GeneratedFiles>,
+    plan: DeploymentPlan,
     /// Held until the cluster has the dependencies.
     lock: Option<ProjectLock>,
 }
@@ -77,13 +75,10 @@ impl ServiceRun {
             Destination::Running(cluster, _) => (Some(&cluster.target), None),
             Destination::New(lock) => (None, lock.take()),
         };
-        let (project, files) = (definitions.project()?, definitions.hold_files());
-        let rollout = Rollout::keeping_orphans(&definitions);
-        let apps = Box::pin(definitions.into_apps_for(running, reporter)).await?;
-        let mut run = Self { rollout, files, lock, ..Self::of_apps(apps, name, options)? };
-        if let (Some(target), Some(files)) = (running, &run.files) {
-            files.keep_for(target)?;
-        }
+        let project = definitions.project()?;
+        let mut plan = Box::pin(DeploymentPlan::new(definitions, running, reporter)).await?;
+        let apps = std::mem::take(&mut plan.apps);
+        let mut run = Self { plan, lock, ..Self::of_apps(apps, name, options)? };
         if running.is_some() && run.has_dependencies() {
             run.lock = ProjectLock::take(&project, DEPENDENCIES_TIMEOUT, reporter).await?;
         }
@@ -127,7 +122,8 @@ impl ServiceRun {
         let started = project.map(|project| ComposeServices { project: project.to_owned(), ids });
         let refusals = RefusalWatch::begin(&services, started).await?;
         if !missing.is_empty() {
-            Box::pin(self.rollout.send(&services, &missing, false, DEPENDENCIES_TIMEOUT, reporter)).await?;
+            Box::pin(self.plan.rollout.send(&services, &missing, false, DEPENDENCIES_TIMEOUT, reporter))
+                .await?;
             timeout += DEPENDENCIES_TIMEOUT;
         }
         drop(lock);

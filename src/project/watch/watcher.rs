@@ -12,7 +12,7 @@ use mesita_compose::reader::model::PullPolicy;
 use super::project_watch::{ProjectWatch, WatchBatch, images_of, prune, start_command};
 use crate::containers::{ContainerChange, ProjectContainers};
 use crate::operations::{ApplyOptions, ExistingProject, PreparedApply, Session};
-use crate::release;
+use crate::selection::select;
 
 /// Shows the user what a [`Watcher`] does.
 pub trait WatchDisplay {
@@ -48,7 +48,7 @@ impl<'a> Watcher<'a> {
         has_dependencies: bool,
     ) -> Result<Self> {
         let mut loaded = Loaded { warnings: Vec::new(), ..loaded.clone() };
-        release::select(&mut loaded.project, named, has_dependencies);
+        select(&mut loaded.project, named, has_dependencies);
         let files = ProjectWatch::start(&loaded.project, session.reporter)?;
         let engine = ProjectContainers::connect(&loaded.project.name).await?;
         Ok(Self { session, display, loaded, files, engine, prunes: false })

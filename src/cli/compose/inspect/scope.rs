@@ -25,7 +25,9 @@ impl Scope {
     pub(super) async fn open(context: &Context, services: &[String]) -> Result<Self> {
         let project = context.project_or_name(services)?;
         let containers = project.containers().await?;
-        Ok(Self { listed: containers.list().await?, project, containers })
+        let listed = containers.list().await?;
+        project.warn_of_replica_sets(services, &listed, context.printer);
+        Ok(Self { listed, project, containers })
     }
 
     /// The containers of these services, or of all if there are none, in the order of their names.

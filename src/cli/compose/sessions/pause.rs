@@ -20,6 +20,7 @@ pub(super) async fn run(arguments: Pause, is_paused: bool, context: &Context) ->
     let project = context.project_or_name(services)?;
     let containers = project.containers().await?;
     let mut listed = containers.list().await?;
+    project.warn_of_replica_sets(services, &listed, context.printer);
     listed.retain(|container| {
         let is_chosen = match &project.loaded {
             _ if !services.is_empty() => services.contains(&container.service),
