@@ -261,7 +261,10 @@ impl LogPrinter {
             let Some(framework_id) = registered else { return Ok(()) };
             self.reader.framework_id = framework_id;
         }
-        let list = services.with_live_instances().await.map_err(LogError::Cluster)?;
+        let list = match selection.framework {
+            Some(_) => Vec::new(),
+            None => services.with_live_instances().await.map_err(LogError::Cluster)?,
+        };
         // Keep the removed services: their last output may not be printed yet.
         let is_new = |service: &&Service| new_services.includes(service, services.project());
         let added = list.iter().map(|(service, _)| service).filter(is_new);
@@ -281,7 +284,8 @@ impl LogPrinter {
         last: bool,
     ) -> Result<(), LogError> {
         if let Some(framework) = &selection.framework {
-            for (source, is_complete) in self.reader.sources_of(framework).await.map_err(LogError::Cluster)? {
+            let sources = self.reader.sources_of(framework, &mut self.done).await;
+            for (source, is_complete) in sources.map_err(LogError::Cluster)? {
                 if is_complete { self.ended(&source).await? } else { self.instance(&source, last).await? }
             }
             return Ok(());

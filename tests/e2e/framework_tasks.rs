@@ -34,20 +34,43 @@ impl BatchJob {
     }
 
     /// Launches a task that prints its name and keeps running.
-    fn launch(mut self, name: &str) -> Self {
+    fn launch(self, name: &str) -> Self {
+        self.launch_with(name, "exec sleep 1000", 3_600.0)
+    }
+
+    fn launch_with(mut self, name: &str, afterwards: &str, refuse_seconds: f64) -> Self {
         self.runtime.block_on(async {
             let offer = loop {
                 if let Some(mut all) = self.framework.next_event().await.expect("an event").offers {
                     break all.offers.remove(0);
                 }
             };
-            let command = json!({ "value": format!("echo 'output of {name}'; exec sleep 1000") });
+            let command = json!({ "value": format!("echo 'output of {name}'; {afterwards}") });
             let task = json!({ "name": name, "task_id": { "value": "0" }, "agent_id": { "value": offer.agent_id.value }, "command": command });
             let mut task: v1::TaskInfo = json::from_slice(task.to_string().as_bytes()).expect("a task");
             task.resources = vec![scalar_resource("cpus", 0.1), scalar_resource("mem", 32.0)];
-            self.framework.launch(&offer, vec![task], Some(v1::Filters { refuse_seconds: Some(3_600.0) })).await.expect("launched");
+            self.framework.launch(&offer, vec![task], Some(v1::Filters { refuse_seconds: Some(refuse_seconds) })).await.expect("launched");
         });
         self
+    }
+
+    /// Runs a task that prints its name and ends. Its ID is free afterwards.
+    fn complete(self, name: &str) -> Self {
+        let mut job = self.launch_with(name, "true", 0.0);
+        job.runtime.block_on(async {
+            loop {
+                let event = job.framework.next_event().await.expect("an event");
+                for offer in event.offers.into_iter().flat_map(|all| all.offers) {
+                    job.framework.decline(vec![offer.id], 0.1).await.expect("declined");
+                }
+                let Some(update) = event.update else { continue };
+                job.framework.acknowledge(&update.status).await.expect("acknowledged");
+                if mesita::api::tasks::is_terminal(update.status.state()) {
+                    return assert_eq!(update.status.state(), v1::TaskState::TaskFinished, "{update:?}");
+                }
+            }
+        });
+        job
     }
 
     fn id(&self) -> String {
@@ -85,15 +108,18 @@ fn logs_tell_frameworks_of_one_name_apart_and_outlast_them() {
 }
 
 #[test]
-fn logs_follow_a_framework_that_has_no_task_yet() {
+fn logs_follow_a_framework_that_has_no_task_yet_and_then_uses_one_id_twice() {
     let dev = Dev::start(&[]);
-    let job = BatchJob::subscribe(&dev, "job");
+    let mut job = BatchJob::subscribe(&dev, "job");
     wait_for("the framework", || dev.cli(&["logs", "job"]).status.success().then_some(()));
     let mut command = program();
     command.args(["logs", "-f", "job", "--addr", &dev.master()]).stdout(Stdio::piped());
     let mut follower = Foreground(command.spawn().expect("it starts"));
-    let (lines, _job) = (lines_of(&mut follower.0), job.launch("late"));
-    assert_eq!(lines.recv_timeout(DEADLINE).expect("a line"), "job 0 | output of late");
+    let lines = lines_of(&mut follower.0);
+    for name in ["late", "again"] {
+        job = job.complete(name);
+        assert_eq!(lines.recv_timeout(DEADLINE).expect("a line"), format!("job 0 | output of {name}"));
+    }
 }
 
 #[test]

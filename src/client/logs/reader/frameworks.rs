@@ -1,6 +1,6 @@
 //! Finds the output of frameworks other than the service framework, such as the executors of Spark.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesita_api::tasks::sandbox;
 use mesita_api::v1::FrameworkInfo;
@@ -33,12 +33,16 @@ impl LogReader {
     }
 
     /// The tasks of a framework, each with whether its output is complete. Tasks that write to the files of their executor are
-    /// one source with its ID.
+    /// one source with its ID. Tasks in `done` are left out, until the framework uses their ID again.
     ///
     /// # Errors
     /// The cluster does not answer.
-    pub async fn sources_of(&mut self, framework: &FrameworkInfo) -> Result<Vec<(Source, bool)>> {
-        let (all, mut sources) = (instances::all_tasks(&self.target).await?, BTreeMap::new());
+    pub async fn sources_of(
+        &mut self,
+        framework: &FrameworkInfo,
+        done: &mut BTreeSet<String>,
+    ) -> Result<Vec<(Source, bool)>> {
+        let (all, mut latest) = (instances::all_tasks(&self.target).await?, BTreeMap::new());
         let live = all.unreachable_tasks.into_iter().chain(all.tasks).map(|task| (task, false));
         for (task, has_ended) in all.completed_tasks.into_iter().map(|task| (task, true)).chain(live) {
             let Some(path) = sandbox(&task).filter(|_| Some(task.framework_id) == framework.id) else {
@@ -47,14 +51,25 @@ impl LogReader {
             let (executor, agent_id) =
                 (task.executor_id.filter(|_| path.ends_with("/latest")), task.agent_id.value);
             let is_complete = has_ended && executor.is_none();
+            let mut statuses = task.statuses.into_iter().filter(|_| executor.is_none());
+            let container = statuses.find_map(|status| Some(status.container_status?.container_id?.value));
             // Each agent can have an executor with this ID.
             let task_id = executor.map_or(task.task_id.value, |id| format!("{}@{agent_id}", id.value));
-            self.sandboxes.insert(task_id.clone(), path);
-            sources.insert(
-                task_id.clone(),
-                (Source { task_id, agent_id, service: framework.name.clone() }, is_complete),
-            );
+            latest.insert(task_id, (agent_id, path, container, is_complete));
         }
-        Ok(sources.into_values().collect())
+        let mut sources = Vec::new();
+        for (task_id, (agent_id, path, container, is_complete)) in latest {
+            if let Some(new) = container
+                && self.containers.insert(task_id.clone(), new.clone()).is_some_and(|old| old != new)
+            {
+                done.remove(&task_id);
+                self.forget(&task_id);
+            }
+            if !done.contains(&task_id) {
+                self.sandboxes.insert(task_id.clone(), path);
+                sources.push((Source { task_id, agent_id, service: framework.name.clone() }, is_complete));
+            }
+        }
+        Ok(sources)
     }
 }

@@ -173,6 +173,8 @@ pub struct LogReader {
     readings: BTreeMap<(String, Stream), Reading>,
     /// The sandboxes whose paths do not follow from the ID of their task.
     sandboxes: BTreeMap<String, String>,
+    /// The latest container for each task ID of another framework, which may use an ID again.
+    containers: BTreeMap<String, String>,
     /// Ended tasks that were found on their agents, by task ID.
     stored: BTreeMap<String, EndedTask>,
     /// Tasks that were skipped because their agent does not answer, by agent.
@@ -193,6 +195,7 @@ impl LogReader {
             readings: BTreeMap::new(),
             stored: BTreeMap::new(),
             sandboxes: BTreeMap::new(),
+            containers: BTreeMap::new(),
             skipped: BTreeMap::new(),
             times: LineTimes::Never,
             since: None,
