@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use mesita_api::ApiError;
 use mesita_api::access::{ADMIN, Permissions};
@@ -47,8 +47,26 @@ pub(crate) struct ApiTokens {
 pub(crate) enum TokenSource {
     /// The node is a master: in its registry.
     Registry(Registry, Arc<SystemClock>),
-    /// The node has only agents: a master last said whether tokens are required. The node accepts only its own token.
-    Elsewhere(Arc<AtomicBool>),
+    /// The node has only agents: the masters say whether tokens are required. The node accepts only its own token.
+    Elsewhere(Arc<TokenRequirement>),
+}
+
+/// Whether the masters ask for tokens. It holds until one of them denies it, and for good once one has confirmed it: a cluster
+/// never stops asking, so a later denial is a late answer or that of a master that lags.
+#[derive(Default)]
+pub(crate) struct TokenRequirement(AtomicU8);
+
+impl TokenRequirement {
+    const DENIED: u8 = 1;
+    const CONFIRMED: u8 = 2;
+
+    pub(super) fn note(&self, is_required: bool) {
+        self.0.fetch_max(if is_required { Self::CONFIRMED } else { Self::DENIED }, Ordering::Relaxed);
+    }
+
+    pub(super) fn holds(&self) -> bool {
+        self.0.load(Ordering::Relaxed) != Self::DENIED
+    }
 }
 
 impl ApiTokens {
@@ -124,7 +142,7 @@ impl TokenCheck for ApiTokens {
                 let state = registry.view();
                 state.cluster_id().is_empty() || state.requires_api_tokens()
             }
-            TokenSource::Elsewhere(is_required) => is_required.load(Ordering::Relaxed),
+            TokenSource::Elsewhere(requirement) => requirement.holds(),
         }
     }
 
@@ -270,7 +288,19 @@ mod tests {
     use super::*;
 
     fn elsewhere(directory: &Path, is_required: bool) -> Result<ApiTokens, MembershipError> {
-        ApiTokens::open(directory, TokenSource::Elsewhere(Arc::new(AtomicBool::new(is_required))))
+        let requirement = Arc::new(TokenRequirement::default());
+        requirement.note(is_required);
+        ApiTokens::open(directory, TokenSource::Elsewhere(requirement))
+    }
+
+    #[test]
+    fn a_late_answer_does_not_open_the_api_of_an_agent_again() {
+        let requirement = TokenRequirement::default();
+        assert!(requirement.holds(), "before the first answer");
+        for (answer, holds) in [(false, false), (true, true), (false, true)] {
+            requirement.note(answer);
+            assert_eq!(requirement.holds(), holds);
+        }
     }
 
     #[test]

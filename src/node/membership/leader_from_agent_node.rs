@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +28,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::MembershipError;
+use super::api_tokens::TokenRequirement;
 use super::certificate_renewal::CertificateRenewal;
 use super::identity::{self, StartingIdentity, refused};
 use super::leader_from_master_node::relay_agent;
@@ -55,7 +55,7 @@ pub(crate) struct LeaderFromAgentNode {
     directory: PathBuf,
     known: Arc<Mutex<KnownMasters>>,
     /// Whether the cluster's APIs require tokens; true until a master has answered.
-    pub(crate) requires_api_tokens: Arc<AtomicBool>,
+    pub(crate) requires_api_tokens: Arc<TokenRequirement>,
     failures: mpsc::UnboundedSender<Fatal>,
 }
 
@@ -88,14 +88,13 @@ impl LeaderFromAgentNode {
             identity::obtain_identity(data_dir, &config.begin, Role::Agent, &entry, clock).await?;
         let dialler = Dialler::new(credentials.clone());
         let known = Arc::new(Mutex::new(KnownMasters { masters: read(&directory)?, leader: None }));
-        let requires_api_tokens = Arc::new(AtomicBool::new(true));
         let connector = Arc::new(Self {
             credentials: credentials.clone(),
             dialler: dialler.clone(),
             proxy: Arc::default(),
             directory,
             known,
-            requires_api_tokens,
+            requires_api_tokens: Arc::default(),
             failures: jobs.fatal(),
         });
         connector.note(named_masters).map_err(refused)?;
@@ -178,7 +177,7 @@ impl LeaderFromAgentNode {
     }
 
     fn learn_from(&self, answer: &Leader) {
-        self.requires_api_tokens.store(answer.requires_api_tokens, Ordering::Relaxed);
+        self.requires_api_tokens.note(answer.requires_api_tokens);
         if let Err(problem) = self.note(answer.masters.clone()) {
             tracing::warn!(%problem, "where the masters are is not kept for the next start");
         }
@@ -283,11 +282,11 @@ async fn next_leader(dialler: Dialler, address: String, leader: String) -> Resul
 }
 
 /// Notes when the APIs of a cluster from before tokens begin to ask for them. They never stop.
-async fn check_tokens(dialler: Dialler, requires_api_tokens: Arc<AtomicBool>, leader: String) {
-    while !requires_api_tokens.load(Ordering::Relaxed) {
+async fn check_tokens(dialler: Dialler, requires_api_tokens: Arc<TokenRequirement>, leader: String) {
+    while !requires_api_tokens.holds() {
         tokio::time::sleep(TOKEN_CHECK_INTERVAL).await;
         if let Ok(said) = dialler.leader(&leader).await {
-            requires_api_tokens.store(said.requires_api_tokens, Ordering::Relaxed);
+            requires_api_tokens.note(said.requires_api_tokens);
         }
     }
     std::future::pending().await
