@@ -44,7 +44,7 @@ fn spawns(program: &str, argument: Option<&str>, count: usize) -> Vec<Duration> 
 }
 
 async fn cold_start() {
-    let floor = median(spawns(env!("CARGO_BIN_EXE_mesita"), Some("version"), STARTS));
+    let floor = median(spawns(support::program(), Some("version"), STARTS));
     let (mut ready, mut offered) = (Vec::new(), Vec::new());
     for _ in 0..STARTS {
         let start = now();

@@ -53,7 +53,7 @@ impl Project {
     fn command(&self, program: Program, arguments: &str, revision: &str) -> Command {
         let mut command = match program {
             Program::DockerCompose => Command::new("docker-compose"),
-            Program::MesitaCompose | Program::Mesita => Command::new(env!("CARGO_BIN_EXE_mesita")),
+            Program::MesitaCompose | Program::Mesita => Command::new(support::program()),
         };
         command
             .args((program == Program::MesitaCompose).then_some("compose"))

@@ -213,7 +213,7 @@ fn command(program: &str, folder: &Path) -> Command {
 /// Starts `mesita dev` with an app whose port is that of the server.
 fn mesita(folder: &Path, port: u16, [server, h2c]: [u16; 2]) -> Proxy {
     let program = || {
-        let mut command = command(env!("CARGO_BIN_EXE_mesita"), folder);
+        let mut command = command(support::program(), folder);
         command.env("MESITA_CONFIG_DIR", folder).env("MESITA_LOG", "error");
         command
     };

@@ -97,7 +97,7 @@ fn main() {
         return row("skipped", &obstacle, "", "", "");
     }
     // Both sides then find their images. Only mesita's builder is sure to be there.
-    let mut build = Command::new(env!("CARGO_BIN_EXE_mesita"));
+    let mut build = Command::new(support::program());
     build.args(["compose", "-p", &format!("notes{}", std::process::id()), "build"]);
     assert!(build.current_dir(notes::FOLDER).output().unwrap().status.success());
     run_with_mesita(&mut Times::default());

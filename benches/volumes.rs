@@ -88,7 +88,7 @@ impl Drop for Node {
 }
 
 fn mesita(home: &Path) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_mesita"));
+    let mut command = Command::new(support::program());
     command.env("HOME", home).env("MESITA_LOG_LEVEL", "error").stdin(Stdio::null());
     command
 }

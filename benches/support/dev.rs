@@ -14,7 +14,7 @@ pub(crate) struct Dev {
 impl Dev {
     pub(crate) fn start() -> Self {
         let free = "127.0.0.1:0";
-        let mut child = Command::new(env!("CARGO_BIN_EXE_mesita"))
+        let mut child = Command::new(crate::support::program())
             .args(["dev", "--json", "--master-addr", free, "--agent-addr", free, "--marathon-addr", free])
             .args(["--agent-resources", "cpus:100000;mem:1000000;disk:1000000;ports:[31000-31099]"])
             .stdin(Stdio::null())

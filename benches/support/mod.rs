@@ -13,6 +13,15 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
+/// The program that is measured: the one that `MESITA_BIN` names, else that of this build.
+#[cfg(feature = "cli")]
+pub(crate) fn program() -> &'static str {
+    use std::sync::LazyLock;
+
+    static NAMED: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("MESITA_BIN").ok());
+    NAMED.as_deref().unwrap_or(env!("CARGO_BIN_EXE_mesita"))
+}
+
 /// The time below which `share` (0 to 1) of all times are, in milliseconds.
 pub(crate) fn quantile(times: &mut [Duration], share: f64) -> f64 {
     times.sort();

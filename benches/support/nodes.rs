@@ -33,7 +33,7 @@ impl Node {
     fn start(data: &Path, arguments: &[&str]) -> Self {
         fs::create_dir_all(data).unwrap();
         fs::write(data.join("api-token"), TOKEN).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_mesita"));
+        let mut command = Command::new(crate::support::program());
         command.args(["node", "--json", "--data-dir"]).arg(data).args(arguments);
         for flag in ["--master-addr", "--agent-addr", "--marathon-addr", "--dns-addr", "--peer-addr"] {
             command.args([flag, "127.0.0.1:0"]);
