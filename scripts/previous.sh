@@ -1,25 +1,26 @@
 #!/usr/bin/env bash
-# Builds the previous version (the commit in scripts/PREVIOUS) in the dev profile, and prints the path of its program.
-# What was built for that commit is used again.
+# Builds an earlier version in the dev profile, and prints the path of its program: previous.sh [COMMIT]
+#
+# The default is the commit in scripts/PREVIOUS. What was built for a commit is used again.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-commit=$(cat scripts/PREVIOUS)
+wanted=${1:-$(<scripts/PREVIOUS)}
+if ! commit=$(git rev-parse --quiet --verify "$wanted^{commit}"); then
+    echo "this clone does not have the commit $wanted: fetch it (git fetch --unshallow)" >&2
+    exit 1
+fi
 source="$PWD/target/previous/$commit"
 program="$source/mesita"
 if [ -x "$program" ]; then
     echo "$program"
     exit 0
 fi
-if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-    echo "scripts/PREVIOUS names $commit, which this clone does not have: fetch it (git fetch --unshallow)" >&2
-    exit 1
-fi
 mkdir -p "$source"
-git archive "$commit" | tar -x -C "$source"
-# Both versions share their compiled dependencies. The next build of this version puts its own program into target/debug
-# again.
-build() { cargo build --locked --manifest-path "$source/Cargo.toml" --target-dir target >&2; }
+# With the times of the commit, Cargo could take the compiled crates of another version for those of these files.
+git archive "$commit" | tar -x --touch -C "$source"
+# The earlier versions share their compiled dependencies, and leave target/debug/mesita alone.
+build() { cargo build --locked --manifest-path "$source/Cargo.toml" --target-dir target/previous/build >&2; }
 # A newer compiler may warn about the old code.
 build || RUSTFLAGS='' build
-cp target/debug/mesita "$program"
+cp target/previous/build/debug/mesita "$program"
 echo "$program"
