@@ -36,7 +36,7 @@ const PASSED_ON: [(&str, &str); 14] = [
 const READING_COMMANDS: [&str; 5] = ["dev", "up", "deploy", "plan", "down"];
 
 /// The commands that act on the project of the current folder, unless flags choose another one.
-const PROJECT_COMMANDS: [&str; 16] = [
+const PROJECT_COMMANDS: [&str; 18] = [
     "down",
     "ps",
     "logs",
@@ -49,6 +49,8 @@ const PROJECT_COMMANDS: [&str; 16] = [
     "top",
     "ui",
     "explain",
+    "releases",
+    "rollback",
     "export",
     "volume",
     "fault",
