@@ -1,5 +1,6 @@
 //! Runs the current program on data directories that earlier versions wrote (`testdata/formats`).
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use mesita::storage::SledStore;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::ingress::{free_address, https};
 use crate::masters::get;
 use crate::nodes::{Node, give_identity};
 use crate::support::{Dev, file, program, wait_for};
@@ -22,6 +24,25 @@ pub(crate) fn unpacked(name: &str) -> TempDir {
     let status = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(folder.path()).status();
     assert!(status.expect("tar runs").success(), "{name}");
     folder
+}
+
+/// Runs a command that must succeed.
+fn stdout_of(dev: &Dev, arguments: &[&str]) -> String {
+    let output = dev.cli(arguments);
+    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).expect("text")
+}
+
+fn json_of(dev: &Dev, arguments: &[&str]) -> Value {
+    serde_json::from_str(&stdout_of(dev, &[arguments, &["--json"]].concat())).expect("JSON")
+}
+
+/// Waits until the app `/db` runs with these rows in its volume.
+fn wait_for_rows(dev: &Dev, expected: &str) {
+    wait_for(expected, || {
+        let read = dev.cli(&["exec", "/db", "sh", "-c", "echo $(grep -v start data/rows)"]);
+        (read.stdout == format!("{expected}\n").as_bytes()).then_some(())
+    });
 }
 
 /// Checks that the program shows everything that the directory held, and stores it in the newest format.
@@ -107,19 +128,10 @@ fn a_directory_of_the_eleventh_version_has_its_moved_volume_backups_and_schedule
     const VOLUME: &str = "db#data#3a49d7ea-264e-428f-a45a-5e01f1e181b0";
     let folder = unpacked("11-volumes");
     let dev = Dev::start(&["--data-dir", folder.path().to_str().expect("a path"), "--agents", "2"]);
-    let run = |arguments: &[&str]| {
-        let output = dev.cli(arguments);
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-        serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default()
-    };
-    let has_rows = |expected: &str| {
-        wait_for(expected, || {
-            let read = dev.cli(&["exec", "/db", "sh", "-c", "echo $(grep -v start data/rows)"]);
-            (read.stdout == format!("{expected}\n").as_bytes()).then_some(())
-        });
-    };
+    let run = |arguments: &[&str]| stdout_of(&dev, arguments);
+    let has_rows = |expected: &str| wait_for_rows(&dev, expected);
     has_rows("before-the-move after-the-move after-the-backups");
-    let listed = run(&["volume", "backups", "--json"]);
+    let listed = json_of(&dev, &["volume", "backups"]);
     assert_eq!(listed["schedules"][0]["schedule"]["cron"], "0 0 29 2 *", "{listed}");
     assert_eq!(listed["backups"][0]["number"], 3, "{listed}");
     let copies = wait_for("the stamps of both copies", || {
@@ -137,6 +149,52 @@ fn a_directory_of_the_eleventh_version_has_its_moved_volume_backups_and_schedule
     assert_eq!(dev.cli(&["exec", "/db", "readlink", "data/link"]).stdout, b"rows\n");
     run(&["volume", "use", VOLUME, id(0)]);
     has_rows("before-the-move after-the-move after-the-backups");
+}
+
+#[test]
+fn a_directory_of_the_eleventh_version_has_its_releases_job_quota_backup_and_certificate() {
+    let folder = unpacked("11-releases");
+    let secure = free_address(6);
+    let dev = Dev::start_with(
+        &["--data-dir", folder.path().to_str().expect("a path"), "--agents", "2"],
+        &[("MESITA_INGRESS_HTTP_ADDR", "off"), ("MESITA_INGRESS_HTTPS_ADDR", &secure.to_string())],
+    );
+    wait_for_rows(&dev, "before-the-move after-the-move after-the-backup");
+
+    let mode = || dev.get("/v2/apps/notes/editor").1["app"]["env"]["MODE"].clone();
+    let releases = json_of(&dev, &["releases", "-p", "notes"]);
+    assert_eq!(releases["releases"][0]["changes"]["editor"]["differences"], json!(["env.MODE"]));
+    assert_eq!(mode(), "two");
+    stdout_of(&dev, &["rollback", "-p", "notes"]);
+    assert_eq!(mode(), "one");
+
+    let role = &json_of(&dev, &["quota", "ls"])["roles"][2];
+    assert_eq!(role["name"], "notes");
+    assert_eq!(role["quota"]["limit"], json!({ "cpus": 2.0, "mem": 512.0 }));
+
+    let history = json_of(&dev, &["job", "history", "/report"]);
+    let first = history["runs"].as_array().expect("runs").iter().find(|run| run["number"] == 1);
+    assert_eq!(first.expect("the stored run")["outcome"], "succeeded");
+    assert_eq!(stdout_of(&dev, &["job", "run", "/report"]), "reported\n");
+
+    let scheduled = &json_of(&dev, &["volume", "backups"])["schedules"][0];
+    assert_eq!(scheduled["schedule"]["keep"], 3);
+    stdout_of(
+        &dev,
+        &["volume", "restore", scheduled["volume"].as_str().expect("a name"), "--from", "2", "--yes"],
+    );
+    wait_for_rows(&dev, "before-the-move after-the-move");
+
+    // Other tests use the ports that the agents offer, so the task takes a free one.
+    let port = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+    let app = json!({
+        "id": "/web", "cpus": 0.1, "mem": 64, "portDefinitions": [],
+        "cmd": format!("exec \"$MESITA_EXE\" demo-web --host 127.0.0.1 --port {port}"),
+        "labels": { "HAPROXY_0_VHOST": "notes.example", "HAPROXY_0_BACKEND_PORT": port.to_string() },
+    });
+    assert_eq!(dev.send("POST", "/v2/apps", &app).0, 201);
+    let certificate = stdout_of(&dev, &["secret", "show", "--reveal", "ingress/certificates/notes"]);
+    wait_for("a page with the stored certificate", || https(secure, "notes.example", "/", &certificate));
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn http(address: SocketAddr, host: &str, path: &str) -> (u16, String) {
 }
 
 /// The successful response to a request from a client that trusts only `authority`.
-fn https(address: SocketAddr, host: &str, path: &str, authority: &str) -> Option<String> {
+pub(crate) fn https(address: SocketAddr, host: &str, path: &str, authority: &str) -> Option<String> {
     let mut authorities = rustls::RootCertStore::empty();
     authorities
         .add(CertificateDer::from_pem_slice(authority.as_bytes()).expect("PEM"))
