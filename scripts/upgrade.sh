@@ -141,6 +141,7 @@ check_newest_commands() {
     fi
     local folder=$work/probe
     "$1" deploy --file compose.yaml --file templates.yaml
+    "$1" compose --file compose.yaml --file templates.yaml up --detach
     if [ "$1" = asks_for_upgrade ]; then prints upgrade deploy --file compose.yaml --file backup.yaml; fi
     works down --volumes
 }

@@ -49,7 +49,13 @@ impl ClientError {
     /// Something that the command names does not exist.
     #[must_use]
     pub fn not_found(message: impl Into<String>) -> Self {
-        Self::with(Exit::NotFound, message)
+        let message = message.into();
+        // Every version answers an unknown route with these words, and commands ask only for routes that their own version has.
+        match message.strip_prefix("mesita has no endpoint ").filter(|path| path.starts_with("\"/mesita/")) {
+            Some(path) => Self::with(Exit::NotFound, format!("the cluster does not serve {path}"))
+                .hint("if it has an earlier version, upgrade all its nodes"),
+            None => Self::with(Exit::NotFound, message),
+        }
     }
 
     /// The cluster has no leader, or its leader cannot serve the request at the moment.
@@ -89,7 +95,7 @@ impl From<ApiError> for ClientError {
     fn from(error: ApiError) -> Self {
         let message = error.to_string();
         match error {
-            ApiError::NotFound(_) => Self::with(Exit::NotFound, message),
+            ApiError::NotFound(_) => Self::not_found(message),
             ApiError::Forbidden(_) => Self::with(Exit::NotAuthorized, message),
             ApiError::NotLeader { .. } | ApiError::Unavailable(_) => Self::no_leader(message),
             ApiError::Unreachable(_) => Self::new(message)
@@ -108,5 +114,20 @@ impl From<Problem> for ClientError {
             Some(hint) => error.hint(hint),
             None => error,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unknown_route_asks_for_an_upgrade() {
+        let answer = |text: &str| ClientError::from(ApiError::NotFound(text.to_owned()));
+        let error = answer(r#"mesita has no endpoint "/mesita/v1/backups""#);
+        assert_eq!(error.message, r#"the cluster does not serve "/mesita/v1/backups""#);
+        assert_eq!(error.exit, Exit::NotFound);
+        assert!(error.hint.is_some_and(|hint| hint.contains("upgrade")));
+        assert_eq!(answer("there is no backup 7").hint, None);
     }
 }

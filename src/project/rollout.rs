@@ -9,6 +9,7 @@ use std::time::Duration;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
 use mesita_api::task_labels::PROJECT;
+use mesita_api::{backup_policy, copies, jobs, replicas};
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Reporter, Result};
@@ -58,6 +59,7 @@ impl Rollout {
         timeout: Duration,
         reporter: &dyn Reporter,
     ) -> Result<Change> {
+        check_leader_knows(services, apps.iter().collect(), reporter).await?;
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
             let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
             let mut apply = Apply {
@@ -129,6 +131,34 @@ impl Rollout {
         replace_outdated(client, &mut apply).await?;
         Ok(apply)
     }
+}
+
+/// Looks for labels that the leader of an earlier version would store and ignore, and warns of those that can wait for the upgrade.
+///
+/// # Errors
+/// Replicas would run without their names and roles, or the cluster does not answer.
+pub(crate) async fn check_leader_knows(
+    services: &MarathonClient,
+    apps: Vec<&Value>,
+    reporter: &dyn Reporter,
+) -> Result<()> {
+    // Each label came with the same version as its route.
+    for (label, route, feature) in [
+        (replicas::TEMPLATES, copies::COPIES_PATH, "x-mesita.templates"),
+        (backup_policy::BACKUPS, copies::COPIES_PATH, "x-mesita.backup"),
+        (jobs::SCHEDULE, jobs::PATH, "x-mesita.schedule"),
+    ] {
+        let is_used = apps.iter().any(|app| app["labels"].get(label).is_some());
+        if is_used && [404, 501].contains(&services.target().client()?.get(route).await?.status()) {
+            let problem =
+                format!("the cluster has an earlier version, which ignores {feature}; upgrade all its nodes");
+            if label == replicas::TEMPLATES {
+                return Err(ClientError::new(problem));
+            }
+            reporter.warning(&problem);
+        }
+    }
+    Ok(())
 }
 
 /// The compose files of a project, with commas. Other tools pass them back with `-f`, so their order counts.

@@ -7,6 +7,7 @@ use clap::Subcommand;
 use mesita_alerts::{Format, MAX_RECEIVERS, RECEIVERS, Receiver, Record, parse_url};
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::{MarathonClient, if_found, typed};
+use mesita_client::services::operations::OperationClient;
 use mesita_client::services::secrets::{decoded, path, store};
 use mesita_client::{ClientError, Exit, Result};
 use mesita_definitions::ids::is_label;
@@ -108,6 +109,8 @@ async fn add(
     }
     let url = url.or_else(|| std::io::stdin().lines().next()?.ok()).unwrap_or_default().trim().to_owned();
     parse_url(&url).map_err(usage)?;
+    // Alerts came with the same version as copies. An earlier leader would store the receiver, and send nothing.
+    OperationClient::new(cluster.target())?.check_has_copies().await?;
     let receiver = Receiver { id: rand::random(), url, format, tests: 0 };
     store(cluster, &format!("{RECEIVERS}{name}"), json!(receiver).to_string().as_bytes()).await?;
     Ok(done("added", vec![name.to_owned()]))

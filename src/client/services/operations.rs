@@ -152,6 +152,12 @@ impl OperationClient {
     pub async fn copies(&self) -> Result<Vec<VolumeCopies>> {
         match self.get(COPIES_PATH).await {
             Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
+            // A new leader refuses all operations while another master knows none.
+            Err(error)
+                if error.exit == Exit::Error && self.client.get(COPIES_PATH).await?.status() == 501 =>
+            {
+                Ok(Vec::new())
+            }
             listed => member(listed?, "volumes"),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mesita_api::projects::{Leftovers, ProjectChange, Removal, Verdict};
+use mesita_api::projects::{Leftovers, ProjectChange, Removal, Selection, Verdict};
 use mesita_client::services::client::MarathonClient;
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::services::state::{Instance, Service};
@@ -93,10 +93,13 @@ async fn shelve(services: &MarathonClient, list: &[Service]) -> Result<Option<(P
     if !client.is_supported().await? {
         return Ok(None);
     }
-    match if_allowed(client.change(&ProjectChange::Remove(removal)).await) {
-        Err(error) if error.message.contains("unknown field `keepsDefinitions`") => Ok(None),
-        receipt => Ok(receipt?.map(|receipt| (client, receipt.release))),
+    let selection = Selection { services: removal.services.clone(), ..Selection::default() };
+    let mut sent = client.change(&ProjectChange::Remove(removal)).await;
+    // An earlier version forgets the services that it removes, but can start stopped ones again.
+    if sent.as_ref().is_err_and(|error| error.message.contains("unknown field `keepsDefinitions`")) {
+        sent = client.change(&ProjectChange::Stop(selection)).await;
     }
+    Ok(if_allowed(sent)?.map(|receipt| (client, receipt.release)))
 }
 
 /// Removes services of a compose project as one release, which the cluster finishes even if this program ends. A cluster

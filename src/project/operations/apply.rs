@@ -187,6 +187,8 @@ impl<'a> PreparedApply<'a> {
             return Ok(Box::pin(std::future::ready(Ok(()))));
         };
         let mut apply = self.apply.clone();
+        let apps = apply.services.iter().map(|service| &service.app).collect();
+        Box::pin(rollout::check_leader_knows(client.services(), apps, self.session.reporter)).await?;
         Box::pin(rollout::replace_outdated(client, &mut apply)).await?;
         let change = ProjectChange::Apply(apply);
         let mut follower = Follower::send(self.session, client, &self.engine, &self.graph, &change).await?;
