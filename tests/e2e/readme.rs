@@ -137,7 +137,7 @@ impl Terminal {
     fn command(&self, line: &str) -> Command {
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("PATH=$HOME:$PATH; {line}")]).stdin(Stdio::null());
-        shell.current_dir(self.template.get_current_dir().unwrap_or(self.home.path()));
+        shell.current_dir(self.template.get_current_dir().unwrap_or_else(|| self.home.path()));
         shell.env("HOME", self.home.path()).env("EXAMPLES", file("examples")).env_remove("http_proxy");
         for (name, value) in self.template.get_envs() {
             match value {
