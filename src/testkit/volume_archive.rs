@@ -62,6 +62,9 @@ pub(super) async fn save(
     let unwritable = ProjectError::of_file(path);
     let mut file =
         BufWriter::with_capacity(CHUNK_BYTES, tokio::fs::File::create(path).await.map_err(&unwritable)?);
+    if volumes.is_empty() {
+        return Ok(());
+    }
     let copying = async {
         let helper = engine.enter(&create_helper(engine, volumes, image).await?);
         let mut archive = helper.read_files(MOUNT_PATH).await.map_err(ProjectError::of_request)?;

@@ -172,6 +172,19 @@ fn copies_share_their_images_and_return_to_their_own_checkpoints() -> Result<(),
     Ok(())
 }
 
+#[test]
+fn a_project_without_volumes_has_checkpoints() -> Result<(), ProjectError> {
+    let Some(folder) = ComposeFolder::new() else { return Ok(()) };
+    folder.save(&json!({ "services": { "web": folder.service("exec sleep 1000", json!({})) } }));
+    let cluster = builder().start_blocking().expect("a cluster");
+    let shop = cluster.up(folder.path())?;
+    let (checkpoint, web) = (shop.checkpoint()?, shop.service("web")?);
+    web.exec(Command::shell("echo > /later"))?.check()?;
+    shop.reset(&checkpoint)?;
+    assert!(!web.exec(Command::shell("ls /"))?.check()?.stdout.contains("later"));
+    Ok(())
+}
+
 /// Removes the tags of a repository.
 struct BuiltImages(String);
 
