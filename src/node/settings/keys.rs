@@ -43,7 +43,7 @@ keys! {
     ADDR = Key {
         name: "addr",
         kind: Kind::Target,
-        default: KeyDefault::Described("the running `mesita dev`, else 127.0.0.1:5050", "127.0.0.1:5050"),
+        default: KeyDefault::Described("the cluster of the project, else one on this machine, else 127.0.0.1:5050", "127.0.0.1:5050"),
         meaning: "Address of the cluster: the Mesos or Marathon API of any master",
         variable: "MESITA_ADDR",
         flag: Some("addr"),
@@ -244,7 +244,7 @@ keys! {
         name: "agent.resources",
         kind: Kind::Resources,
         default: KeyDefault::Described("the resources of the host", "cpus:4;mem:4096;disk:4096;ports:[31000-32000]"),
-        meaning: "Resources of each agent",
+        meaning: "Resources of each agent. It has none of those that you leave out, such as `ports`",
         variable: "MESITA_AGENT_RESOURCES",
         flag: Some("agent-resources"),
         commands: Commands::BothDevIgnoresSystem,
