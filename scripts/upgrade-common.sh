@@ -7,7 +7,9 @@ work=$(mktemp -d)
 program=$work/old
 # shellcheck source=scripts/hosts.sh
 . scripts/hosts.sh
-trap cleanup EXIT
+# `timeout` sends its signal twice, and the second one must not end the cleanup.
+trap 'trap "" TERM; cleanup' EXIT
+trap "exit 143" TERM
 cp "$previous" "$work/old"
 cp "${MESITA_BIN:-target/debug/mesita}" "$work/new"
 COMMAND_TIMEOUT_SECONDS=180

@@ -12,6 +12,16 @@ serves_the_row() { [ "$(on one curl --silent --noproxy '*' http://127.0.0.1:8000
 runs() { check "$1 containers run $2" [ "$(containers_of one | wc -l)" -eq "$1" ]; }
 has_no_ballast() { [ -z "$(find "$work/one/.local" -name ballast)" ]; }
 
+# A cluster without the API for projects forgets the services that it stops.
+start_again() {
+    if has_projects; then
+        works start "$@"
+    else
+        expect fails 'earlier version' start "$@"
+        works up -d "$@"
+    fi
+}
+
 # check_project_of ARGUMENTS…: the old program starts the project with these.
 check_project_of() {
     local before
@@ -23,18 +33,24 @@ check_project_of() {
     prints web ps
     prints started logs web
     prints kept exec web cat /data/row
-    prints web compose ps
-    prints started compose logs web
-    prints kept compose exec -T web cat /data/row
+    if has_projects; then
+        prints web compose ps
+        prints started compose logs web
+        prints kept compose exec -T web cat /data/row
+    else
+        prints 'earlier version' compose ps
+        prints 'earlier version' compose logs web
+        expect fails 'earlier version' compose exec -T web cat /data/row
+    fi
     works up -d
     check "up -d leaves the containers alone" [ "$before" = "$(containers_of one)" ]
     works stop web
     runs 1 "after stop web"
-    works start web
+    start_again web
     runs 2 "after start web"
     works stop
     runs 0 "after stop"
-    works start
+    start_again
     runs 2 "after start"
     works up -d
     wait_until "the row" serves_the_row

@@ -8,6 +8,7 @@ use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::ProjectStatus;
 use mesita_client::{ClientError, Result};
+use mesita_compose::apps::app_id;
 use mesita_docker::containerizer::labels;
 use mesita_docker::engine::{Engine, explain, is_absent};
 
@@ -124,6 +125,22 @@ impl ProjectContainers {
         found.sort_by_cached_key(|one| (one.service.clone(), one.is_one_off, one.number, one.name.clone()));
         found.dedup_by(|one, other| one.id == other.id);
         Ok(found)
+    }
+
+    /// Says why [`ProjectContainers::list`] misses running containers: earlier versions named the project only in the task's id.
+    ///
+    /// # Errors
+    /// The engine does not answer.
+    pub async fn unlabeled_warning(&self) -> Result<Option<&'static str>> {
+        let app = app_id(&self.project, "any");
+        let running = self.client.list_containers(None).await.map_err(engine_error)?;
+        let has_any = running.iter().filter_map(|one| one.labels.as_ref()).any(|own| {
+            let group = own.get(labels::TASK).and_then(|task| task.split('_').next());
+            !own.contains_key(labels::PROJECT) && group == app.split('/').nth(1)
+        });
+        Ok(has_any.then_some(
+            "an earlier version started the containers of this project without Compose's labels; use `mesita ps`, `mesita logs` and `mesita exec`",
+        ))
     }
 
     /// The containers of all projects on the engine.

@@ -26,6 +26,9 @@ impl Scope {
         let project = context.project_or_name(services)?;
         let containers = project.containers().await?;
         let listed = containers.list().await?;
+        if listed.is_empty() {
+            containers.unlabeled_warning().await?.iter().for_each(|text| context.printer.warning(text));
+        }
         project.warn_of_replica_sets(services, &listed, context.printer);
         Ok(Self { listed, project, containers })
     }

@@ -78,6 +78,11 @@ impl Index {
         }
         entered.sort_by(|one, other| (one.name.len(), &one.name).cmp(&(other.name.len(), &other.name)));
         if entered.is_empty() {
+            if !cluster_search::is_remote(&target)
+                && let Some(warning) = containers(context).await?.unlabeled_warning().await?
+            {
+                context.printer.warning(warning);
+            }
             return Err(ClientError::not_found(format!("service {service:?} is not running")));
         }
         Ok(entered)
