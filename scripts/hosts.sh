@@ -101,7 +101,8 @@ power_off() {
     ip -n "$prefix-$1" link set eth0 down 2>/dev/null || true
     mapfile -t pids < <(
         ip netns pids "$prefix-$1"
-        find "$work/$1/exec" -name init.pid -exec awk 1 {} + -delete 2>/dev/null
+        # The engine mounts this file into each container, whichever containerd runs it.
+        grep -ls "/${work##*/}/$1/docker/containers/[0-9a-f]*/hostname /etc/hostname " /proc/[0-9]*/mountinfo | cut -d/ -f3
     )
     # Some have ended by now.
     kill -9 "${pids[@]}" 2>/dev/null || true
@@ -127,6 +128,8 @@ power_on() {
 # Removes the hosts and `work`. KEEP_LOGS=FOLDER saves the logs.
 cleanup() {
     local name
+    # `timeout` sends its signal twice, and the second one must not end the cleanup.
+    trap "" TERM
     for name in "${namespaces[@]}"; do
         power_off "$name"
         ip netns delete "$prefix-$name"

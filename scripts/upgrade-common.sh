@@ -7,8 +7,7 @@ work=$(mktemp -d)
 program=$work/old
 # shellcheck source=scripts/hosts.sh
 . scripts/hosts.sh
-# `timeout` sends its signal twice, and the second one must not end the cleanup.
-trap 'trap "" TERM; cleanup' EXIT
+trap cleanup EXIT
 trap "exit 143" TERM
 cp "$previous" "$work/old"
 cp "${MESITA_BIN:-target/debug/mesita}" "$work/new"
