@@ -43,7 +43,7 @@ keys! {
     ADDR = Key {
         name: "addr",
         kind: Kind::Target,
-        default: KeyDefault::Described("the cluster of the project, else one on this machine, else 127.0.0.1:5050", "127.0.0.1:5050"),
+        default: KeyDefault::Described("the project's, else a local one or 127.0.0.1:5050", "127.0.0.1:5050"),
         meaning: "Address of the cluster: the Mesos or Marathon API of any master",
         variable: "MESITA_ADDR",
         flag: Some("addr"),
