@@ -30,6 +30,8 @@ write_projects() {
     # The service keeps its first database connection, unless the old version is known to break it.
     has_projects || wait_seconds=9
     cp -r testdata/compose-stacks/orders "$folder"
+    # 50f317f ignores these keys. As the changelog says, they would change the services at the first deployment afterwards.
+    has_projects || sed -i -E '/constraints:|update_config:|x-mesita:|ingress:/d' "$folder/compose.yaml"
     echo "services: {web: {ports: ['8000:8000'], environment: {DATABASE_WAIT_SECONDS: $wait_seconds}}}" >"$folder/compose.override.yaml"
     mkdir "$work/probe"
     echo 'services: {idle: {image: busybox, command: sleep 86400, stop_signal: SIGKILL}}' >"$work/probe/compose.yaml"
@@ -143,7 +145,7 @@ check_newest_commands() {
     "$1" deploy --file compose.yaml --file templates.yaml
     "$1" compose --file compose.yaml --file templates.yaml up --detach
     if [ "$1" = asks_for_upgrade ]; then prints upgrade deploy --file compose.yaml --file backup.yaml; fi
-    works down --volumes
+    works down --volumes --remove-orphans
 }
 
 # check_cluster STAGE CLUSTER [LEADER]: CLUSTER is `works` or `asks_for_upgrade`, for the commands that the old version lacks.
