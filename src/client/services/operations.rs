@@ -243,12 +243,16 @@ impl OperationClient {
     }
 
     async fn get(&self, path: &str) -> Result<Value> {
-        let ask = || self.services.get(path);
-        if self.has_answered.load(Ordering::Relaxed) {
-            through_outage(ask).await
-        } else {
-            self.through_election(ask).await
+        if !self.has_answered.load(Ordering::Relaxed) {
+            return self.through_election(|| self.services.get(path)).await;
         }
+        let ask = || async {
+            let reply = self.client.get(path).await?;
+            // A leader that waits for the upgrade of other masters has no outage, so its refusal is final.
+            let (is_final, answer) = (reply.status() == 501, self.services.check(reply));
+            if is_final { Ok(answer) } else { answer.map(Ok) }
+        };
+        through_outage(ask).await?
     }
 
     async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T> {
