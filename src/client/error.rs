@@ -19,6 +19,8 @@ pub struct ClientError {
     pub message: String,
     /// What the user can do, often a command to type.
     pub hint: Option<String>,
+    /// Whether the cluster's version cannot serve the request, or that of one of its masters. Waiting does not help.
+    pub is_unsupported: bool,
 }
 
 impl ClientError {
@@ -31,7 +33,7 @@ impl ClientError {
     /// A failure with a specific exit code. The passwords of URLs in the message are hidden.
     #[must_use]
     pub fn with(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: without_passwords(&message.into()), hint: None }
+        Self { exit, message: without_passwords(&message.into()), hint: None, is_unsupported: false }
     }
 
     /// A failure with the general exit code 1 and the text of another error.
@@ -52,10 +54,15 @@ impl ClientError {
         let message = message.into();
         // Every version answers an unknown route with these words, and commands ask only for routes that their own version has.
         match message.strip_prefix("mesita has no endpoint ").filter(|path| path.starts_with("\"/mesita/")) {
-            Some(path) => Self::with(Exit::NotFound, format!("the cluster does not serve {path}"))
+            Some(path) => Self::unsupported(Exit::NotFound, format!("the cluster does not serve {path}"))
                 .hint("if it has an earlier version, upgrade all its nodes"),
             None => Self::with(Exit::NotFound, message),
         }
+    }
+
+    /// The cluster's version cannot serve the request.
+    pub(crate) fn unsupported(exit: Exit, message: String) -> Self {
+        Self { is_unsupported: true, ..Self::with(exit, message) }
     }
 
     /// The cluster has no leader, or its leader cannot serve the request at the moment.
@@ -100,10 +107,8 @@ impl From<ApiError> for ClientError {
             ApiError::NotLeader { .. } | ApiError::Unavailable(_) => Self::no_leader(message),
             ApiError::Unreachable(_) => Self::new(message)
                 .hint("start one with `mesita up -d` or `mesita dev`, or name one with --addr HOST:PORT"),
-            ApiError::Invalid(_)
-            | ApiError::Conflict(_)
-            | ApiError::NotImplemented(_)
-            | ApiError::Internal(_) => Self::new(message),
+            ApiError::NotImplemented(_) => Self::unsupported(Exit::Error, message),
+            ApiError::Invalid(_) | ApiError::Conflict(_) | ApiError::Internal(_) => Self::new(message),
         }
     }
 }

@@ -149,7 +149,7 @@ pub(crate) async fn check_leader_knows(
         (jobs::SCHEDULE, jobs::PATH, "x-mesita.schedule"),
     ] {
         let is_used = apps.iter().any(|app| app["labels"].get(label).is_some());
-        if is_used && [404, 501].contains(&services.target().client()?.get(route).await?.status()) {
+        if is_used && if_allowed(services.serves(route).await)? == Some(false) {
             let problem =
                 format!("the cluster has an earlier version, which ignores {feature}; upgrade all its nodes");
             if label == replicas::TEMPLATES {

@@ -153,11 +153,7 @@ impl OperationClient {
         match self.get(COPIES_PATH).await {
             Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
             // A new leader refuses all operations while another master knows none.
-            Err(error)
-                if error.exit == Exit::Error && self.client.get(COPIES_PATH).await?.status() == 501 =>
-            {
-                Ok(Vec::new())
-            }
+            Err(error) if error.is_unsupported => Ok(Vec::new()),
             listed => member(listed?, "volumes"),
         }
     }
@@ -246,13 +242,7 @@ impl OperationClient {
         if !self.has_answered.load(Ordering::Relaxed) {
             return self.through_election(|| self.services.get(path)).await;
         }
-        let ask = || async {
-            let reply = self.client.get(path).await?;
-            // A leader that waits for the upgrade of other masters has no outage, so its refusal is final.
-            let (is_final, answer) = (reply.status() == 501, self.services.check(reply));
-            if is_final { Ok(answer) } else { answer.map(Ok) }
-        };
-        through_outage(ask).await?
+        through_outage(|| self.services.get(path)).await
     }
 
     async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T> {
@@ -282,3 +272,7 @@ impl OperationClient {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "operations_tests.rs"]
+mod tests;

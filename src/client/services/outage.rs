@@ -23,6 +23,7 @@ where
     let deadline = Instant::now() + OUTAGE_TIMEOUT;
     loop {
         match ask().await {
+            Err(error) if error.is_unsupported => return Err(error),
             Err(error) if matches!(error.exit, Exit::NoLeader | Exit::Error) && Instant::now() < deadline => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }

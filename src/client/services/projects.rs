@@ -59,11 +59,7 @@ impl ProjectClient {
     /// # Errors
     /// The cluster does not answer.
     pub async fn is_supported(&self) -> Result<bool> {
-        let reply = self.client.get(PATH).await?;
-        if [404, 501].contains(&reply.status()) {
-            return Ok(false);
-        }
-        self.services.check(reply).map(|_| true)
+        self.services.serves(PATH).await
     }
 
     /// The state of the project. `None` if the cluster does not have it.

@@ -344,6 +344,14 @@ impl MarathonClient {
         self.changed(reply, changed, &format!("mesita restart --force {}", ids.join(" "))).await
     }
 
+    /// Whether the cluster's version serves a route. Clusters of earlier versions, and Marathon, lack some.
+    pub async fn serves(&self, path: &str) -> Result<bool> {
+        match self.get(path).await {
+            Err(error) if error.is_unsupported || error.exit == Exit::NotFound => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
     /// Removes a service: an app or a pod.
     pub async fn remove(&self, id: &str) -> Result<Change> {
         let wanted = vec![(id.to_owned(), Wanted::Absent)];
@@ -459,6 +467,7 @@ impl MarathonClient {
         Err(match reply.status() {
             401 | 403 => ClientError::with(Exit::NotAuthorized, message),
             404 => ClientError::not_found(message),
+            501 => ClientError::unsupported(Exit::Error, message),
             502 | 503 => ClientError::no_leader(message),
             _ => ClientError::new(message),
         })

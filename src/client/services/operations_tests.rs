@@ -1,0 +1,45 @@
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+
+use super::*;
+
+/// A client of a server that answers one request with each status, and then stops listening.
+fn client_of(statuses: &'static [u16]) -> OperationClient {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let target = Target::at(format!("http://{}", listener.local_addr().expect("an address")));
+    std::thread::spawn(move || {
+        for (status, stream) in statuses.iter().zip(listener.incoming()) {
+            let mut stream = stream.expect("a connection");
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            let body = json!({ "message": format!("status {status}") });
+            write!(stream, "HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}").expect("an answer");
+        }
+    });
+    OperationClient::new(&target).expect("a client")
+}
+
+#[tokio::test]
+async fn a_read_outlasts_an_outage_but_does_not_wait_for_an_upgrade() {
+    let client = client_of(&[200, 503, 500, 200, 501, 200]);
+    assert_eq!(client.transfers().await, Ok(Vec::new()));
+    assert_eq!(client.transfers().await, Ok(Vec::new()), "after the outage");
+    let refusal = client.transfers().await.expect_err("a refusal");
+    assert_eq!((refusal.exit, refusal.message.as_str()), (Exit::Error, "status 501"));
+    assert_eq!(client.transfers().await, Ok(Vec::new()), "the refusal took one request");
+}
+
+#[tokio::test]
+async fn an_earlier_version_has_no_copies_but_a_failure_is_no_empty_list() {
+    let client = client_of(&[404, 501, 500]);
+    assert_eq!(client.copies().await, Ok(Vec::new()));
+    assert_eq!(client.copies().await, Ok(Vec::new()));
+    assert_eq!(client.copies().await.expect_err("a failure").message, "status 500");
+}
+
+#[tokio::test]
+async fn a_cluster_without_a_leader_does_not_pass_for_one_that_serves_a_route() {
+    let services = client_of(&[200, 404, 501, 503]).services;
+    for expected in [Ok(true), Ok(false), Ok(false), Err(Exit::NoLeader)] {
+        assert_eq!(services.serves(COPIES_PATH).await.map_err(|error| error.exit), expected);
+    }
+}
