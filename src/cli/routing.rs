@@ -36,7 +36,7 @@ const PASSED_ON: [(&str, &str); 14] = [
 const READING_COMMANDS: [&str; 5] = ["dev", "up", "deploy", "plan", "down"];
 
 /// The commands that act on the project of the current folder, unless flags choose another one.
-const PROJECT_COMMANDS: [&str; 18] = [
+const PROJECT_COMMANDS: [&str; 19] = [
     "down",
     "ps",
     "logs",
@@ -51,6 +51,7 @@ const PROJECT_COMMANDS: [&str; 18] = [
     "explain",
     "releases",
     "rollback",
+    "job",
     "export",
     "volume",
     "fault",

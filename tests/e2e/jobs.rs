@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::browser::Browser;
 use crate::compose_folder::ComposeFolder;
-use crate::support::{Dev, wait_for};
+use crate::support::{Dev, output_of, wait_for};
 
 #[test]
 fn jobs_run_at_their_times_and_on_request_with_their_output_and_exit_codes() {
@@ -16,6 +16,8 @@ fn jobs_run_at_their_times_and_on_request_with_their_output_and_exit_codes() {
     shop.save(&json!({ "services": { "tick": tick, "backup": backup } }));
     shop.says(&["up", "-d"]);
     assert_eq!(shop.says(&["job", "ls", "--quiet"]), "backup\ntick\n");
+    let elsewhere = output_of(shop.command(&["job", "ls", "-p", &shop.name, "--quiet"]).current_dir("/"));
+    assert_eq!(elsewhere.stdout, b"backup\ntick\n", "{elsewhere:?}");
 
     let failed = shop.run(&["job", "run", "backup"]);
     let said = String::from_utf8_lossy(&failed.stderr);
