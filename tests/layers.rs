@@ -103,8 +103,6 @@ const RELEASED_STRING_ERRORS: &[(&str, &[&str])] = &[
     ("api/resources/ranges", &["new"]),
     ("api/resources/value", &["from_f64"]),
     ("api/task_labels", &["of", "health", "networks", "selinux_labels", "host_address", "forward_logs"]),
-    // The only one that is not released. It should return an `EngineError`.
-    ("docker/containerizer/task_container", &["attach"]),
     ("node/membership/snapshots", &["decode"]),
     ("node/sessions", &["find_task"]),
 ];

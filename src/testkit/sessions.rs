@@ -102,7 +102,7 @@ async fn attend(
     let id =
         id.ok_or_else(|| ProjectError::Request(format!("{} was removed before its start", task.name())))?;
     let request = AttachRequest { has_terminal: false, has_input: true, detach_keys: None };
-    let session = remote.engine.enter(&id).attach(request).await.map_err(ProjectError::Request)?;
+    let session = remote.engine.enter(&id).attach(request).await.map_err(ProjectError::of_request)?;
     let starting = async { remote.conclude(task.start(&remote.client()?).await?).await };
     let collecting = async { Output::collect(session, input).await.map_err(ProjectError::of_request) };
     let ((), output) = tokio::try_join!(starting, collecting)?;

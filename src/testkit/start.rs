@@ -115,7 +115,7 @@ async fn request(loaded: &Loaded, reporter: &dyn Reporter) -> Result<Apply, Proj
     let preparing = async {
         let plan =
             DeploymentPlan::new(Definitions::of_compose(loaded.clone(), false), None, reporter).await?;
-        release::assemble(loaded, plan.apps.clone(), &options).await
+        release::assemble(loaded, plan.apps, &options).await
     };
     Box::pin(preparing).await.map_err(|error| match error.into() {
         ProjectError::Request(problem) => ProjectError::Image(problem),

@@ -55,8 +55,8 @@ impl TaskContainer {
     ///
     /// # Errors
     /// The engine refuses.
-    pub async fn attach(&self, request: AttachRequest<'_>) -> Result<Session, String> {
-        Box::pin(main_process::attach(&self.commands, request)).await
+    pub async fn attach(&self, request: AttachRequest<'_>) -> Result<Session, EngineError> {
+        Box::pin(main_process::attach(&self.commands, request)).await.map_err(EngineError::Request)
     }
 
     /// Finds a container that outlives its tasks. Its labels name only the first one, so its process identifies a later one.

@@ -5,6 +5,7 @@
 //! release. [`PreparedApply::run`] does both.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::path::PathBuf;
 
 use futures_util::future::LocalBoxFuture;
@@ -128,8 +129,8 @@ impl<'a> PreparedApply<'a> {
             (Box::pin(release::preview(&loaded, &options.release)).await?, DeploymentPlan::default())
         } else {
             let definitions = Definitions::of_compose(loaded.clone(), options.release.rebuilds);
-            let plan = Box::pin(DeploymentPlan::new(definitions, target, session.reporter)).await?;
-            (Box::pin(release::assemble(&loaded, plan.apps.clone(), &options.release)).await?, plan)
+            let mut plan = Box::pin(DeploymentPlan::new(definitions, target, session.reporter)).await?;
+            (Box::pin(release::assemble(&loaded, take(&mut plan.apps), &options.release)).await?, plan)
         };
         let graph = ServiceGraph::of_project(&loaded.project);
         Ok(Self { session, options, loaded, engine, project, graph, apply, plan: Box::new(plan), unchecked })

@@ -105,7 +105,7 @@ impl<'a> PreparedRun<'a> {
         let id = id.ok_or_else(|| {
             ClientError::new(format!("the container {} was removed before its start", task.name()))
         })?;
-        let mut session = engine.enter(&id).attach(request).await.map_err(ClientError::new)?;
+        let mut session = engine.enter(&id).attach(request).await.map_err(ClientError::of)?;
         let mut start = pin!(task.start(client));
         // Until the start, Ctrl-C must reach this program, so the terminal stays as it is.
         let mut is_started = false;

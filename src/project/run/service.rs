@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mesita_api::task_labels::{DEPENDS_ON, SERVICE};
+use mesita_api::task_labels::SERVICE;
 use mesita_client::cluster::options::ClusterOptions;
 use mesita_client::cluster::target::Target;
 use mesita_client::services::client::MarathonClient;
@@ -90,11 +90,7 @@ impl ServiceRun {
         let (own, dependencies): (Vec<Value>, Vec<Value>) =
             apps.into_iter().partition(|app| app["labels"][SERVICE].as_str() == Some(name));
         let service = own.first().ok_or_else(|| ClientError::new(format!("{name} has no definition")))?;
-        let mut task = task_of(service, options);
-        if let Some(labels) = task["labels"].as_object_mut().filter(|_| options.skips_dependencies) {
-            labels.remove(DEPENDS_ON);
-        }
-        Ok(Self { task, dependencies, ..Self::default() })
+        Ok(Self { task: task_of(service, options), dependencies, ..Self::default() })
     }
 
     /// Whether the task needs other services.
@@ -169,23 +165,19 @@ mod tests {
     }
 
     #[test]
-    fn the_task_waits_for_its_dependencies_unless_the_user_leaves_them_out() {
+    fn the_task_waits_for_its_dependencies() {
         let app = |name: &str, needed: &str| {
             let labels = json!({ "mesita/service": name, "mesita/depends-on": needed });
             json!({ "id": format!("/n/{name}"), "labels": labels })
         };
-        let plan = |skips_dependencies| {
-            let options =
-                TaskOptions { command: vec!["ls".to_owned()], skips_dependencies, ..TaskOptions::default() };
+        let options = TaskOptions { command: vec!["ls".to_owned()], ..TaskOptions::default() };
+        let ServiceRun { task, dependencies, .. } =
             ServiceRun::of_apps(vec![app("db", ""), app("web", "db=healthy")], "web", &options)
-                .expect("a plan")
-        };
-        let ServiceRun { task, dependencies, .. } = plan(false);
+                .expect("a plan");
         assert_eq!(
             (&task["labels"]["mesita/depends-on"], &task["args"]),
             (&json!("db=healthy"), &json!(["ls"]))
         );
         assert_eq!(dependencies, [app("db", "")]);
-        assert!(plan(true).task["labels"].get("mesita/depends-on").is_none());
     }
 }

@@ -23,8 +23,6 @@ pub struct TaskOptions {
     pub keeps_ports: bool,
     /// Whether the task gets the names that its service has in networks.
     pub keeps_names: bool,
-    /// Whether the task starts without waiting for the services that its service depends on.
-    pub skips_dependencies: bool,
 }
 
 /// What the definition of a task needs for an input. The default gives it none.

@@ -94,7 +94,6 @@ impl Run {
             mem: self.mem,
             keeps_ports: self.changes.have_ports(),
             keeps_names: self.changes.name.is_some(),
-            skips_dependencies: self.no_deps,
         })
     }
 }

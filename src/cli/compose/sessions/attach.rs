@@ -47,7 +47,7 @@ pub(super) async fn run(arguments: Attach, context: &Context) -> Result<Exit> {
         has_input: input != InputKind::Nothing,
         detach_keys: Some(&arguments.detach_keys),
     };
-    let session = containers.enter(&container.id).attach(request).await.map_err(ClientError::new)?;
+    let session = containers.enter(&container.id).attach(request).await.map_err(ClientError::of)?;
     let is_proxy = arguments.sig_proxy != Some(false) && !has_terminal;
     attach(session, input, if is_proxy { OnSignal::PassAll } else { OnSignal::Leave }, context.printer).await
 }
