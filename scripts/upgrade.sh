@@ -137,14 +137,20 @@ check_newest_commands() {
     "$2" alert add --name "lab-$checks" "http://${address[client]}:9000/"
     "$1" volume backup orders_data --to node:two --pause --dry-run
     if [ "$2" = asks_for_upgrade ]; then
-        asks_for_upgrade volume backup-key "$work/recovery.key"
         asks_for_upgrade volume verify orders_data
         asks_for_upgrade volume use orders_data two
     fi
     local folder=$work/probe
     "$1" deploy --file compose.yaml --file templates.yaml
     "$1" compose --file compose.yaml --file templates.yaml up --detach
-    if [ "$1" = asks_for_upgrade ]; then prints upgrade deploy --file compose.yaml --file backup.yaml; fi
+    if [ "$1" = asks_for_upgrade ]; then
+        prints upgrade deploy --file compose.yaml --file backup.yaml
+        asks_for_upgrade volume backup-key "$work/recovery.key"
+    fi
+    if has_projects; then
+        MESITA_TOKEN=$(mesita cluster token create "probe-$checks" --project probe 2>/dev/null) \
+            "$1" deploy --file compose.yaml --file templates.yaml
+    fi
     works down --volumes --remove-orphans
 }
 

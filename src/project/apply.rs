@@ -1,5 +1,5 @@
-//! Brings definitions to a cluster, for `mesita up`, `dev`, `deploy` and `with`. `compose up`, `run` and tests
-//! make the same plan.
+//! Brings definitions to a cluster, for `mesita up`, `dev`, `deploy` and `with`. `run` and tests
+//! make the same plan, and `compose up` the same apps.
 //!
 //! [`DeploymentPlan::new`] gets the images and makes the apps; a command can be interrupted until then without a trace. [`DeploymentPlan::send`]
 //! hands them to the cluster, and [`SentPlan`] waits for the verdict. [`up`] and [`BackgroundCluster`] do all that for `mesita up`.
@@ -60,13 +60,8 @@ impl DeploymentPlan {
     ) -> Result<Self> {
         let mut plan = Self { files: definitions.hold_files(), ..Self::of(&definitions) };
         plan.apps = Box::pin(definitions.into_apps_for(target, reporter)).await?;
-        target.map(|target| plan.keep_files_for(target)).transpose()?;
+        plan.files.as_ref().zip(target).map(|(files, target)| files.keep_for(target)).transpose()?;
         Ok(plan)
-    }
-
-    /// Lets the mounted files outlast the command, if this cluster does.
-    pub(crate) fn keep_files_for(&self, target: &Target) -> Result<()> {
-        self.files.iter().try_for_each(|files| files.keep_for(target))
     }
 
     /// Sends the apps, as [`Rollout::send`] does.

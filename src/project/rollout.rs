@@ -9,11 +9,12 @@ use std::time::Duration;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::{Apply, Goal, ProjectChange, Recreate, ServiceAction};
 use mesita_api::task_labels::PROJECT;
-use mesita_api::{backup_policy, copies, jobs, replicas};
+use mesita_api::{backup_policy, jobs, replicas};
 use mesita_client::services::client::{AwaitedRelease, Change, MarathonClient};
 use mesita_client::services::projects::{ProjectClient, if_allowed};
 use mesita_client::{ClientError, Reporter, Result};
 use mesita_compose::reader::Loaded;
+use mesita_registry::core::{RECORDS_COPIES, RECORDS_PROJECTS};
 use serde_json::Value;
 
 use super::orphans::OrphanPolicy;
@@ -59,7 +60,7 @@ impl Rollout {
         timeout: Duration,
         reporter: &dyn Reporter,
     ) -> Result<Change> {
-        check_leader_knows(services, apps.iter().collect(), reporter).await?;
+        check_masters_know(services, apps.iter().collect(), reporter).await?;
         if let Some((loaded, client)) = self.project_for(services, apps).await? {
             let millis = |period: Duration| u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
             let mut apply = Apply {
@@ -133,30 +134,29 @@ impl Rollout {
     }
 }
 
-/// Looks for labels that the leader of an earlier version would store and ignore, and warns of those that can wait for the upgrade.
+/// Looks for labels that a master of an earlier version would store and ignore, and warns of those that can wait for the upgrade.
 ///
 /// # Errors
 /// Replicas would run without their names and roles, or the cluster does not answer.
-pub(crate) async fn check_leader_knows(
+pub(crate) async fn check_masters_know(
     services: &MarathonClient,
     apps: Vec<&Value>,
     reporter: &dyn Reporter,
 ) -> Result<()> {
-    // Each label came with the same version as its route.
-    for (label, route, feature) in [
-        (replicas::TEMPLATES, copies::COPIES_PATH, "x-mesita.templates"),
-        (backup_policy::BACKUPS, copies::COPIES_PATH, "x-mesita.backup"),
-        (jobs::SCHEDULE, jobs::PATH, "x-mesita.schedule"),
-    ] {
-        let is_used = apps.iter().any(|app| app["labels"].get(label).is_some());
-        if is_used && if_allowed(services.serves(route).await)? == Some(false) {
-            let problem =
-                format!("the cluster has an earlier version, which ignores {feature}; upgrade all its nodes");
-            if label == replicas::TEMPLATES {
-                return Err(ClientError::new(problem));
-            }
-            reporter.warning(&problem);
+    let mut used = vec![
+        (replicas::TEMPLATES, RECORDS_COPIES, "x-mesita.templates"),
+        (backup_policy::BACKUPS, RECORDS_COPIES, "x-mesita.backup"),
+        (jobs::SCHEDULE, RECORDS_PROJECTS, "x-mesita.schedule"),
+    ];
+    used.retain(|(label, ..)| apps.iter().any(|app| app["labels"].get(label).is_some()));
+    let version = if used.is_empty() { return Ok(()) } else { services.command_version().await? };
+    for (label, _, feature) in used.into_iter().filter(|(_, since, _)| version < *since) {
+        let problem =
+            format!("the cluster has an earlier version, which ignores {feature}; upgrade all its nodes");
+        if label == replicas::TEMPLATES {
+            return Err(ClientError::new(problem));
         }
+        reporter.warning(&problem);
     }
     Ok(())
 }

@@ -77,7 +77,7 @@ pub(crate) fn check_container_names(project: &Project) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use mesita_api::task_labels::SERVICE;
+    use mesita_api::task_labels::{DEPENDS_ON, SERVICE};
     use mesita_client::local::folder;
     use mesita_compose::apps;
     use mesita_compose::reader::Request;
@@ -108,6 +108,8 @@ mod tests {
         select(&mut without, &["web".to_owned()], false);
         assert_eq!(Vec::from_iter(without.disabled_services.keys()), ["db", "other"]);
         assert!(without.services["web"].depends_on.is_empty());
+        assert!(app_of(&with, "web")["labels"].get(DEPENDS_ON).is_some());
+        assert_eq!(app_of(&without, "web")["labels"].get(DEPENDS_ON), None);
     }
 
     #[test]

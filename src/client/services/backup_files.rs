@@ -7,10 +7,10 @@ use mesita_api::backup_policy::{IDENTITIES_SECRET, RECIPIENTS_SECRET};
 use mesita_api::interfaces::volumes::Connection;
 use mesita_api::transfers::{BACKUP_FILES_PATH, BackupFile, BackupStore, Machine, UPLOAD_PREFIX};
 use mesita_api::volume_orders::TransferError;
+use mesita_registry::core::RECORDS_COPIES;
 use mesita_volumes::{ProgressMeter, archive, blocking, encryption, files, link};
 
 use super::client::MarathonClient;
-use super::operations::OperationClient;
 use super::secrets;
 use crate::cluster::target::Target;
 use crate::{ClientError, Result};
@@ -45,8 +45,11 @@ pub fn is_encrypted(path: &Path) -> Result<bool> {
 /// # Errors
 /// The cluster has a key already or an earlier version, or the file exists or cannot be written.
 pub async fn create_key(target: &Target, path: &Path) -> Result<String> {
-    OperationClient::new(target)?.check_has_copies().await?;
     let services = MarathonClient::new(target)?;
+    // With the key, each backup of such a cluster would fail.
+    if services.command_version().await? < RECORDS_COPIES {
+        return Err(ClientError::new("a master cannot encrypt backups yet").hint("upgrade all masters"));
+    }
     let names = services.secret_names().await?;
     if names.iter().any(|name| name == RECIPIENTS_SECRET) {
         let remedy = format!(

@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::client::{MarathonClient, member, typed};
+use super::client::{MarathonClient, if_found, if_served, member, typed};
 use super::outage::through_outage;
+use super::projects::if_allowed;
 use super::volumes::{ListedVolume, VOLUMES_PATH};
 use crate::cluster::target::Target;
 use crate::http::HttpClient;
@@ -150,23 +151,13 @@ impl OperationClient {
 
     /// The copies of all volumes. Empty for a cluster of an earlier version, and for the token of a project.
     pub async fn copies(&self) -> Result<Vec<VolumeCopies>> {
-        match self.get(COPIES_PATH).await {
-            Err(error) if [Exit::NotFound, Exit::NotAuthorized].contains(&error.exit) => Ok(Vec::new()),
-            // A new leader refuses all operations while another master knows none.
-            Err(error) if error.is_unsupported => Ok(Vec::new()),
-            listed => member(listed?, "volumes"),
-        }
+        member(if_allowed(if_served(self.get(COPIES_PATH).await))?.flatten().unwrap_or_default(), "volumes")
     }
 
     /// Checks that the cluster has a version that knows the copies of volumes.
     pub async fn check_has_copies(&self) -> Result<()> {
-        match self.get(COPIES_PATH).await {
-            Err(error) if error.exit == Exit::NotFound => {
-                Err(ClientError::new("the cluster has an earlier version, which cannot do that")
-                    .hint("upgrade its masters"))
-            }
-            listed => listed.map(drop),
-        }
+        let too_old = ClientError::new("the cluster has an earlier version, which cannot do that");
+        if_found(self.get(COPIES_PATH).await)?.map(drop).ok_or_else(|| too_old.hint("upgrade its masters"))
     }
 
     /// Says which old copies stay of volumes that were removed.
@@ -239,10 +230,11 @@ impl OperationClient {
     }
 
     async fn get(&self, path: &str) -> Result<Value> {
-        if !self.has_answered.load(Ordering::Relaxed) {
-            return self.through_election(|| self.services.get(path)).await;
+        let ask = || self.services.get(path);
+        match self.has_answered.load(Ordering::Relaxed) {
+            true => through_outage(ask).await,
+            false => self.through_election(ask).await,
         }
-        through_outage(|| self.services.get(path)).await
     }
 
     async fn change<T: DeserializeOwned>(&self, path: &str, change: WriteRequest) -> Result<T> {

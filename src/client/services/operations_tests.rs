@@ -2,6 +2,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
 use super::*;
+use crate::services::projects::ProjectClient;
 
 /// A client of a server that answers one request with each status, and then stops listening.
 fn client_of(statuses: &'static [u16]) -> OperationClient {
@@ -30,7 +31,8 @@ async fn a_read_outlasts_an_outage_but_does_not_wait_for_an_upgrade() {
 
 #[tokio::test]
 async fn an_earlier_version_has_no_copies_but_a_failure_is_no_empty_list() {
-    let client = client_of(&[404, 501, 500]);
+    let client = client_of(&[404, 501, 403, 500]);
+    assert_eq!(client.copies().await, Ok(Vec::new()));
     assert_eq!(client.copies().await, Ok(Vec::new()));
     assert_eq!(client.copies().await, Ok(Vec::new()));
     assert_eq!(client.copies().await.expect_err("a failure").message, "status 500");
@@ -39,7 +41,8 @@ async fn an_earlier_version_has_no_copies_but_a_failure_is_no_empty_list() {
 #[tokio::test]
 async fn a_cluster_without_a_leader_does_not_pass_for_one_that_serves_a_route() {
     let services = client_of(&[200, 404, 501, 503]).services;
+    let project = ProjectClient::new(services.target(), "shop").expect("a client");
     for expected in [Ok(true), Ok(false), Ok(false), Err(Exit::NoLeader)] {
-        assert_eq!(services.serves(COPIES_PATH).await.map_err(|error| error.exit), expected);
+        assert_eq!(project.is_supported().await.map_err(|error| error.exit), expected);
     }
 }

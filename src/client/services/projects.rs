@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::cluster::target::Target;
 use crate::http::{HttpClient, Reply};
-use crate::services::client::{MarathonClient, if_found, typed};
+use crate::services::client::{MarathonClient, if_found, if_served, typed};
 use crate::{ClientError, Exit, Result};
 
 /// Changes one project of a cluster, and asks for its state.
@@ -59,7 +59,7 @@ impl ProjectClient {
     /// # Errors
     /// The cluster does not answer.
     pub async fn is_supported(&self) -> Result<bool> {
-        self.services.serves(PATH).await
+        Ok(if_served(self.services.get(PATH).await)?.is_some())
     }
 
     /// The state of the project. `None` if the cluster does not have it.

@@ -7,6 +7,7 @@ use bollard::models::{ContainerState, ContainerSummary, ContainerSummaryStateEnu
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use mesita_api::kept_container::compose_labels;
 use mesita_api::projects::ProjectStatus;
+use mesita_client::services::names::service_of;
 use mesita_client::{ClientError, Result};
 use mesita_compose::apps::app_id;
 use mesita_docker::containerizer::labels;
@@ -132,11 +133,11 @@ impl ProjectContainers {
     /// # Errors
     /// The engine does not answer.
     pub async fn unlabeled_warning(&self) -> Result<Option<&'static str>> {
-        let app = app_id(&self.project, "any");
         let running = self.client.list_containers(None).await.map_err(engine_error)?;
+        let group = app_id(&self.project, "");
         let has_any = running.iter().filter_map(|one| one.labels.as_ref()).any(|own| {
-            let group = own.get(labels::TASK).and_then(|task| task.split('_').next());
-            !own.contains_key(labels::PROJECT) && group == app.split('/').nth(1)
+            let is_in_group = own.get(labels::TASK).is_some_and(|task| service_of(task).starts_with(&group));
+            is_in_group && !own.contains_key(labels::PROJECT)
         });
         Ok(has_any.then_some(
             "an earlier version started the containers of this project without Compose's labels; use `mesita ps`, `mesita logs` and `mesita exec`",

@@ -5,7 +5,6 @@
 //! release. [`PreparedApply::run`] does both.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
 use std::path::PathBuf;
 
 use futures_util::future::LocalBoxFuture;
@@ -21,11 +20,11 @@ use super::follow::{self, Follower};
 use super::steps::{CREATE, Member, REMOVE, STOP, Steps};
 use super::unowned::Unowned;
 use super::{Event, Session, prerequisites, resources};
-use crate::apply::DeploymentPlan;
 use crate::cluster_finder::FoundCluster;
 use crate::containers::{
     ContainerChange, ProjectContainers, ResourceKind, Resources, ServiceContainer, ServiceGraph,
 };
+use crate::generated_files::GeneratedFiles;
 use crate::local::project_lock::ProjectLock;
 use crate::release::{self, ReleaseOptions};
 use crate::selection::{check_container_names, select};
@@ -61,7 +60,8 @@ pub struct PreparedApply<'a> {
     graph: ServiceGraph,
     /// The request.
     pub apply: Apply,
-    plan: Box<DeploymentPlan>,
+    /// The secrets and configs that its services mount.
+    files: Option<GeneratedFiles>,
     /// A service without a health check for whose health others would wait. These are not in the request.
     unchecked: Option<String>,
 }
@@ -125,15 +125,16 @@ impl<'a> PreparedApply<'a> {
         options.release.fits_machine = running.as_ref().is_none_or(|found| found.cluster.own.is_some());
         options.release.remote = target.cloned().filter(cluster_search::is_remote);
         options.release.labels.extend(file_labels(&options.env_files, &loaded));
-        let (apply, plan) = if session.is_dry_run {
-            (Box::pin(release::preview(&loaded, &options.release)).await?, DeploymentPlan::default())
+        let (apply, files) = if session.is_dry_run {
+            (Box::pin(release::preview(&loaded, &options.release)).await?, None)
         } else {
             let definitions = Definitions::of_compose(loaded.clone(), options.release.rebuilds);
-            let mut plan = Box::pin(DeploymentPlan::new(definitions, target, session.reporter)).await?;
-            (Box::pin(release::assemble(&loaded, take(&mut plan.apps), &options.release)).await?, plan)
+            let files = definitions.hold_files();
+            let apps = Box::pin(definitions.into_apps_for(target, session.reporter)).await?;
+            (Box::pin(release::assemble(&loaded, apps, &options.release)).await?, files)
         };
         let graph = ServiceGraph::of_project(&loaded.project);
-        Ok(Self { session, options, loaded, engine, project, graph, apply, plan: Box::new(plan), unchecked })
+        Ok(Self { session, options, loaded, engine, project, graph, apply, files, unchecked })
     }
 
     /// Sends the request, and reports the progress until the release has reached its goal.
@@ -189,7 +190,7 @@ impl<'a> PreparedApply<'a> {
         };
         let mut apply = self.apply.clone();
         let apps = apply.services.iter().map(|service| &service.app).collect();
-        Box::pin(rollout::check_leader_knows(client.services(), apps, self.session.reporter)).await?;
+        Box::pin(rollout::check_masters_know(client.services(), apps, self.session.reporter)).await?;
         Box::pin(rollout::replace_outdated(client, &mut apply)).await?;
         let change = ProjectChange::Apply(apply);
         let mut follower = Follower::send(self.session, client, &self.engine, &self.graph, &change).await?;
@@ -255,7 +256,7 @@ impl<'a> PreparedApply<'a> {
         let apps: Vec<_> = self.apply.services.iter().map(|service| service.app.clone()).collect();
         let found = Box::pin(finder.find_or_start(&apps)).await?;
         Box::pin(start::take_over(&found.cluster, &definitions, session.cluster, session.reporter)).await?;
-        self.plan.keep_files_for(&found.cluster.target)?;
+        self.files.iter().try_for_each(|files| files.keep_for(&found.cluster.target))?;
         Ok(Some(found))
     }
 

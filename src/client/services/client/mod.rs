@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mesita_api::http_names::CLUSTER_PATH;
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::{Detail, Explanation};
 use mesita_api::projects::{Apply, Receipt};
@@ -344,12 +345,9 @@ impl MarathonClient {
         self.changed(reply, changed, &format!("mesita restart --force {}", ids.join(" "))).await
     }
 
-    /// Whether the cluster's version serves a route. Clusters of earlier versions, and Marathon, lack some.
-    pub async fn serves(&self, path: &str) -> Result<bool> {
-        match self.get(path).await {
-            Err(error) if error.is_unsupported || error.exit == Exit::NotFound => Ok(false),
-            answer => answer.map(|_| true),
-        }
+    /// The version of replicated commands that all masters know, which the token of a project may read, too. 0 for Marathon.
+    pub async fn command_version(&self) -> Result<u32> {
+        member(if_found(self.get(CLUSTER_PATH).await)?.unwrap_or_default(), "command_version")
     }
 
     /// Removes a service: an app or a pod.
@@ -491,6 +489,11 @@ pub fn if_found<T>(answer: Result<T>) -> Result<Option<T>> {
         Err(error) if error.exit == Exit::NotFound => Ok(None),
         answer => answer.map(Some),
     }
+}
+
+/// Does what [`if_found`] does, also if the leader refuses the request because another master has an earlier version.
+pub(super) fn if_served<T>(answer: Result<T>) -> Result<Option<T>> {
+    if answer.as_ref().is_err_and(|error| error.is_unsupported) { Ok(None) } else { if_found(answer) }
 }
 
 /// Removes what the cluster has noted about the containers of an app, or of all apps in a group. It is no part of a definition.
