@@ -190,3 +190,7 @@ pub async fn replace_outdated(client: &ProjectClient, apply: &mut Apply) -> Resu
     }
     Ok(())
 }
+
+#[cfg(test)]
+#[path = "rollout_tests.rs"]
+mod tests;
