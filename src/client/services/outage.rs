@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Repeats a request that only reads, while the cluster has no leader or does not answer.
 ///
 /// # Errors
-/// The cluster refuses the request, or the outage lasts longer than [`OUTAGE_TIMEOUT`].
+/// The cluster refuses the request, or the outage lasts longer than `OUTAGE_TIMEOUT`.
 pub async fn through_outage<T, F>(ask: impl Fn() -> F) -> Result<T>
 where
     F: Future<Output = Result<T>>,

@@ -109,7 +109,7 @@ fn lacks_task(status: &ProjectStatus, container: &ServiceContainer) -> bool {
 }
 
 /// Waits until a cluster that has started again knows which of its containers have ended meanwhile. Until then, a command would
-/// leave these services alone. After [`CATCH_UP_TIMEOUT`], or if the cluster or the engine does not answer, commands go on
+/// leave these services alone. After `CATCH_UP_TIMEOUT`, or if the cluster or the engine does not answer, commands go on
 /// with what the cluster knows.
 pub async fn catch_up(client: &ProjectClient, project: &str) {
     let is_behind = async || {
