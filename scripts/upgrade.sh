@@ -148,8 +148,9 @@ check_newest_commands() {
         asks_for_upgrade volume backup-key "$work/recovery.key"
     fi
     if has_projects; then
-        MESITA_TOKEN=$(mesita cluster token create "probe-$checks" --project probe 2>/dev/null) \
-            "$1" deploy --file compose.yaml --file templates.yaml
+        local token
+        token=$(mesita cluster token create "probe-$checks" --project probe 2>>"$work/commands.log")
+        MESITA_TOKEN=${token:?the project has no token} "$1" deploy --file compose.yaml --file templates.yaml
     fi
     works down --volumes --remove-orphans
 }

@@ -149,7 +149,10 @@ pub(crate) async fn check_masters_know(
         (jobs::SCHEDULE, RECORDS_PROJECTS, "x-mesita.schedule"),
     ];
     used.retain(|(label, ..)| apps.iter().any(|app| app["labels"].get(label).is_some()));
-    let version = if used.is_empty() { return Ok(()) } else { services.command_version().await? };
+    if used.is_empty() {
+        return Ok(());
+    }
+    let version = services.command_version().await?;
     for (label, _, feature) in used.into_iter().filter(|(_, since, _)| version < *since) {
         let problem =
             format!("the cluster has an earlier version, which ignores {feature}; upgrade all its nodes");

@@ -5,16 +5,15 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use mesita_api::http_names::CLUSTER_PATH;
 use mesita_client::cluster::target::Target;
-use mesita_client::services::backup_files;
 use mesita_client::{Exit, ProgressDisplay};
 use serde_json::json;
 
 use super::*;
 
 #[derive(Default)]
-struct Warnings(Mutex<Vec<String>>);
+struct RecordingReporter(Mutex<Vec<String>>);
 
-impl Reporter for Warnings {
+impl Reporter for RecordingReporter {
     fn note(&self, text: &str) {
         panic!("{text}");
     }
@@ -48,7 +47,7 @@ async fn cluster(status: StatusCode, version: u32) -> Target {
 
 /// The warnings for an app with this label.
 async fn check(target: &Target, label: &str) -> Result<Vec<String>> {
-    let (app, warnings) = (json!({ "labels": { label: "" } }), Warnings::default());
+    let (app, warnings) = (json!({ "labels": { label: "" } }), RecordingReporter::default());
     check_masters_know(&MarathonClient::new(target)?, vec![&app], &warnings).await?;
     Ok(warnings.0.into_inner().expect("not poisoned"))
 }
@@ -78,13 +77,4 @@ async fn a_cluster_that_does_not_tell_its_version_gets_only_plain_services() {
     let failing = cluster(StatusCode::SERVICE_UNAVAILABLE, RECORDS_COPIES).await;
     assert_eq!(check(&failing, replicas::TEMPLATES).await.map_err(|error| error.exit), Err(Exit::NoLeader));
     assert_eq!(check(&failing, "plain").await, Ok(Vec::new()));
-}
-
-#[tokio::test]
-async fn a_mixed_cluster_gets_no_key_for_its_backups() {
-    let (mixed, folder) = (cluster(StatusCode::OK, RECORDS_COPIES - 1).await, tempfile::tempdir());
-    let path = folder.as_ref().expect("a folder").path().join("recovery.key");
-    let refusal = backup_files::create_key(&mixed, &path).await.expect_err("its backups would fail");
-    assert_eq!(refusal.hint.as_deref(), Some("upgrade all masters"), "{refusal}");
-    assert!(!path.exists());
 }

@@ -151,7 +151,8 @@ impl OperationClient {
 
     /// The copies of all volumes. Empty for a cluster of an earlier version, and for the token of a project.
     pub async fn copies(&self) -> Result<Vec<VolumeCopies>> {
-        member(if_allowed(if_served(self.get(COPIES_PATH).await))?.flatten().unwrap_or_default(), "volumes")
+        let answer = if_allowed(if_served(self.get(COPIES_PATH).await))?;
+        member(answer.flatten().unwrap_or_default(), "volumes")
     }
 
     /// Checks that the cluster has a version that knows the copies of volumes.

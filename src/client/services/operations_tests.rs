@@ -1,7 +1,10 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 
+use mesita_registry::core::RECORDS_COPIES;
+
 use super::*;
+use crate::services::backup_files;
 use crate::services::projects::ProjectClient;
 
 /// A client of a server that answers one request with each status, and then stops listening.
@@ -12,7 +15,8 @@ fn client_of(statuses: &'static [u16]) -> OperationClient {
         for (status, stream) in statuses.iter().zip(listener.incoming()) {
             let mut stream = stream.expect("a connection");
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-            let body = json!({ "message": format!("status {status}") });
+            let body =
+                json!({ "message": format!("status {status}"), "command_version": RECORDS_COPIES - 1 });
             write!(stream, "HTTP/1.1 {status} X\r\nConnection: close\r\n\r\n{body}").expect("an answer");
         }
     });
@@ -45,4 +49,13 @@ async fn a_cluster_without_a_leader_does_not_pass_for_one_that_serves_a_route() 
     for expected in [Ok(true), Ok(false), Ok(false), Err(Exit::NoLeader)] {
         assert_eq!(project.is_supported().await.map_err(|error| error.exit), expected);
     }
+}
+
+#[tokio::test]
+async fn a_mixed_cluster_gets_no_key_for_its_backups() {
+    let (mixed, folder) = (client_of(&[200]).services, tempfile::tempdir().expect("a folder"));
+    let path = folder.path().join("recovery.key");
+    let refusal = backup_files::create_key(mixed.target(), &path).await.expect_err("its backups would fail");
+    assert_eq!(refusal.hint.as_deref(), Some("upgrade all masters"), "{refusal}");
+    assert!(!path.exists());
 }
