@@ -19,9 +19,9 @@ on() {
 
 # wait_until WHAT COMMAND…
 wait_until() {
-    local deadline=$((SECONDS + 120))
-    until "${@:2}" >/dev/null 2>&1; do
-        [ "$SECONDS" -lt "$deadline" ] || { echo "waited in vain for $1" >&2; exit 1; }
+    local deadline=$((SECONDS + 120)) said=$work/attempt-$BASHPID.txt
+    until "${@:2}" >"$said" 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || { echo "waited in vain for $1: $(tail "$said")" >&2; exit 1; }
         sleep 0.2
     done
 }
