@@ -51,7 +51,7 @@ check chaos 'root ip nft' scripts/chaos.sh
 packaging='mesita cargo python3 javac dpkg-shlibdeps readelf strip'
 check packages "$packaging" "scripts/release.sh $results/packages"
 check spark 'mesita javac jq' scripts/spark.sh
-check explore 'mesita curl image=busybox' scripts/explore.sh
+check explore 'mesita curl image=busybox' 'scripts/explore.sh 1'
 check link-faults 'mesita root nft image=busybox' 'PYTHONPATH=src/python python3 scripts/compare_faults.py'
 for mode in app compose; do
     check "database-$mode" 'mesita psql curl image=postgres:15' "scripts/database.sh 50 $mode"

@@ -87,7 +87,8 @@ check_rows() {
     wait_until "the database" query -c 'SELECT 1'
     missing=$(query -c 'SELECT id FROM orders WHERE history IS NULL' | sort | comm -23 "$work/acknowledged" - | wc -l)
     echo "$(wc -l <"$work/acknowledged") rows acknowledged, $missing missing"
-    [ "$missing" -eq 0 ] && [ "$(query -c 'SELECT count(history) FROM orders')" -eq "$ROWS" ]
+    [ "$missing" -eq 0 ] || fail "acknowledged rows are missing"
+    [ "$(query -c 'SELECT count(history) FROM orders')" -eq "$ROWS" ] || fail "rows from before the migration are missing"
 }
 
 migrate() {
@@ -105,7 +106,9 @@ migrate() {
     desk=west1
     mesita scale web 4 >/dev/null 2>&1 || fail "the new zone cannot work alone"
     check_rows
-    [ "$failed" -eq 0 ] && awk "BEGIN { exit !($pause <= $PAUSE_LIMIT_SECONDS) }"
+    [ "$failed" -eq 0 ] || fail "requests have failed during the migration"
+    awk "BEGIN { exit !($pause <= $PAUSE_LIMIT_SECONDS) }" ||
+        fail "a request took more than $PAUSE_LIMIT_SECONDS s; that limit is for a machine without other work"
 }
 
 has_reached() { [[ " ${*:2} done failed " = *" $(last_transfer "select(.number == $1) | .phase") "* ]]; }
