@@ -18,6 +18,8 @@ fi
 mkdir -p "$source"
 # With the times of the commit, Cargo could take the compiled crates of another version for those of these files.
 git archive "$commit" | tar -x --touch -C "$source"
+# Cargo would take a version without a workspace for a member of this one.
+grep -qxF '[workspace]' "$source/Cargo.toml" || printf '\n[workspace]\n' >>"$source/Cargo.toml"
 # The earlier versions share their compiled dependencies, and leave target/debug/mesita alone.
 build() { cargo build --locked --manifest-path "$source/Cargo.toml" --target-dir target/previous/build >&2; }
 # A newer compiler may warn about the old code.
