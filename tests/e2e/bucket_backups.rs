@@ -1,6 +1,7 @@
 //! The cluster in a bucket, with several nodes and an app with a persistent volume.
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -17,14 +18,19 @@ fn run(node: &Node, line: &str) -> String {
     said
 }
 
-/// Deploys a database on the nodes with the attribute `disk:ssd`, which logs its data and its secret at each start.
+/// Creates the key of the backups and a secret, and deploys a database.
 fn deploy(node: &Node, folder: &Path, store: &Seaweed) {
     run(node, &format!("volume backup-key {}/recovery.key", folder.display()));
     set_secret(node, "password", "sesame");
-    let policy = json!({ "volume": "data", "to": "s3://backups", "s3Endpoint": store.endpoint, "schedule": "0 0 29 2 *", "before": "true" });
+    deploy_app(node, folder, "/db", &store.endpoint);
+}
+
+/// Deploys an app on the nodes with the attribute `disk:ssd`, which logs its data and its secret at each start.
+fn deploy_app(node: &Node, folder: &Path, id: &str, s3_endpoint: &str) {
+    let policy = json!({ "volume": "data", "to": "s3://backups", "s3Endpoint": s3_endpoint, "schedule": "0 0 29 2 *", "before": "true" });
     let volume = json!({ "containerPath": "data", "persistent": { "size": 64 }, "mode": "RW" });
     let app = json!({
-        "id": "/db", "cmd": "echo $(cat data/rows) $PASSWORD >>$OUT/starts; exec sleep 1000", "cpus": 0.1, "mem": 32,
+        "id": id, "cmd": "echo $(cat data/rows) $PASSWORD >>$OUT/starts; exec sleep 1000", "cpus": 0.1, "mem": 32,
         "env": { "OUT": folder, "PASSWORD": { "secret": "own" } }, "secrets": { "own": { "source": "password" } },
         "container": { "type": "MESOS", "volumes": [volume] }, "constraints": [["disk", "IS", "ssd"]],
         "labels": { "mesita/backups": json!([policy]).to_string() },
@@ -122,4 +128,25 @@ fn a_failed_backup_of_the_cluster_is_an_incident_that_the_next_leader_ends() {
     // The first leader may have died before it recorded that its message had arrived.
     while next_message().contains("403") {}
     assert!(restore(folder.path(), &store).0.join("secret-keys").exists());
+}
+
+#[test]
+fn a_bucket_that_stalls_does_not_keep_the_cluster_out_of_another_one() {
+    let Some(store) = Seaweed::start() else { return };
+    let (folder, data, first) = found();
+    let (folder, _agent) = (folder.path(), join_with_ssd(&first, &data[1]));
+    set_secret(&first, "backup/s3", LOGIN);
+    run(&first, &format!("volume backup-key {}/recovery.key", folder.display()));
+    set_secret(&first, "password", "sesame");
+
+    let stalled = TcpListener::bind("127.0.0.1:0").expect("a port");
+    stalled.set_nonblocking(true).expect("a socket");
+    deploy_app(&first, folder, "/archive", &format!("http://{}", stalled.local_addr().expect("an address")));
+    let _unanswered = wait_for("the first request", || stalled.accept().ok());
+    deploy_app(&first, folder, "/db", &store.endpoint);
+
+    wait_for("the state in the other bucket", || (!store.keys_in("cluster").is_empty()).then_some(()));
+    let listed = run(&first, "volume backups");
+    assert!(!listed.contains("has failed"), "the stalled request has ended first: {listed}");
+    assert!(stalled.accept().is_err(), "the stalled bucket got a second attempt");
 }

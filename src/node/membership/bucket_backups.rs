@@ -6,13 +6,15 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use mesita_api::backup_policy::RECIPIENTS_SECRET;
 use mesita_api::cluster_backups::{ClusterBackup, ClusterSchedule};
 use mesita_api::interfaces::MarathonApi;
 use mesita_api::interfaces::archives::ArchiveSource;
 use mesita_api::jobs::Time;
 use mesita_api::marathon::Request;
-use mesita_api::transfers::OperationRequest;
+use mesita_api::transfers::{BackupStore, OperationRequest};
 use mesita_api::volume_orders::TransferError;
 use mesita_base::clock::SystemClock;
 use mesita_base::time::Clock as _;
@@ -54,8 +56,16 @@ impl BucketBackups {
     pub(crate) async fn run(&self) {
         let (meter, mut tried, mut seen, mut retry_at) =
             (CancelOnDrop(ProgressMeter::default()), Vec::new(), None, Instant::now());
+        // A bucket that stalls must not delay the others. Each has one attempt at a time.
+        let (mut attempts, mut busy) = (FuturesUnordered::new(), Vec::<BackupStore>::new());
         loop {
-            sleep(CHECK_INTERVAL).await;
+            tokio::select! {
+                Some(ended) = attempts.next() => {
+                    busy.retain(|store| *store != ended);
+                    seen = None;
+                }
+                () = sleep(CHECK_INTERVAL) => {}
+            }
             if retry_at <= Instant::now() {
                 (tried, seen, retry_at) = (Vec::new(), None, Instant::now() + RETRY_DELAY);
             }
@@ -83,9 +93,11 @@ impl BucketBackups {
                     schedule.newest_backups.clone(),
                     secrets,
                 );
-                if !tried.contains(&attempt) {
+                let store = schedule.last.store();
+                if !tried.contains(&attempt) && !busy.iter().any(|one| one.is_same(&store)) {
                     tried.push(attempt);
-                    self.attempt(schedule, meter.0.clone()).await;
+                    busy.push(store.clone());
+                    attempts.push(self.attempt(schedule, meter.0.clone()).map(|()| store));
                 }
             }
         }
