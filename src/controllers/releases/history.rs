@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::KEPT_CONTAINER;
 use mesita_api::marathon::App;
 use mesita_api::projects::{Goal, ServiceAction, ServiceChange, Verdict};
@@ -19,6 +20,11 @@ pub(super) fn recorded_services(release: &ReleaseRecord) -> Result<Vec<AppSpec>,
     release.definitions.iter().map(|definition| AppSpec::decode(definition)).collect()
 }
 
+fn is_paused_job(app: &AppSpec) -> bool {
+    app.definition.labels.contains_key(SCHEDULE)
+        && app.kept.as_ref().is_some_and(|kept| kept.stopped_scale.is_some())
+}
+
 impl ReleaseDraft<'_> {
     /// What the release does with each service and one-off task that it does not leave alone.
     pub(super) fn changes(&self) -> BTreeMap<String, ServiceChange> {
@@ -28,7 +34,13 @@ impl ReleaseDraft<'_> {
                 self.versions.keys().filter_map(|id| self.apps.get(id)).find(|app| name_of(app) == name);
             let before = after.and_then(|app| self.before.get(app.id()));
             let differences = before.zip(after).map(|(before, after)| differences(before, after));
-            let differences = differences.unwrap_or_default();
+            let mut differences = differences.unwrap_or_default();
+            // A job has no instances, so its action does not show that it stops or starts.
+            match (before.map(|app| is_paused_job(app)), after.map(|app| is_paused_job(app))) {
+                (Some(false), Some(true)) => differences.push("schedule paused".to_owned()),
+                (Some(true), Some(false)) => differences.push("schedule resumed".to_owned()),
+                _ => {}
+            }
             if *action != ServiceAction::Keep || !differences.is_empty() {
                 changes.insert(name.clone(), ServiceChange { action: *action, differences });
             }

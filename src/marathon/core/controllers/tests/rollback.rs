@@ -1,6 +1,7 @@
 //! Tests of monitored releases, of the history of a project, and of rollbacks.
 
 use mesita_api::archives::{ArchiveId, SnapshotPath};
+use mesita_api::jobs::SCHEDULE;
 use mesita_api::kept_container::{RestoredImage, compose_labels};
 use mesita_api::marathon::MarathonError;
 use mesita_api::projects::{
@@ -290,4 +291,26 @@ fn a_rollback_keeps_no_instance_that_follows_a_replaced_service() {
     assert_eq!(script.tasks_of("/shop/web"), old);
     script.deploy(&rollback(Some(1)));
     assert!(script.commands() == ["1"] && script.tasks_of("/shop/web") != old);
+}
+
+#[test]
+fn the_history_says_when_the_schedule_of_a_job_pauses_and_resumes() {
+    let mut job = service("report", 0, "");
+    job.app["labels"][SCHEDULE] = json!({ "cron": "0 0 1 1 *" }).to_string().into();
+    let services = [job, web("1", &[])];
+    let mut script = Script::with_project(&services);
+    let mut differences = |change: ProjectChange| {
+        let number = script.deploy(&change);
+        let changes = script.shown(number).changes.into_iter();
+        Vec::from_iter(changes.flat_map(|(name, change)| {
+            change.differences.into_iter().map(move |text| format!("{name}: {text}"))
+        }))
+    };
+    let stop = || ProjectChange::Stop(Selection::default());
+
+    assert_eq!(differences(stop()), ["report: schedule paused"]);
+    assert_eq!(differences(stop()), [""; 0], "it was paused before");
+    assert_eq!(differences(ProjectChange::Start(Selection::default())), ["report: schedule resumed"]);
+    differences(stop());
+    assert_eq!(differences(deployment(&services, false)), ["report: schedule resumed"]);
 }
