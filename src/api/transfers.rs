@@ -168,6 +168,9 @@ pub struct Volume {
     /// Whether that is not the current copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_old_copy: bool,
+    /// No task has created it yet. Its machine then sends an empty one, as a launch there would begin with one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_new: bool,
     /// The stamp of the copy that a transfer mounts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,

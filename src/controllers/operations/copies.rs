@@ -408,7 +408,10 @@ impl View {
             if planted::has(Bug::TrustSnapshot) {
                 continue;
             }
-            draft.volume(records, &name).awaited = machines.values().cloned().collect();
+            // The snapshot may be that of a restored cluster, which still waited for machines that were no nodes of it yet.
+            let awaited = &mut draft.volume(records, &name).awaited;
+            awaited.retain(|machine| !machines.contains_key(&machine.host));
+            awaited.extend(machines.values().cloned());
         }
         for mut transfer in records.open_transfers().cloned() {
             (transfer.phase, transfer.ended) = (Phase::Failed, Some(Time(now)));

@@ -1,5 +1,6 @@
 //! The orders that nodes get in each phase of a transfer.
 
+use mesita_api::copies::Expected;
 use mesita_api::docker::Parameter;
 use mesita_api::transfers::{Machine, Phase, Purpose, Transfer, Volume};
 use mesita_api::volume_orders::{Step, VolumeOrder};
@@ -12,7 +13,13 @@ impl View {
     /// The orders of the present phase.
     pub(super) fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
         let Transfer { from, to, .. } = transfer;
-        let (is_final, volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
+        let (is_final, mut volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
+        // Without records of copies, every volume looks new. An empty backup would push out one with data.
+        if transfer.purpose == Purpose::Move && self.enforces_copies() {
+            for volume in &mut volumes {
+                volume.is_new = self.claim(&volume.name, from).expected == Expected::New;
+            }
+        }
         let replaces = self.replaced_volumes(transfer);
         let images = Step::Pull(
             transfer.services.iter().filter_map(|id| self.app(id)).flat_map(plain_images).collect(),

@@ -69,6 +69,11 @@ impl Nodes {
         self.tell_agents();
     }
 
+    pub(super) fn remove(&mut self, host: &str) {
+        self.agents.remove(host).expect("a node");
+        self.tell_agents();
+    }
+
     pub(super) fn drain(&mut self, host: &str) {
         let until = self.script.now.wall.after(seconds(300));
         self.change(host, |agent| agent.availability = AgentAvailability::MovesServices(until));

@@ -92,6 +92,9 @@ impl MemoryStore<'_> {
     fn source(&mut self, volume: &Volume) -> Result<Writes> {
         let copies = self.read()?;
         let position = copies.source(volume)?;
+        if volume.is_new {
+            self.files.mounted.get_or_insert_default();
+        }
         if position == Position::Mounted && self.files.mounted.is_none() {
             return Err(TransferError::lasting("the engine has no such volume"));
         }

@@ -300,18 +300,24 @@ impl DataWorld {
                 None => self.give_up(name),
             };
         }
-        let places = self.registry.service().volumes();
-        if let Some(first) =
-            VOLUMES.iter().find_map(|name| places.get(*name)).filter(|_| self.lacks_instances())
-        {
+        if let Some(to) = self.lacks_instances().then(|| self.common_host()).flatten() {
             self.begin(
-                TransferRequest::Move {
-                    volume: name.to_owned(),
-                    to: first.host.clone(),
-                    leaves_host_paths: false,
-                },
+                TransferRequest::Move { volume: name.to_owned(), to, leaves_host_paths: false },
                 Vec::new(),
             );
         }
+    }
+
+    /// The machine on which the operator gathers the volumes. Data from an earlier cluster cannot move before a service has used it.
+    fn common_host(&self) -> Option<String> {
+        let reasons = self.reasons().join("; ");
+        let has_earlier_data = |host: &usize| {
+            VOLUMES.iter().any(|name| {
+                reasons.contains(&format!("node-{host} has the volume {name} from an earlier cluster"))
+            })
+        };
+        let places = self.registry.service().volumes();
+        let earlier = (0..self.machines.len()).find(has_earlier_data).map(|host| format!("host-{host}"));
+        earlier.or_else(|| VOLUMES.iter().find_map(|name| Some(places.get(*name)?.host.clone())))
     }
 }

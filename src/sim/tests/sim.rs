@@ -17,9 +17,21 @@ const SEEDS: u64 = 20;
 const SECONDS: u64 = 60;
 /// Seeds that failed once.
 const FAILED: &str = include_str!("../../../testdata/sim/seeds.txt");
-/// Data worlds that failed once: a task returns to a volume that was given up, later backups lack a volume of earlier ones, and a
-/// new volume gets no stamp while the removal of an old copy waits.
-const FAILED_DATA_WORLDS: [u64; 4] = [15_400_272, 15_401_843, 15_401_050, 15_402_819];
+/// Data worlds that failed once.
+const FAILED_DATA_WORLDS: &[u64] = &[
+    // A task returns to a volume that was given up, later backups lack a volume of earlier ones, and a new volume gets no stamp
+    // while the removal of an old copy waits.
+    15_400_272,
+    15_401_843,
+    15_401_050,
+    15_402_819,
+    // A volume must move before any task has created it.
+    2_634_598_209_015,
+    // A volume from before the restore of a snapshot is on another machine than the other volumes of its service.
+    2_634_598_210_108,
+    // A second restore of a snapshot forgets a machine for which the first one still waits.
+    2_634_598_211_838,
+];
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -143,7 +155,7 @@ fn services_run_on_the_one_complete_copy_of_their_moving_volumes() {
 fn no_write_is_lost_unless_a_command_names_that() {
     // These worlds take a fraction of the time of the others.
     let (seeds, mut counts) = (seeds().into_iter().flat_map(|seed| [seed * 2, seed * 2 + 1]), Counts::new());
-    for seed in seeds.chain(FAILED_DATA_WORLDS) {
+    for seed in seeds.chain(FAILED_DATA_WORLDS.iter().copied()) {
         let counted = run_data_world(seed)
             .unwrap_or_else(|failure| panic!("{failure}MESITA_SEED={} repeats that", seed / 2));
         counted.into_iter().for_each(|(what, count)| *counts.entry(what).or_default() += count);

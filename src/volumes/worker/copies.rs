@@ -48,7 +48,7 @@ impl VolumeStore {
     pub(super) fn source(&mut self) -> Result<(Place, String)> {
         let copies = self.read()?;
         let position = copies.source(&self.volume)?;
-        Ok((self.needed_place(position, false)?, self.name(position)))
+        Ok((self.needed_place(position, self.volume.is_new)?, self.name(position)))
     }
 
     /// Mounts the complete copy of an order, and sets the mounted one aside.

@@ -251,6 +251,35 @@ fn a_move_raises_the_generation_and_a_move_back_replaces_only_the_copy_that_it_l
 }
 
 #[test]
+fn only_the_move_of_a_volume_that_no_task_has_created_may_begin_with_an_empty_one() {
+    let may_be_empty = |disks: &mut Disks, request| {
+        disks.orders.clear();
+        disks.transfer(request);
+        assert!(!disks.orders.is_empty());
+        disks.orders.iter().flat_map(|order| &order.volumes).any(|volume| volume.is_new)
+    };
+    let without_volume = |has_copy_records| {
+        let fault = |step: &Step| match step {
+            Step::Survey(_) => Some(OrderState::Surveyed(Survey::default())),
+            _ => Some(DONE),
+        };
+        let mut disks = Disks {
+            nodes: cluster(&[database(&json!({}))]),
+            copies: BTreeMap::new(),
+            orders: Vec::new(),
+            fault,
+        };
+        disks.nodes.script.core.set_copy_records(has_copy_records);
+        disks.run(3);
+        disks
+    };
+    assert!(may_be_empty(&mut without_volume(true), move_to("node-b")));
+    assert!(!may_be_empty(&mut without_volume(true), backup("data")));
+    assert!(!may_be_empty(&mut without_volume(false), move_to("node-b")), "a mixed cluster cannot tell");
+    assert!(!may_be_empty(&mut Disks::with_database(), move_to("node-b")), "it has had data");
+}
+
+#[test]
 fn a_volume_that_was_given_up_starts_empty_and_its_old_copies_stay_listed() {
     let mut disks = Disks::with_database();
     disks.transfer(move_to("node-b"));
@@ -384,6 +413,30 @@ fn a_cluster_from_a_snapshot_waits_for_its_nodes_and_then_for_the_choice_of_a_co
     assert_eq!(disks.nodes.hosts("/db"), "");
     disks.transfer(choose("newer"));
     assert_eq!((disks.states().as_str(), disks.nodes.hosts("/db").as_str()), ("b current, a replaced", "b"));
+}
+
+#[test]
+fn a_second_restore_of_a_snapshot_still_waits_for_a_machine_that_has_not_returned_since_the_first() {
+    let mut disks = Disks::with_database();
+    let restore_snapshot = |disks: &mut Disks| {
+        let script = &mut disks.nodes.script;
+        let update = script.core.view().distrust_records(script.now.wall).expect("an update");
+        script.apply(Command::Operations(Box::new(update)));
+        for host in ["a", "c"] {
+            disks.nodes.change(host, |agent| agent.is_reachable = false);
+            disks.set_reachable(host, true);
+        }
+    };
+    disks.set_reachable("b", false);
+    restore_snapshot(&mut disks);
+    disks.run(5);
+    // The restored cluster has no agent on `b`, where the volume may have moved before.
+    disks.nodes.remove("b");
+    restore_snapshot(&mut disks);
+    disks.end_database();
+    disks.run(5);
+    assert_eq!(disks.nodes.hosts("/db"), "");
+    assert!(disks.reasons().contains("waits for node-b, which"), "{}", disks.reasons());
 }
 
 #[test]
