@@ -71,7 +71,8 @@ impl Nodes {
 
     pub(super) fn remove(&mut self, host: &str) {
         self.agents.remove(host).expect("a node");
-        self.tell_agents();
+        self.script.core.set_agents([(format!("agent-{host}"), None)].into_iter());
+        self.script.settle();
     }
 
     pub(super) fn drain(&mut self, host: &str) {

@@ -155,7 +155,10 @@ impl DataWorld {
             18 => (self.machines[host].is_on, self.machines[host].tasks) = (false, Default::default()),
             19 if is_rare => self.reinstall(host),
             20 => self.elect(),
-            21 => self.snapshot = Some(self.registry.clone()),
+            // A restored cluster cannot wait for a machine of which its snapshot has never heard.
+            21 if self.machines.iter().all(|machine| !machine.agent_id.is_empty()) => {
+                self.snapshot = Some(self.registry.clone());
+            }
             22 if is_rare => self.restore_snapshot(),
             23 => self.handle(Input::Kill { tasks: self.machines[host].tasks.keys().cloned().collect() }),
             _ => return,
