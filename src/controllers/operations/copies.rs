@@ -408,6 +408,10 @@ impl View {
             if planted::has(Bug::TrustSnapshot) {
                 continue;
             }
+            // A volume was given up just before the snapshot. Recorded later, that would end the wait.
+            if draft.volume(records, &name).current.is_some() && self.home(&name).is_none() {
+                self.follow_place(&name, &mut draft, now);
+            }
             // The snapshot may be that of a restored cluster, which still waited for machines that were no nodes of it yet.
             let awaited = &mut draft.volume(records, &name).awaited;
             awaited.retain(|machine| !machines.contains_key(&machine.host));

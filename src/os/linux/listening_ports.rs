@@ -179,7 +179,8 @@ mod tests {
         match ListeningPorts::of_process(std::process::id()) {
             Ok(ports) => {
                 let found = ports.read().expect("an answer");
-                assert!(found.contains(&tcp) && found.contains(&udp), "{found:?}");
+                // Without root, only TCP ports are known.
+                assert!(found.contains(&tcp) && found.contains(&udp) == ports.netlink.is_some(), "{found:?}");
                 drop((listener, socket));
                 // A child process that another test just starts has the sockets, too, until it runs its own program.
                 let mut tries = 0;

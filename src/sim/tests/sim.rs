@@ -31,6 +31,8 @@ const FAILED_DATA_WORLDS: &[u64] = &[
     2_634_598_210_108,
     // A second restore of a snapshot forgets a machine for which the first one still waits.
     2_634_598_211_838,
+    // A snapshot is taken right after a volume was given up, and the restored cluster waits for no machine.
+    2_634_598_221_396,
 ];
 
 fn number(name: &str) -> Option<u64> {
