@@ -221,6 +221,8 @@ impl View {
             }
             (Some(_), None) => Expected::Existing,
             (None, _) if old().any(|copy| copy.stamp.is_none()) => Expected::OldCopy,
+            // A task may have created it after the snapshot, and only a copy with a stamp is reported.
+            (None, _) if record.awaited.iter().any(|one| one.host == machine.host) => Expected::OldCopy,
             (None, _) => Expected::Nothing,
         };
         let disposal = |copy: &KnownCopy| match (copy.state, home.is_some()) {

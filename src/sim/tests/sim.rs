@@ -33,6 +33,10 @@ const FAILED_DATA_WORLDS: &[u64] = &[
     2_634_598_211_838,
     // A snapshot is taken right after a volume was given up, and the restored cluster waits for no machine.
     2_634_598_221_396,
+    // A volume is younger than the restored snapshot, and has no stamp yet.
+    2_634_598_220_927,
+    2_634_598_221_689,
+    2_634_598_242_198,
 ];
 
 fn number(name: &str) -> Option<u64> {
