@@ -13,13 +13,7 @@ impl View {
     /// The orders of the present phase.
     pub(super) fn orders(&self, transfer: &Transfer) -> Vec<VolumeOrder> {
         let Transfer { from, to, .. } = transfer;
-        let (is_final, mut volumes) = (transfer.phase == Phase::Finishing, self.with_sources(transfer));
-        // Without records of copies, every volume looks new. An empty backup would push out one with data.
-        if transfer.purpose == Purpose::Move && self.enforces_copies() {
-            for volume in &mut volumes {
-                volume.is_new = self.claim(&volume.name, from).expected == Expected::New;
-            }
-        }
+        let (is_final, volumes) = (transfer.phase == Phase::Finishing, self.ordered_volumes(transfer));
         let replaces = self.replaced_volumes(transfer);
         let images = Step::Pull(
             transfer.services.iter().filter_map(|id| self.app(id)).flat_map(plain_images).collect(),
@@ -82,6 +76,18 @@ impl View {
         let with_sources =
             |(machine, step)| VolumeOrder { volumes: volumes.clone(), ..order(transfer, machine, step) };
         steps.into_iter().map(with_sources).collect()
+    }
+
+    /// The volumes of a transfer as its orders name them.
+    fn ordered_volumes(&self, transfer: &Transfer) -> Vec<Volume> {
+        let mut volumes = self.with_sources(transfer);
+        // Without records of copies, every volume looks new. An empty backup would push out one with data.
+        if transfer.purpose == Purpose::Move && self.enforces_copies() {
+            for volume in &mut volumes {
+                volume.is_new = self.claim(&volume.name, &transfer.from).expected == Expected::New;
+            }
+        }
+        volumes
     }
 
     /// The volumes of a transfer that the cluster knows on its target.
