@@ -93,7 +93,7 @@ pub enum Expected {
     /// None: the current copy is elsewhere.
     #[default]
     Nothing,
-    /// An old copy that has no stamp yet.
+    /// Files that have no stamp yet, and on which no task may start: an old copy, or one that a restored snapshot does not know.
     OldCopy,
     /// The current copy, which has no stamp yet, and which the first launch creates.
     New,

@@ -29,6 +29,9 @@ pub struct VolumeRecord {
     pub current: Option<KnownCopy>,
     /// All other copies.
     pub copies: Vec<KnownCopy>,
+    /// The ids of copies that a user has removed while their machines were no nodes. The files may return with the machine.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub forgotten: Vec<String>,
     /// The epoch of the last attempt that has stopped the services in vain.
     pub fence: u64,
     /// After the restore of a snapshot: the machines that have not said yet whether they have a newer copy.
@@ -117,10 +120,22 @@ impl VolumeRecord {
     /// Whether the registry can forget the record.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.all_copies().next().is_none()
+        !self.knows_copies()
             && self.awaited.is_empty()
             && self.backups.is_empty()
             && self.schedules.is_empty()
+    }
+
+    /// Whether the cluster knows of any files of the volume.
+    #[must_use]
+    pub fn knows_copies(&self) -> bool {
+        self.all_copies().next().is_some() || !self.forgotten.is_empty()
+    }
+
+    /// Whether the volume waits for the report of a machine.
+    #[must_use]
+    pub fn awaits(&self, machine: &Machine) -> bool {
+        self.awaited.iter().any(|awaited| awaited.host == machine.host)
     }
 
     /// The current copy, and then the others.

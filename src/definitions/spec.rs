@@ -243,6 +243,12 @@ impl AppSpec {
         usize::try_from(self.definition.instances).unwrap_or(usize::MAX)
     }
 
+    /// Whether a user has stopped the service or paused the job.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.kept.as_ref().is_some_and(|kept| kept.stopped_scale.is_some())
+    }
+
     /// Whether the framework may choose how to upgrade the app, because the app has Marathon's default
     /// `upgradeStrategy`. A default that the user wrote explicitly looks the same: every GET returns it, and tools
     /// send it back. An external volume that only one instance can use leaves no choice, whatever the strategy is.

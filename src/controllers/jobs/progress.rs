@@ -35,8 +35,7 @@ impl JobDefinition {
         let label =
             app.definition.labels.get(SCHEDULE).filter(|_| app.pod.is_none() && app.instances() == 0)?;
         let (schedule, timetable) = Schedule::parse(label).ok()?;
-        let is_stopped = app.kept.as_ref().is_some_and(|kept| kept.stopped_scale.is_some());
-        Some(Self { app: Arc::clone(app), schedule, timetable: (!is_stopped).then_some(timetable) })
+        Some(Self { app: Arc::clone(app), schedule, timetable: (!app.is_stopped()).then_some(timetable) })
     }
 }
 

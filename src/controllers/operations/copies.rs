@@ -222,7 +222,7 @@ impl View {
             (Some(_), None) => Expected::Existing,
             (None, _) if old().any(|copy| copy.stamp.is_none()) => Expected::OldCopy,
             // A task may have created it after the snapshot, and only a copy with a stamp is reported.
-            (None, _) if record.awaited.iter().any(|one| one.host == machine.host) => Expected::OldCopy,
+            (None, _) if record.awaits(machine) => Expected::OldCopy,
             (None, _) => Expected::Nothing,
         };
         let disposal = |copy: &KnownCopy| match (copy.state, home.is_some()) {
@@ -231,10 +231,15 @@ impl View {
             (state, false) if state == CopyState::Moved || role.is_some() => Disposal::Keep,
             _ => Disposal::SetAside,
         };
+        // Their machine may return with another address.
+        let forgotten = record.forgotten.iter().map(|id| (id.clone(), Disposal::SetAside));
         VolumeClaim {
             volume: name.to_owned(),
             expected,
-            old: old().filter_map(|copy| Some((copy.id()?.to_owned(), disposal(copy)))).collect(),
+            old: old()
+                .filter_map(|copy| Some((copy.id()?.to_owned(), disposal(copy))))
+                .chain(forgotten)
+                .collect(),
             generation: record.next_generation(),
             fence: record.fence,
             needs_contents: record.conflict(name).is_some(),

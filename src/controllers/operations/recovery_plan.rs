@@ -61,7 +61,7 @@ impl View {
             Some(current) => {
                 current.state == CopyState::Missing
                     || !self.is_reachable(&self.keeper(&current.machine, record.role.as_ref()).agent_id)
-                    || record.awaited.iter().any(|one| one.host == current.machine.host)
+                    || record.awaits(&current.machine)
             }
             None => !record.awaited.is_empty(),
         };

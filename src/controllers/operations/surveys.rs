@@ -274,8 +274,7 @@ impl View {
     }
 
     fn concerns(&self, record: &VolumeRecord, machine: &Machine) -> bool {
-        record.all_copies().any(|copy| self.keeps(machine, copy, record))
-            || record.awaited.iter().any(|awaited| awaited.host == machine.host)
+        record.all_copies().any(|copy| self.keeps(machine, copy, record)) || record.awaits(machine)
     }
 
     /// Whether the agent of a machine is the one that answers for a copy.
@@ -295,8 +294,7 @@ impl View {
 
     /// Whether the cluster has a place or a copy of a volume in its records.
     fn knows_volume(&self, name: &str) -> bool {
-        self.records().volumes.get(name).is_some_and(|record| record.all_copies().next().is_some())
-            || self.home(name).is_some()
+        self.records().volumes.get(name).is_some_and(VolumeRecord::knows_copies) || self.home(name).is_some()
     }
 
     fn merge_report(&self, report: &VolumeReport<'_>, draft: &mut RecordsDraft) {
@@ -361,14 +359,18 @@ impl View {
         let awaits_stamp = |copy: &KnownCopy| {
             copy.stamp.is_none() && !found.is_set_aside && self.keeps(machine, copy, before)
         };
+        // A removed copy has returned with its machine. It is listed again, and stays an old one.
+        let is_forgotten = record.forgotten.extract_if(.., |id| *id == metadata.stamp.id).count() > 0;
         let may_be_current = !metadata.is_outdated
+            && !is_forgotten
             && !record.copies.iter().any(|copy| copy.state.is_old() && is_copy(copy, found));
         let is_first = may_be_current && record.current.as_ref().is_some_and(awaits_stamp);
         if is_first {
             // Another node on the same engine may have reported it first.
             record.copies.retain(|copy| !is_copy(copy, found));
         }
-        let state = self.state_of_unknown(record, found, machine);
+        let state =
+            if is_forgotten { CopyState::Replaced } else { self.state_of_unknown(record, found, machine) };
         let known = match record.current.as_mut().filter(|current| is_first || is_copy(current, found)) {
             Some(current) => current,
             None => {
@@ -409,13 +411,14 @@ impl View {
         let may_be_newer = current
             .and_then(|current| current.stamp.as_ref())
             .is_none_or(|own| stamp.generation >= own.generation || stamp.identity != own.identity);
-        let is_awaited = record.awaited.iter().any(|awaited| awaited.host == machine.host);
         // No launch can succeed on it, and the service must not start on an empty volume instead.
         let blocks_launch = !found.is_set_aside
             && current.is_some_and(|current| current.stamp.is_none() && self.keeps(machine, current, record));
         match () {
             () if !self.enforces_copies() => CopyState::Replaced,
-            () if may_be_newer && (is_live || is_awaited) || blocks_launch => CopyState::Competing,
+            () if may_be_newer && (is_live || record.awaits(machine)) || blocks_launch => {
+                CopyState::Competing
+            }
             () if is_live => CopyState::Diverged,
             () => CopyState::Replaced,
         }

@@ -128,9 +128,12 @@ impl View {
     /// Forgets a copy that was removed. The last one of a persistent volume on its agent takes the reservation along.
     fn forget_copy(&self, volume: &Volume, machine: &Machine, draft: &mut RecordsDraft) {
         let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
-        let copies = &mut draft.volume(self.records(), &volume.name).copies;
-        copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
-        if !copies.iter().any(is_there) {
+        let record = draft.volume(self.records(), &volume.name);
+        record.copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
+        if volume.role.is_none() && self.nodes().get(&machine.agent_id).is_none() {
+            record.forgotten.extend(volume.source.as_ref().map(|stamp| stamp.id.clone()));
+        }
+        if !record.copies.iter().any(is_there) {
             let left = self.left_reservations(&volume.name).filter(|one| one.agent_id == machine.agent_id);
             let released = left.map(|one| Reservation { is_released: true, ..Reservation::clone(one) });
             draft.update.reservations.extend(released);

@@ -21,8 +21,7 @@ pub(super) fn recorded_services(release: &ReleaseRecord) -> Result<Vec<AppSpec>,
 }
 
 fn is_paused_job(app: &AppSpec) -> bool {
-    app.definition.labels.contains_key(SCHEDULE)
-        && app.kept.as_ref().is_some_and(|kept| kept.stopped_scale.is_some())
+    app.definition.labels.contains_key(SCHEDULE) && app.is_stopped()
 }
 
 impl ReleaseDraft<'_> {

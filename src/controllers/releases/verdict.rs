@@ -26,11 +26,8 @@ impl View {
         now: Now,
     ) -> Option<Verdict> {
         let order = &release.order;
-        let is_stopped = |id: &String| {
-            self.app(id).is_none_or(|app| {
-                app.instances() == 0 && app.kept.iter().any(|kept| kept.stopped_scale.is_some())
-            })
-        };
+        let is_stopped =
+            |id: &String| self.app(id).is_none_or(|app| app.instances() == 0 && app.is_stopped());
         let is_superseded = order.started.iter().any(is_stopped)
             || order.stopped.iter().any(|id| self.app(id).is_some_and(|app| app.instances() > 0))
             || order.removed.iter().any(|id| self.app(id).is_some());

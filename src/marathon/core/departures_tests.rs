@@ -75,6 +75,11 @@ impl Nodes {
         self.script.settle();
     }
 
+    pub(super) fn join(&mut self, host: &'static str) {
+        self.agents.insert(host, agent(host, "zone:x"));
+        self.tell_agents();
+    }
+
     pub(super) fn drain(&mut self, host: &str) {
         let until = self.script.now.wall.after(seconds(300));
         self.change(host, |agent| agent.availability = AgentAvailability::MovesServices(until));

@@ -37,6 +37,8 @@ const FAILED_DATA_WORLDS: &[u64] = &[
     2_634_598_220_927,
     2_634_598_221_689,
     2_634_598_242_198,
+    // A removed copy returns with its machine, and a service starts on it.
+    2_634_598_260_403,
 ];
 
 fn number(name: &str) -> Option<u64> {

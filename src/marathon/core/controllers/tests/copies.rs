@@ -374,6 +374,50 @@ fn the_copy_of_a_machine_that_was_cut_off_has_diverged_until_the_operator_decide
 }
 
 #[test]
+fn a_removed_copy_that_returns_with_its_machine_is_an_old_one() {
+    let mut disks = Disks::with_database();
+    let id = disks.copies["a"][0].metadata.stamp.id.clone();
+    disks.set_reachable("a", false);
+    disks.give_up("data");
+    disks.nodes.remove("a");
+    disks.run(3);
+    let removal = || TransferRequest::RemoveCopy { volume: "data".to_owned(), node: id.clone() };
+    assert_eq!(disks.transfer(removal())["phase"], "done");
+    assert_eq!(disks.nodes.script.core.view().old_copies("data"), []);
+    let host = disks.nodes.hosts("/db");
+
+    disks.nodes.join("a");
+    disks.run(3);
+    assert_eq!(disks.states(), format!("{host} current, a replaced"));
+    assert!(disks.copies["a"][0].metadata.is_outdated);
+    assert_eq!(disks.transfer(removal())["phase"], "done");
+    assert_eq!(
+        (disks.copies["a"].len(), disks.nodes.script.core.records.volume("data").forgotten),
+        (0, vec![])
+    );
+}
+
+#[test]
+fn a_launch_sets_a_removed_copy_aside_before_its_machine_has_reported_it() {
+    let mut disks = Disks::with_database();
+    let id = disks.copies["a"][0].metadata.stamp.id.clone();
+    disks.end_database();
+    disks.nodes.remove("a");
+    disks.give_up("data");
+    disks.nodes.script.commit();
+    disks
+        .nodes
+        .begin(TransferRequest::RemoveCopy { volume: "data".to_owned(), node: id.clone() })
+        .expect("begun");
+    disks.nodes.script.commit();
+    assert_eq!(disks.states(), "");
+
+    disks.nodes.join("a");
+    let claim = disks.next_claims().remove(0);
+    assert_eq!((claim.expected, claim.old), (Expected::New, vec![(id, Disposal::SetAside)]));
+}
+
+#[test]
 fn an_unreachable_task_does_not_outlive_one_of_its_volumes() {
     let mut disks = Disks::running(&[mounting("/db", &["data:/data", "wal:/wal"])]);
     disks.set_reachable("a", false);
