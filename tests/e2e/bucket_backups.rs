@@ -18,10 +18,15 @@ fn run(node: &Node, line: &str) -> String {
     said
 }
 
-/// Creates the key of the backups and a secret, and deploys a database.
-fn deploy(node: &Node, folder: &Path, store: &Seaweed) {
+/// Creates the key of the backups, and the secret of the apps.
+fn create_secrets(node: &Node, folder: &Path) {
     run(node, &format!("volume backup-key {}/recovery.key", folder.display()));
     set_secret(node, "password", "sesame");
+}
+
+/// Deploys a database with its secrets.
+fn deploy(node: &Node, folder: &Path, store: &Seaweed) {
+    create_secrets(node, folder);
     deploy_app(node, folder, "/db", &store.endpoint);
 }
 
@@ -136,8 +141,7 @@ fn a_bucket_that_stalls_does_not_keep_the_cluster_out_of_another_one() {
     let (folder, data, first) = found();
     let (folder, _agent) = (folder.path(), join_with_ssd(&first, &data[1]));
     set_secret(&first, "backup/s3", LOGIN);
-    run(&first, &format!("volume backup-key {}/recovery.key", folder.display()));
-    set_secret(&first, "password", "sesame");
+    create_secrets(&first, folder);
 
     let stalled = TcpListener::bind("127.0.0.1:0").expect("a port");
     stalled.set_nonblocking(true).expect("a socket");
