@@ -66,6 +66,7 @@ shop="$hosts psql openssl image=postgres:15 image=python:3.11"
 check recipes "$hosts image=postgres:15 image=mariadb:10.11 image=redis:7 image=sqlite:local" scripts/recipes.sh
 check production "$shop" scripts/production.sh
 check disaster "$shop weed age zstd" scripts/disaster.sh
+check returning-hosts "$hosts image=busybox" scripts/returning-hosts.sh
 check migration-kills "$shop" 'STAGES=kills scripts/migration.sh'
 check migration-loss "$shop weed" 'STAGES=loss scripts/migration.sh'
 check failover-faults "$hosts image=patroni:3" 'STAGES=faults scripts/failover.sh'

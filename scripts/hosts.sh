@@ -67,11 +67,16 @@ start_engine() {
     wait_until "the engine of $1" on "$1" docker version
 }
 
-# start_node HOST ARGUMENTS…
-start_node() {
+# launch_node HOST ARGUMENTS…
+launch_node() {
     # shellcheck disable=SC2016 # The inner shell expands these.
     on "$1" setsid --fork sh -c 'echo $$ >"$HOME/node.pid"; exec "$@"' sh \
         "$program" node --data-dir "$work/$1/data" "${@:2}" >>"$work/$1/node.log" 2>&1 </dev/null
+}
+
+# start_node HOST ARGUMENTS…: launches a node with a master, and waits for that.
+start_node() {
+    launch_node "$@"
     wait_until "the node of $1" on "$1" "$program" cluster status
 }
 

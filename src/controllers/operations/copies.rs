@@ -264,11 +264,17 @@ impl View {
         if record.current.is_some() && self.home(name).is_none() {
             return Some(format!("the masters still record that the volume {name} was given up"));
         }
-        let awaited: Vec<&str> = record.awaited.iter().map(|machine| machine.name.as_str()).collect();
-        record.conflict(name).or_else(|| {
-            (!awaited.is_empty()).then(|| {
-                format!("the cluster was restored from a snapshot, and waits for {}, which may have a newer copy of the volume {name}", awaited.join(", "))
-            })
+        let problems: Vec<String> =
+            record.conflict(name).into_iter().chain(self.snapshot_wait(name)).collect();
+        (!problems.is_empty()).then(|| problems.join(", and "))
+    }
+
+    /// Names the machines for which a volume waits. Whoever chooses among the known copies must hear of them.
+    pub(super) fn snapshot_wait(&self, name: &str) -> Option<String> {
+        let awaited = self.records().volumes.get(name).into_iter().flat_map(|record| &record.awaited);
+        let names: Vec<&str> = awaited.map(|machine| machine.name.as_str()).collect();
+        (!names.is_empty()).then(|| {
+            format!("the cluster was restored from a snapshot, and waits for {}, which may have a newer copy of the volume {name}", names.join(", "))
         })
     }
 
@@ -326,7 +332,8 @@ impl View {
         let replica = self.apps_with_volume(name).find(|id| self.replicas(id).len() > 1);
         let choice =
             replica.map(|id| format!("`mesita volume replace {id}` starts this replica empty; ")).or(choice);
-        format!("{}{}", choice.unwrap_or_default(), self.other_ways(name))
+        let caution = self.snapshot_wait(name).map(|wait| format!("; but {wait}"));
+        format!("{}{}{}", choice.unwrap_or_default(), self.other_ways(name), caution.unwrap_or_default())
     }
 
     fn other_ways(&self, name: &str) -> String {

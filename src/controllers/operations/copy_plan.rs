@@ -142,7 +142,9 @@ impl View {
         }
         let group = self.narrowed(group, |volume| volume.is_old_copy);
         let to = self.replacement_target(&group, Some(&machine.agent_id))?;
-        Ok(self.new_replacement(Purpose::UseCopy, group, to, now))
+        let mut transfer = self.new_replacement(Purpose::UseCopy, group, to, now);
+        transfer.warnings.extend(self.snapshot_wait(name));
+        Ok(transfer)
     }
 
     /// The copy of another volume that was made or replaced together with the chosen one.

@@ -133,9 +133,9 @@ impl PeerService {
         };
         if token.for_masters != (request.role == Role::Master) {
             let is_for = if token.for_masters { "masters" } else { "agents" };
+            let role = request.role;
             return refused(format!(
-                "this join token is for {is_for}, not for a node that is a {}",
-                request.role
+                "this join token is for {is_for}: make another one with mesita cluster join-token --role {role}"
             ));
         }
         let (theirs, needed) = (request.hello.max_command_version, state.version());

@@ -460,6 +460,32 @@ fn a_cluster_from_a_snapshot_waits_for_its_nodes_and_then_for_the_choice_of_a_co
 }
 
 #[test]
+fn whoever_chooses_a_copy_hears_of_the_machine_that_may_have_a_newer_one() {
+    let mut disks = Disks::with_database();
+    disks.transfer(backup("data"));
+    disks.transfer(restore("data", false));
+    let old = disks.copies["a"][0].metadata.stamp.id.clone();
+    disks.set_reachable("b", false);
+    let script = &mut disks.nodes.script;
+    let update = script.core.view().distrust_records(script.now.wall).expect("an update");
+    script.apply(Command::Operations(Box::new(update)));
+    // The volume has moved to `b` after the snapshot.
+    disks.copies.get_mut("a").expect("copies")[1].metadata.is_outdated = true;
+    disks.end_database();
+    disks.nodes.change("c", |agent| agent.is_reachable = false);
+    disks.set_reachable("c", true);
+    disks.run(5);
+
+    let wait = "the cluster was restored from a snapshot, and waits for node-b, which";
+    assert!(disks.reasons().contains(&format!("is outdated, and {wait}")), "{}", disks.reasons());
+    let advice = disks.nodes.script.core.view().loss_advice("data");
+    assert!(advice.contains(&format!("gives the data up; but {wait}")), "{advice}");
+    let warnings = disks.transfer(choose(&old))["warnings"].to_string();
+    assert!(warnings.contains(wait), "{warnings}");
+    assert!(!disks.nodes.script.core.view().loss_advice("data").contains("snapshot"));
+}
+
+#[test]
 fn a_second_restore_of_a_snapshot_still_waits_for_a_machine_that_has_not_returned_since_the_first() {
     let mut disks = Disks::with_database();
     let restore_snapshot = |disks: &mut Disks| {
