@@ -269,7 +269,7 @@ impl View {
         (!problems.is_empty()).then(|| problems.join(", and "))
     }
 
-    /// Names the machines for which a volume waits. Whoever chooses among the known copies must hear of them.
+    /// Names the machines for which a volume waits. An operator needs them before choosing among the known copies.
     pub(super) fn snapshot_wait(&self, name: &str) -> Option<String> {
         let awaited = self.records().volumes.get(name).into_iter().flat_map(|record| &record.awaited);
         let names: Vec<&str> = awaited.map(|machine| machine.name.as_str()).collect();

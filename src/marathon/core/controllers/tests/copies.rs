@@ -460,7 +460,7 @@ fn a_cluster_from_a_snapshot_waits_for_its_nodes_and_then_for_the_choice_of_a_co
 }
 
 #[test]
-fn whoever_chooses_a_copy_hears_of_the_machine_that_may_have_a_newer_one() {
+fn the_choice_of_a_copy_names_the_machine_that_may_have_a_newer_one() {
     let mut disks = Disks::with_database();
     disks.transfer(backup("data"));
     disks.transfer(restore("data", false));
