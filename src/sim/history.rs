@@ -210,6 +210,7 @@ impl History {
     pub(super) fn line(change: &Change) -> Option<String> {
         match change {
             Change::MarkUnreachable { agent_id } => Some(format!("{agent_id} is unreachable")),
+            Change::MarkReachable { info, .. } => Some(format!("{} is reachable", info.id.as_ref()?.value)),
             Change::MarkGone { agent_id } => Some(format!("{agent_id} is gone")),
             Change::Service(Command::RecordInstance(one)) => {
                 Some(format!("{} on {}", one.task_id, one.agent_id))

@@ -27,6 +27,7 @@ use super::clients;
 use super::disk::Disk;
 use super::master_output::Output;
 use super::projects::PROJECT;
+use super::service_effects::CallQueue;
 
 /// Minimum number of ticks without a leader before an election.
 const ELECTION_TICKS: usize = 10;
@@ -71,6 +72,7 @@ pub(super) struct Term {
     seen: State,
     /// The service framework's stream.
     pub(super) stream: Option<(ConnId, String)>,
+    pub(super) calls: CallQueue,
 }
 
 /// The process of a master.
@@ -482,7 +484,8 @@ impl Process {
         services.set_extended_records(self.state.version() >= EXTENDS_INSTANCES);
         services.set_complete_records(self.state.version() >= COMPLETES_SERVICES);
         services.set_job_records(self.state.version() >= RECORDS_PROJECTS);
-        self.term = Some(Term { number, serial, master, services, seen: self.state.clone(), stream: None });
+        let (seen, calls) = (self.state.clone(), CallQueue::default());
+        self.term = Some(Term { number, serial, master, services, seen, stream: None, calls });
         out.push(Output::Leads { term: number });
         if self.state.cluster_id().is_empty() {
             let change = Change::CreateCluster { cluster_id: "sim".to_owned(), version: VERSION };
@@ -511,7 +514,8 @@ impl Process {
             let Some(term) = &mut self.term else { return };
             let own = term.stream.as_ref().map(|(conn, _)| *conn);
             match effect {
-                Effect::Reply { .. } | Effect::SendToOperators(_) => {}
+                Effect::Reply { reply, .. } => term.calls.on_answer(reply, &mut self.work),
+                Effect::SendToOperators(_) => {}
                 Effect::SendToScheduler { conn, event } if Some(conn) == own => {
                     self.work.push_back(Work::Services(Box::new(service::Input::Event(event))));
                 }

@@ -1,5 +1,7 @@
 //! Connects the service framework of a simulated leader with its master core, the registry and the nodes.
 
+use std::collections::VecDeque;
+
 use mesita_api::transfers::OperationRequest;
 use mesita_api::v1::scheduler::call;
 use mesita_api::volume_orders::OrderState;
@@ -11,6 +13,32 @@ use mesita_registry::core::Change;
 
 use super::master_output::Output;
 use super::masters::{Origin, Process, Work};
+
+/// The calls of the service framework. As in a node, each waits for the answer to the one before. Otherwise an
+/// UPDATE_FRAMEWORK, the only one that waits for the registry, would undo a REVIVE that follows it.
+#[derive(Default)]
+pub(super) struct CallQueue {
+    waiting: VecDeque<master::Input>,
+    unanswered: Option<ReplyId>,
+}
+
+impl CallQueue {
+    fn send(&mut self, work: &mut VecDeque<Work>) {
+        while self.unanswered.is_none()
+            && let Some(input) = self.waiting.pop_front()
+        {
+            if let master::Input::Call { reply, call, .. } = &input {
+                self.unanswered = call.update_framework.is_some().then_some(*reply);
+            }
+            work.push_back(Work::Master(Box::new(input)));
+        }
+    }
+
+    pub(super) fn on_answer(&mut self, reply: ReplyId, work: &mut VecDeque<Work>) {
+        self.unanswered.take_if(|unanswered| *unanswered == reply);
+        self.send(work);
+    }
+}
 
 impl Process {
     /// A user's request about transfers, whose answer does not matter.
@@ -45,8 +73,13 @@ impl Process {
                     self.next += 1;
                     let stream_id = term.stream.as_ref().map(|(_, stream_id)| stream_id.clone());
                     let reply = ReplyId(self.next);
-                    let input = master::Input::Call { reply, call, stream_id, principal: None };
-                    self.work.push_back(Work::Master(Box::new(input)));
+                    term.calls.waiting.push_back(master::Input::Call {
+                        reply,
+                        call,
+                        stream_id,
+                        principal: None,
+                    });
+                    term.calls.send(&mut self.work);
                 }
                 Effect::Propose { seq, command } => {
                     self.propose(Origin::Services(seq), Change::Service(*command), now);
