@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Lets machines return with copies of a volume that the cluster has lost track of: one that a user has removed meanwhile, and
 # one that is newer than a snapshot which is restored twice. The service must start on neither by itself, and no file may be lost.
+# Then the machine of the current copy returns as a new node, and the service must get that copy.
 #
 # MESITA_BIN names the program (default: target/debug/mesita). KEEP_LOGS=FOLDER saves the logs.
 # Needs root, jq, and Docker with the image busybox.
@@ -17,9 +18,11 @@ says() { grep -E "$1" <<<"$(mesita "${@:2}" 2>&1)"; }
 database_on() { on "$1" docker ps --quiet --filter name=shop-db | grep .; }
 in_database() { on "$1" docker exec "$(database_on "$1")" sh -c "$2"; }
 
-# expect WHAT ACTUAL EXPECTED
-expect() {
-    [ "$2" = "$3" ] || { echo "$1: '$2' instead of '$3'" >&2; exit 1; }
+# expect_output WHAT EXPECTED COMMAND…
+expect_output() {
+    local output
+    output=$("${@:3}")
+    [ "$output" = "$2" ] || { echo "$1: '$output' instead of '$2'" >&2; exit 1; }
     echo "ok: $1"
 }
 
@@ -48,7 +51,7 @@ EOF
 }
 
 return_with_a_removed_copy() {
-    local id
+    local id said
     deploy 'node.hostname == two'
     in_database two 'echo removed >/data/rows; sync'
     wait_until "the stamp" says '[0-9a-f]{8} +two' volume copies shop_data
@@ -56,26 +59,30 @@ return_with_a_removed_copy() {
     power_off two
     mesita cluster remove two --yes
     mesita volume rm shop_data --yes
-    mesita volume rm shop_data --copy "$id" --yes
+    said=$(mesita volume rm shop_data --copy "$id" --yes 2>&1)
+    [[ $said == *"two has left"* && $said != *"is down"* ]] || { echo "the removal says: $said" >&2; exit 1; }
 
     power_on two
     rm -r "$work/two/data"
     start_agent two
     wait_until "the old copy in the list" says "$id +two +replaced" volume copies shop_data
     wait_until "the service" database_on two
-    expect "the service starts empty" "$(in_database two 'ls /data')" ''
-    expect "the files are set aside" "$(<"$work/two/docker/volumes/shop_data.copy-$id/_data/rows")" removed
+    expect_output "the service starts empty" '' in_database two 'ls /data'
+    expect_output "the files are set aside" removed cat "$work/two/docker/volumes/shop_data.copy-$id/_data/rows"
 }
 
+# The agent of two keeps running.
 restore_snapshot() {
-    stop_node two
+    local host
     stop_node one
     rm -r "$work/one/data"
     mesita cluster restore "$work/snapshot" --data-dir "$work/one/data" --yes
     start_master
-    start_agent two
+    wait_until "the return of two" says " yes .* two " cluster status
     wait_until "the advice to wait" says 'is outdated, and .* waits for three, which' explain db
-    expect "the service waits" "$(on two docker ps --quiet --filter name=shop-db)" ''
+    for host in one two; do
+        expect_output "the service does not run on $host" '' on "$host" docker ps --quiet --filter name=shop-db
+    done
 }
 
 return_with_a_newer_copy() {
@@ -94,7 +101,20 @@ return_with_a_newer_copy() {
     start_agent three
     wait_until "the newer copy in the list" says 'three +competing' volume copies shop_data
     mesita volume use shop_data three
-    expect "the service has the newest row" "$(in_database three 'cat /data/rows')" newest
+    expect_output "the service has the newest row" newest in_database three 'cat /data/rows'
+}
+
+return_as_a_new_node() {
+    local old
+    old=$(mesita cluster status --json | jq --raw-output '.agent_nodes[] | select(.name == "three").id')
+    power_off three
+    power_on three
+    rm -r "$work/three/data"
+    start_agent three
+    wait_until "the advice to remove the old node" says 'remove the old node' explain db
+    mesita cluster remove "$old" --yes
+    wait_until "the service" database_on three
+    expect_output "the new node has the row" newest in_database three 'cat /data/rows'
 }
 
 docker save --output "$work/images.tar" busybox:latest
@@ -109,4 +129,5 @@ mkdir "$work/shop"
 cd "$work/shop"
 return_with_a_removed_copy
 return_with_a_newer_copy
+return_as_a_new_node
 echo "all passed"

@@ -81,6 +81,18 @@ impl Nodes {
         self.agents.get(agent_id)
     }
 
+    /// Whether the agent of a machine was removed from the cluster.
+    pub(crate) fn has_left(&self, machine: &Machine) -> bool {
+        self.get(&machine.agent_id).is_none()
+    }
+
+    /// Whether another agent answers with the name and the address of this one, as after the loss of a data directory.
+    pub fn has_namesake(&self, agent_id: &str) -> bool {
+        let Some(own) = self.get(agent_id).map(KnownAgent::machine) else { return false };
+        let others = self.agents().filter(|other| other.is_reachable && other.id() != agent_id);
+        others.map(KnownAgent::machine).any(|other| other.host == own.host && other.name == own.name)
+    }
+
     /// All agents, in the order of their ids.
     pub fn agents(&self) -> impl Iterator<Item = &KnownAgent> {
         self.agents.values()

@@ -141,7 +141,7 @@ impl View {
     /// The machine of a copy with the agent that answers for it now.
     pub(super) fn keeper(&self, machine: &Machine, role: Option<&String>) -> Machine {
         let found = self.machine_at(&machine.agent_id, &machine.host, role.is_none());
-        if self.nodes().get(&found.agent_id).is_some() { found } else { machine.clone() }
+        if self.nodes().has_left(&found) { machine.clone() } else { found }
     }
 
     fn follow_place(&self, name: &str, draft: &mut RecordsDraft, now: Timestamp) {
@@ -174,7 +174,7 @@ impl View {
         }
         if role.is_some() {
             record.copies.retain(|copy| {
-                self.nodes().get(&copy.machine.agent_id).is_some()
+                !self.nodes().has_left(&copy.machine)
                     && (copy.is_set_aside || !self.is_released_on(name, &copy.machine.agent_id))
             });
         }

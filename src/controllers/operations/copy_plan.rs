@@ -91,7 +91,7 @@ impl View {
         let (volume, machine) = self.with_source(volume_named(name), &copy);
         let group = VolumeGroup { volumes: vec![volume], ..VolumeGroup::default() };
         let mut transfer = self.new_transfer(Purpose::RemoveCopy, group, machine.clone(), machine, now);
-        if self.nodes().get(&transfer.to.agent_id).is_none() {
+        if self.nodes().has_left(&transfer.to) {
             transfer
                 .warnings
                 .push(format!("{} has left the cluster, so its disk keeps the files", transfer.to.name));
@@ -119,8 +119,10 @@ impl View {
         let (first, machine) = self.with_source(group.volumes[0].clone(), &chosen);
         if chosen.state == CopyState::Current {
             let group = self.narrowed(group, |volume| !only || volume.name == name);
+            let warnings =
+                group.volumes.iter().filter_map(|volume| self.snapshot_wait(&volume.name)).collect();
             let transfer = self.new_transfer(Purpose::UseCopy, group, machine.clone(), machine, now);
-            return Ok(Transfer { phase: Phase::Done, ended: Some(transfer.started), ..transfer });
+            return Ok(Transfer { phase: Phase::Done, ended: Some(transfer.started), warnings, ..transfer });
         }
         self.check_readable(&first, &machine)?;
         if first.role.is_some() && self.reservation_of(name).is_none() {
@@ -142,9 +144,7 @@ impl View {
         }
         let group = self.narrowed(group, |volume| volume.is_old_copy);
         let to = self.replacement_target(&group, Some(&machine.agent_id))?;
-        let mut transfer = self.new_replacement(Purpose::UseCopy, group, to, now);
-        transfer.warnings.extend(self.snapshot_wait(name));
-        Ok(transfer)
+        Ok(self.new_replacement(Purpose::UseCopy, group, to, now))
     }
 
     /// The copy of another volume that was made or replaced together with the chosen one.

@@ -388,8 +388,7 @@ impl View {
             }
         };
         // A machine may come back with another address.
-        let has_left = metadata.role.is_none()
-            && self.nodes().get(&self.keeper(&known.machine, None).agent_id).is_none();
+        let has_left = metadata.role.is_none() && self.nodes().has_left(&self.keeper(&known.machine, None));
         if !has_left && !self.keeps(machine, known, before) {
             return;
         }

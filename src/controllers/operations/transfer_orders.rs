@@ -67,7 +67,7 @@ impl View {
             // The agent of a persistent volume removes it with its reservation, and a node that has left keeps what it has.
             (Purpose::RemoveCopy, _)
                 if transfer.volumes.iter().any(|volume| volume.role.is_some() && volume.source.is_none())
-                    || self.nodes().get(&to.agent_id).is_none() =>
+                    || self.nodes().has_left(to) =>
             {
                 Vec::new()
             }

@@ -186,6 +186,7 @@ impl View {
                 from.name
             ));
         }
+        warnings.extend(group.volumes.iter().filter_map(|volume| self.snapshot_wait(&volume.name)));
         for id in &group.services {
             let left = self.other_volumes(id, &group.volumes).find(|(_, machine)| machine.host != to.host);
             warnings.extend(left.map(|(name, machine)| {

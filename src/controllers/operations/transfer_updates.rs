@@ -130,7 +130,7 @@ impl View {
         let is_there = |copy: &KnownCopy| is_same_place(&copy.machine, machine, volume.role.as_ref());
         let record = draft.volume(self.records(), &volume.name);
         record.copies.retain(|copy| !is_there(copy) || copy.stamp != volume.source);
-        if volume.role.is_none() && self.nodes().get(&machine.agent_id).is_none() {
+        if volume.role.is_none() && self.nodes().has_left(machine) {
             record.forgotten.extend(volume.source.as_ref().map(|stamp| stamp.id.clone()));
         }
         if !record.copies.iter().any(is_there) {

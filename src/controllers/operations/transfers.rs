@@ -294,6 +294,9 @@ impl View {
 
     /// Names a machine that the transfer needs and that is down.
     fn loss(&self, transfer: &Transfer) -> Option<String> {
+        if transfer.purpose == Purpose::RemoveCopy && self.nodes().has_left(&transfer.to) {
+            return None;
+        }
         let reads = matches!(transfer.purpose, Purpose::Move).then_some(&transfer.from);
         let lost =
             reads.into_iter().chain([&transfer.to]).find(|machine| !self.is_reachable(&machine.agent_id))?;
@@ -358,8 +361,7 @@ impl View {
         match transfer.phase {
             // The step only renames, so a second attempt would gain nothing. A node that restarts is back in time.
             Phase::Finishing if is_in_place(transfer) || transfer.purpose == Purpose::UseCopy => {
-                let is_late =
-                    stalled >= STOPPED_STALL_TIMEOUT || self.nodes().get(&transfer.to.agent_id).is_none();
+                let is_late = stalled >= STOPPED_STALL_TIMEOUT || self.nodes().has_left(&transfer.to);
                 is_late.then(|| fail(format!("the services keep their data, because {problem}")))
             }
             Phase::Finishing if transfer.holds_services() && is_interrupted => {

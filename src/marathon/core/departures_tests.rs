@@ -18,7 +18,7 @@ const NODES: [(&str, &str); 3] = [("a", "zone:x;disk:SSD"), ("b", "zone:x"), ("c
 /// A framework on three nodes, whose names are `node-a`, `node-b` and `node-c`.
 pub(super) struct Nodes {
     pub(super) script: Script,
-    agents: BTreeMap<&'static str, KnownAgent>,
+    pub(super) agents: BTreeMap<&'static str, KnownAgent>,
 }
 
 /// An app with a `deploy` section, and with the members of `more`.

@@ -19,6 +19,10 @@ const MAX_UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3_
 /// elsewhere with empty ones. A machine that restarts is usually back by then.
 const UNNAMED_VOLUME_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The volumes of an engine outlive the data directory of its node, so the user need not give them up.
+const NAMESAKE_ADVICE: &str = ", but a new node has its name and address; if that is the same machine, remove the old node \
+    with `mesita cluster remove ID`, and the service starts on its data. `mesita cluster status` shows the ID";
+
 /// When a task on an unreachable agent is replaced and forgotten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UnreachableDeadlines {
@@ -126,11 +130,18 @@ impl Services {
             let persistent = instance.local_volumes.iter().flat_map(|local| &local.volumes);
             let volume = persistent.map(|volume| &volume.persistence_id).chain(&instance.volumes).next();
             let end = match volume.filter(|_| has_data_on_machine(&self.state, instance)) {
-                Some(volume) if unreachable.expunge_at.is_none() => format!(
+                Some(_) if unreachable.expunge_at.is_some() => {
+                    ", and soon starts elsewhere without its data".to_owned()
+                }
+                Some(_)
+                    if instance.local_volumes.is_none() && self.nodes.has_namesake(&instance.agent_id) =>
+                {
+                    NAMESAKE_ADVICE.to_owned()
+                }
+                Some(volume) => format!(
                     ", and waits for it, because its data is there; if that machine is lost, {}",
                     self.view().loss_advice(volume)
                 ),
-                Some(_) => ", and soon starts elsewhere without its data".to_owned(),
                 None => String::new(),
             };
             let (task_id, since) = (&instance.task_id, unreachable.since);

@@ -1,12 +1,14 @@
 //! The records of copies on the three nodes of `tests`. The simulator's worlds of `data` mix these cases with faults.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use mesita_api::copies::{
     CopyContents, CopyMetadata, Disposal, Expected, ReportedCopy, Stamp, Survey, VOLUME_CLAIMS, VolumeClaim,
 };
 use mesita_api::marathon::MarathonError;
 use mesita_api::transfers::{OperationRequest, TransferRequest};
+use mesita_api::v1;
 use mesita_api::v1::TaskState::TaskUnreachable;
 use mesita_api::v1::scheduler::call;
 use mesita_api::volume_orders::{OrderState, Step, TransferError, VolumeOrder};
@@ -79,6 +81,21 @@ impl Disks {
     /// The database runs on `a`.
     pub(super) fn with_database() -> Self {
         Self::running(&[database(&json!({}))])
+    }
+
+    /// Does to the records what the restore of a snapshot does.
+    pub(super) fn restore_snapshot(&mut self) {
+        let script = &mut self.nodes.script;
+        let update = script.core.view().distrust_records(script.now.wall).expect("an update");
+        script.apply(Command::Operations(Box::new(update)));
+    }
+
+    /// Lets nodes register again, after which they report their copies.
+    fn reconnect(&mut self, hosts: &[&str]) {
+        for host in hosts {
+            self.nodes.change(host, |agent| agent.is_reachable = false);
+            self.set_reachable(host, true);
+        }
     }
 
     fn survey(copies: &mut Vec<ReportedCopy>, claims: &[VolumeClaim], new_id: &str) -> OrderState {
@@ -431,15 +448,12 @@ fn an_unreachable_task_does_not_outlive_one_of_its_volumes() {
 #[test]
 fn a_cluster_from_a_snapshot_waits_for_its_nodes_and_then_for_the_choice_of_a_copy() {
     let mut disks = Disks::with_database();
-    let update =
-        disks.nodes.script.core.view().distrust_records(disks.nodes.script.now.wall).expect("an update");
     // A restore took place after the snapshot, while `a` was lost.
     disks.copies.insert("b".to_owned(), vec![stamped("data", "newer", 2)]);
     disks.set_reachable("b", false);
-    disks.nodes.script.apply(Command::Operations(Box::new(update)));
+    disks.restore_snapshot();
     disks.end_database();
-    disks.nodes.change("c", |agent| agent.is_reachable = false);
-    disks.set_reachable("c", true);
+    disks.reconnect(&["c"]);
     disks.run(5);
     assert!(
         disks.reasons().contains("restored from a snapshot, and waits for node-b,"),
@@ -466,14 +480,11 @@ fn the_choice_of_a_copy_names_the_machine_that_may_have_a_newer_one() {
     disks.transfer(restore("data", false));
     let old = disks.copies["a"][0].metadata.stamp.id.clone();
     disks.set_reachable("b", false);
-    let script = &mut disks.nodes.script;
-    let update = script.core.view().distrust_records(script.now.wall).expect("an update");
-    script.apply(Command::Operations(Box::new(update)));
+    disks.restore_snapshot();
     // The volume has moved to `b` after the snapshot.
     disks.copies.get_mut("a").expect("copies")[1].metadata.is_outdated = true;
     disks.end_database();
-    disks.nodes.change("c", |agent| agent.is_reachable = false);
-    disks.set_reachable("c", true);
+    disks.reconnect(&["c"]);
     disks.run(5);
 
     let wait = "the cluster was restored from a snapshot, and waits for node-b, which";
@@ -486,23 +497,53 @@ fn the_choice_of_a_copy_names_the_machine_that_may_have_a_newer_one() {
 }
 
 #[test]
+fn each_transfer_that_ends_the_wait_after_a_snapshot_names_the_machine_for_all_its_volumes() {
+    for request in [choose("node-a"), restore("data", false)] {
+        let mut disks = Disks::running(&[mounting("/db", &["data:/data", "wal:/wal"])]);
+        disks.transfer(backup("data"));
+        disks.set_reachable("b", false);
+        disks.restore_snapshot();
+        disks.reconnect(&["a", "c"]);
+        disks.run(5);
+
+        let warnings = disks.transfer(request)["warnings"].to_string();
+        for name in ["data", "wal"] {
+            let wait = format!("waits for node-b, which may have a newer copy of the volume {name}");
+            assert!(warnings.contains(&wait), "{warnings}");
+        }
+        assert_eq!(disks.transfer(restore("data", false))["warnings"].as_array().map_or(0, Vec::len), 0);
+    }
+}
+
+#[test]
+fn a_machine_that_returns_as_a_new_node_keeps_its_data() {
+    let mut disks = Disks::with_database();
+    disks.set_reachable("a", false);
+    disks.run(3);
+    assert!(disks.reasons().contains("gives the data up"), "{}", disks.reasons());
+
+    let mut namesake = disks.nodes.agents["a"].clone();
+    Arc::make_mut(&mut namesake.info).id = Some(v1::AgentId { value: "agent-new".to_owned() });
+    for is_reachable in [false, true] {
+        namesake.is_reachable = is_reachable;
+        disks.nodes.script.core.set_agents([("agent-new".to_owned(), Some(namesake.clone()))].into_iter());
+        let reasons = disks.reasons();
+        assert_eq!(reasons.contains("remove the old node"), is_reachable, "{reasons}");
+        assert_eq!(reasons.contains("gives the data up"), !is_reachable, "{reasons}");
+    }
+}
+
+#[test]
 fn a_second_restore_of_a_snapshot_still_waits_for_a_machine_that_has_not_returned_since_the_first() {
     let mut disks = Disks::with_database();
-    let restore_snapshot = |disks: &mut Disks| {
-        let script = &mut disks.nodes.script;
-        let update = script.core.view().distrust_records(script.now.wall).expect("an update");
-        script.apply(Command::Operations(Box::new(update)));
-        for host in ["a", "c"] {
-            disks.nodes.change(host, |agent| agent.is_reachable = false);
-            disks.set_reachable(host, true);
-        }
-    };
     disks.set_reachable("b", false);
-    restore_snapshot(&mut disks);
+    disks.restore_snapshot();
+    disks.reconnect(&["a", "c"]);
     disks.run(5);
     // The restored cluster has no agent on `b`, where the volume may have moved before.
     disks.nodes.remove("b");
-    restore_snapshot(&mut disks);
+    disks.restore_snapshot();
+    disks.reconnect(&["a", "c"]);
     disks.end_database();
     disks.run(5);
     assert_eq!(disks.nodes.hosts("/db"), "");

@@ -108,9 +108,7 @@ fn a_constraint_that_no_machine_meets_is_named_before_a_restore() {
 fn a_machine_that_has_not_reported_yet_keeps_its_data_from_being_replaced() {
     let mut disks = Disks::with_database();
     disks.transfer(backup("data"));
-    let update =
-        disks.nodes.script.core.view().distrust_records(disks.nodes.script.now.wall).expect("an update");
-    disks.nodes.script.apply(Command::Operations(Box::new(update)));
+    disks.restore_snapshot();
     assert!(disks.plan().problems.concat().contains("node-a has not reported"));
     disks.run(5);
     assert_eq!(disks.plan(), RecoveryPlan::default());
