@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::progress::Agenda;
 use super::records::{Cleanup, RecordsDraft};
 use super::schedules::expired;
+use super::surveys::Surveys;
 use crate::{Command, Turn, View};
 
 /// Time from a failed clean-up until its next attempt.
@@ -45,7 +46,12 @@ impl CleanupProgress {
         };
     }
 
-    pub(super) fn advance(&mut self, turn: &mut Turn<'_>, agenda: &mut Agenda) -> Option<RecordsDraft> {
+    pub(super) fn advance(
+        &mut self,
+        turn: &mut Turn<'_>,
+        agenda: &mut Agenda,
+        surveys: &mut Surveys,
+    ) -> Option<RecordsDraft> {
         let (view, now) = (turn.view, turn.now);
         let cleanups = view.records().cleanups.clone();
         self.0.retain(|name, _| cleanups.contains_key(name));
@@ -55,6 +61,10 @@ impl CleanupProgress {
             let is_over = attempt == Some(CleanupAttempt::Done)
                 || now.wall.since(cleanup.since.0) > CLEANUP_LIFETIME && cleanup.backup.is_none();
             let Some(agent_id) = agent_id.filter(|_| !is_over) else {
+                // Until now, a late order of the transfer could still mount a copy there.
+                if cleanup.order.volumes.iter().any(|volume| volume.stamp.is_some()) {
+                    surveys.request(&cleanup.order.agent_id);
+                }
                 draft.remove_cleanup(&name);
                 continue;
             };

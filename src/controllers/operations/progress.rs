@@ -156,7 +156,7 @@ impl Operations {
                 .or_else(|| view.update_cluster_backups(None, turn.now.wall))
                 .or_else(|| view.advance_verifications(turn.now.wall))
                 .or_else(|| view.advance_schedules(agenda, turn.now)),
-            Part::Cleanups => self.cleanups.advance(turn, agenda),
+            Part::Cleanups => self.cleanups.advance(turn, agenda, &mut self.surveys),
             Part::SurveyOrders => self.surveys.order_surveys(turn, agenda),
         }
     }

@@ -151,6 +151,25 @@ impl View {
         }
     }
 
+    /// Records the copies that a move or a restore may have mounted on another machine before it ended in its last step.
+    /// Unknown ones would pass for data of an earlier cluster once the volume is removed. A survey drops those that do not exist.
+    fn note_leftover_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft, now: Timestamp) {
+        let sends = matches!(transfer.purpose, Purpose::Move | Purpose::Restore { .. });
+        if !sends || transfer.phase != Phase::Finishing || transfer.from.host == transfer.to.host {
+            return;
+        }
+        for volume in transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && volume.role.is_none())
+        {
+            draft.volume(self.records(), &volume.name).copies.push(KnownCopy {
+                machine: transfer.to.clone(),
+                stamp: volume.stamp.clone(),
+                state: CopyState::Replaced,
+                since: Some(Time(now)),
+                ..KnownCopy::default()
+            });
+        }
+    }
+
     /// Records that the volumes are on the target. A persistent volume gets a reservation there, or that which it had before.
     fn relocate(&self, transfer: &Transfer, draft: &mut RecordsDraft, rng: &mut Rng) {
         let Machine { agent_id, host, .. } = transfer.to.clone();
@@ -221,6 +240,7 @@ impl View {
     ) -> RecordsDraft {
         let mut draft = RecordsDraft::new(self.state());
         self.fence(&transfer, &mut draft);
+        self.note_leftover_copies(&transfer, &mut draft, now);
         transfer.released = transfer.released.or_else(|| transfer.stopped.map(|_| Time(now)));
         let was_storing = std::mem::replace(&mut transfer.phase, phase) == Phase::Storing;
         (transfer.problem, transfer.ended) = (problem, Some(Time(now)));

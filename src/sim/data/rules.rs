@@ -3,6 +3,7 @@
 //! 1. A service never starts without an acknowledged write, unless a command has named that loss.
 //! 2. The last copy of a write goes only by a command that names that copy.
 //! 3. A schedule removes only its own archives, and none of a volume that was given up.
+//! 4. A service never starts on data that a user has given up, unless the restore of a snapshot may have taken that back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,8 @@ pub(super) struct Ledger {
     pub(super) named: BTreeMap<(u64, String), Vec<&'static str>>,
     /// The archives of volumes that were given up afterwards.
     retained: BTreeSet<String>,
+    /// Whether a snapshot was restored, which may have taken decisions back.
+    is_restored: bool,
     pub(super) problems: Vec<String>,
 }
 
@@ -58,8 +61,12 @@ impl DataWorld {
         self.count("starts");
         let directory =
             self.machines[host].volumes.entry(name.to_owned()).or_default().mounted.get_or_insert_default();
-        // A snapshot may have taken a decision back.
-        directory.is_disowned = false;
+        let is_disowned = std::mem::take(&mut directory.is_disowned);
+        if is_disowned && !directory.writes.is_empty() && !self.ledger.is_restored {
+            self.ledger
+                .problems
+                .push(format!("a service starts on host {host} with data of {name} that was given up"));
+        }
         let lacking: Vec<&u64> = self
             .ledger
             .required
@@ -126,6 +133,7 @@ impl DataWorld {
             self.ledger.required.entry(name).or_default().retain(|write| existing.contains(write));
         }
         self.ledger.retained.clear();
+        self.ledger.is_restored = true;
     }
 
     /// A user has decided for the copy with this id, or for none. That names the loss of all writes which it lacks.

@@ -39,6 +39,8 @@ const FAILED_DATA_WORLDS: &[u64] = &[
     2_634_598_242_198,
     // A removed copy returns with its machine, and a service starts on it.
     2_634_598_260_403,
+    // A cancelled move leaves a copy on its target, and a service starts on that after the volume was removed.
+    300,
 ];
 
 fn number(name: &str) -> Option<u64> {
