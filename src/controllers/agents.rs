@@ -86,9 +86,10 @@ impl Nodes {
         self.get(&machine.agent_id).is_none()
     }
 
-    /// Whether another agent answers with the name and the address of this one, as after the loss of a data directory.
+    /// Whether another agent answers with the name and the address of this one's node, as after the loss of a data directory.
     pub fn has_namesake(&self, agent_id: &str) -> bool {
-        let Some(own) = self.get(agent_id).map(KnownAgent::machine) else { return false };
+        let node = self.get(agent_id).filter(|agent| agent.has_node_name());
+        let Some(own) = node.map(KnownAgent::machine) else { return false };
         let others = self.agents().filter(|other| other.is_reachable && other.id() != agent_id);
         others.map(KnownAgent::machine).any(|other| other.host == own.host && other.name == own.name)
     }
