@@ -151,11 +151,11 @@ impl View {
         }
     }
 
-    /// Records the copies that a move or a restore may have mounted on another machine before it ended in its last step.
+    /// Records the copies that a move or a restore may have mounted on another machine, in any attempt, without a switch to them.
     /// Unknown ones would pass for data of an earlier cluster once the volume is removed. A survey drops those that do not exist.
     fn note_leftover_copies(&self, transfer: &Transfer, draft: &mut RecordsDraft, now: Timestamp) {
         let sends = matches!(transfer.purpose, Purpose::Move | Purpose::Restore { .. });
-        if !sends || transfer.phase != Phase::Finishing || transfer.from.host == transfer.to.host {
+        if !sends || transfer.phase == Phase::Starting || transfer.from.host == transfer.to.host {
             return;
         }
         for volume in transfer.volumes.iter().filter(|volume| volume.stamp.is_some() && volume.role.is_none())

@@ -589,35 +589,42 @@ fn a_restore_that_cannot_mount_its_data_ends_and_the_service_runs_on_what_it_had
     }
 }
 
-/// Cancels a move to `b` whose last step has no answer. Returns the copy that this step mounts.
-fn cancel_in_last_step(disks: &mut Disks) -> ReportedCopy {
+/// Begins a move to `b` whose last step has no answer. Returns the copy that this step mounts.
+fn stall_in_last_step(disks: &mut Disks) -> ReportedCopy {
     disks.fault = |step| {
         let is_held = matches!(step, Step::Send { is_final: true, .. } | Step::Discard);
         is_held.then(|| OrderState::Failed(TransferError::passing("no answer")))
     };
-    assert_eq!(disks.transfer(move_to("node-b"))["phase"], "finishing");
+    disks.nodes.begin(move_to("node-b")).expect("begun");
+    disks.run(2);
     let stamp = disks.orders.last().and_then(|order| order.volumes[0].stamp.clone()).expect("a stamp");
-    disks.nodes.ask(&OperationRequest::Cancel(1)).expect("it is not too late");
     let metadata = CopyMetadata { volume: "data".to_owned(), stamp, ..CopyMetadata::default() };
     ReportedCopy { metadata, is_set_aside: false }
 }
 
 #[test]
 fn the_copy_of_a_cancelled_move_stays_an_old_one_while_its_machine_is_down() {
-    let mut disks = Disks::with_database();
-    let copy = cancel_in_last_step(&mut disks);
-    disks.copies.insert("b".to_owned(), vec![copy]);
-    disks.set_reachable("b", false);
-    disks.fault =
-        |step| matches!(step, Step::Survey(_)).then(|| OrderState::Failed(TransferError::passing("no")));
-    disks.run(3);
-    assert_eq!(disks.states(), "a current, b replaced");
+    for (wait, phase) in [(0, "finishing"), (3, "copying")] {
+        let mut disks = Disks::with_database();
+        stall_in_last_step(&mut disks);
+        disks.fault = |_| Some(OrderState::Failed(TransferError::passing("no answer")));
+        if wait > 0 {
+            disks.set_reachable("b", false);
+            disks.run(wait);
+        }
+        assert_eq!(disks.nodes.transfer(1)["phase"], phase);
+        disks.nodes.ask(&OperationRequest::Cancel(1)).expect("it is not too late");
+        disks.set_reachable("b", false);
+        disks.run(3);
+        assert_eq!(disks.states(), "a current, b replaced");
+    }
 }
 
 #[test]
 fn a_copy_that_arrives_after_its_move_was_cancelled_is_found_and_set_aside() {
     let mut disks = Disks::with_database();
-    let copy = cancel_in_last_step(&mut disks);
+    let copy = stall_in_last_step(&mut disks);
+    disks.nodes.ask(&OperationRequest::Cancel(1)).expect("it is not too late");
     disks.run(3);
     assert_eq!(disks.states(), "a current");
 
