@@ -140,6 +140,8 @@ cleanup() {
         ip netns delete "$prefix-$name"
     done
     unmount_below "$work"
-    if [ -n "${KEEP_LOGS:-}" ]; then (cd "$work" && find . -maxdepth 4 -name "*log" -type f -exec cp --parents {} "$KEEP_LOGS" \;); fi
+    if [ -n "${KEEP_LOGS:-}" ]; then
+        mkdir -p "$KEEP_LOGS" && (cd "$work" && find . -maxdepth 4 -name "*log" -type f -exec cp --parents {} "$KEEP_LOGS" \;)
+    fi
     rm -rf --one-file-system "$work"
 }
