@@ -65,13 +65,15 @@ pub(crate) struct Plan {
     pub(crate) resources: &'static str,
     /// The program of each node.
     pub(crate) programs: [PathBuf; 3],
+    /// When the masters give up a silent agent, if not after the default time.
+    pub(crate) agent_timeout: Option<Duration>,
 }
 
 impl Plan {
     /// Three nodes of the program that was built.
     pub(crate) fn new(resources: &'static str) -> Self {
         let own = PathBuf::from(env!("CARGO_BIN_EXE_mesita"));
-        Self { resources, programs: [own.clone(), own.clone(), own] }
+        Self { resources, programs: [own.clone(), own.clone(), own], agent_timeout: None }
     }
 }
 
@@ -80,6 +82,7 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Member>,
     pub(crate) addresses: Addresses,
     resources: &'static str,
+    agent_timeout: Option<Duration>,
     folder: Option<TempDir>,
     pub(crate) network: Option<Network>,
 }
@@ -108,6 +111,7 @@ impl Cluster {
             members: members.collect(),
             addresses: Addresses::default(),
             resources: plan.resources,
+            agent_timeout: plan.agent_timeout,
             folder: Some(folder),
             network,
         };
@@ -159,6 +163,9 @@ impl Cluster {
         command.env_remove("MESITA_ADDR").env_remove("XDG_RUNTIME_DIR").env("MESITA_LOG", "mesita=info");
         command.args(["node", "--json", "--data-dir"]).arg(&member.data).args(arguments);
         command.args(["--agent-resources", resources]);
+        if let Some(timeout) = self.agent_timeout {
+            command.env("MESITA_MASTER_AGENT_UNREACHABLE_AFTER", format!("{}s", timeout.as_secs()));
+        }
         let host = member.space.as_ref().map_or("127.0.0.1", |space| space.address.as_str());
         let ports: [(&str, u16); 4] = [
             ("--master-addr", 5050),

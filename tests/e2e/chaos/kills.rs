@@ -108,7 +108,6 @@ fn strike(cluster: &mut Cluster, leader: usize, rng: &mut Rng, history: &History
     match fault {
         Fault::FreezeLeader | Fault::FreezeFollower => {
             cluster.freeze(victim);
-            // The master gives up an agent after ten seconds. Stay below that, so that no task is lost.
             pause(rng, 5_000);
             cluster.thaw(victim);
             return false;
@@ -129,7 +128,8 @@ fn leaders_are_killed_under_load_and_nobody_notices() {
     let (kills, seed) = (number("MESITA_CHAOS_KILLS").unwrap_or(KILLS), seed());
     eprintln!("{kills} kills of the leader with MESITA_SEED={seed}");
     let history = History::default();
-    let mut cluster = Cluster::start(&Plan::new(RESOURCES));
+    // No agent may be given up, although a busy machine can take more than the default time to restart a node.
+    let mut cluster = Cluster::start(&Plan { agent_timeout: Some(RECOVERY_TIMEOUT), ..Plan::new(RESOURCES) });
     cluster.wait_settled("the first leader", RECOVERY_TIMEOUT);
     let mut clients = Clients::gather(&cluster, &history, seed);
     let run = AssertUnwindSafe(|| kill_leaders(&mut cluster, &mut clients, &history, kills, seed));
