@@ -177,6 +177,16 @@ impl DataWorld {
         }
     }
 
+    /// A user has removed a copy. That names the loss of its writes, also if a node that has left keeps the files.
+    fn excuse_removal(&mut self, transfer: &Transfer) {
+        self.count("removed copies");
+        for volume in &transfer.volumes {
+            let Some(stamp) = &volume.source else { continue };
+            let kept = self.directories(&volume.name).find(|one| one.id() == Some(&stamp.id)).cloned();
+            kept.iter().for_each(|directory| self.excuse_loss(&volume.name, directory));
+        }
+    }
+
     fn check_transfer(&mut self, transfer: &Transfer) {
         self.note(&format!("{transfer} is {:?}: {:?}", transfer.phase, transfer.problem));
         let is_kept = transfer.phase == Phase::Done && transfer.stopped.is_none();
@@ -187,7 +197,7 @@ impl DataWorld {
             }
             (Purpose::Restore { .. }, Phase::Starting) => self.count("restores"),
             (Purpose::UseCopy, Phase::Starting) => self.count("choices of old copies"),
-            (Purpose::RemoveCopy, Phase::Done) => self.count("removed copies"),
+            (Purpose::RemoveCopy, Phase::Done) => self.excuse_removal(transfer),
             _ => {}
         }
         if !transfer.replaces_data() || transfer.phase != Phase::Starting && !is_kept {

@@ -41,6 +41,8 @@ const FAILED_DATA_WORLDS: &[u64] = &[
     2_634_598_260_403,
     // A cancelled move leaves a copy on its target, and a service starts on that after the volume was removed.
     300,
+    // A user removes the newest copy while its machine is no node of the cluster.
+    13_200_003_880,
 ];
 
 fn number(name: &str) -> Option<u64> {
